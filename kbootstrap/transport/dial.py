@@ -4,6 +4,7 @@ import functools
 import logging
 import socket
 from dataclasses import dataclass
+from threading import Semaphore
 
 import fabric
 from paramiko import Channel, MissingHostKeyPolicy, PKey, SSHClient, Transport
@@ -45,6 +46,9 @@ KEY_EXCHANGES = (
 
 RSA_SIGNATURES = ("rsa-sha2-512", "rsa-sha2-256")
 
+PROXY_COMMANDS = 8
+"""That connect at once. Most log in to the same bastion, whose sshd drops logins beyond 10 (MaxStartups)."""
+
 
 @dataclass(frozen=True, slots=True)
 class Line:
@@ -68,6 +72,7 @@ class Dialer:
         self._routes = routes or Routes()
         self._key = functools.cache(PKey.from_path)
         self._jumps = Jumps(self._chain)
+        self._proxy_commands = Semaphore(PROXY_COMMANDS)
 
     def open(self, host: Host) -> Line:
         """A verified, authenticated connection. Raises Unreachable, or InvalidInput for a wrong SSH configuration."""
@@ -108,8 +113,15 @@ class Dialer:
         return opened
 
     def _connect(self, target: Target, gateway: fabric.Connection | None = None) -> fabric.Connection:
+        if gateway is not None or not target.proxy_command:
+            return self._log_in(target, gateway, None)
+        with self._proxy_commands:
+            return self._log_in(target, None, ProxySocket(target.proxy_command))
+
+    def _log_in(
+        self, target: Target, gateway: fabric.Connection | None, proxy: ProxySocket | None
+    ) -> fabric.Connection:
         limits = self.timeouts
-        proxy = ProxySocket(target.proxy_command) if target.proxy_command and gateway is None else None
         connection = fabric.Connection(
             target.address,
             user=target.user,

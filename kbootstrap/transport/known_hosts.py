@@ -9,9 +9,9 @@ import hmac
 import os
 import re
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cache, lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
@@ -184,9 +184,7 @@ def _listed(file: Path, entry: str) -> Iterator[Known]:
             f"the known host keys in {file} cannot be read: {error.strerror}",
             hint="make the file readable, or name another with `known_hosts`",
         ) from error
-    plain, others = _lines(content)
-    found = [*plain.get(entry.lower(), ()), *(line for line in others if _names(line.names, entry))]
-    for line in sorted(found, key=lambda line: line.number):
+    for line in _lines(content)(entry):
         try:
             key = HostKey(line.kind, base64.b64decode(line.key, validate=True))
         except (binascii.Error, ValueError):
@@ -205,8 +203,11 @@ class _Line(NamedTuple):
 
 
 @lru_cache(maxsize=4)
-def _lines(content: bytes) -> tuple[Mapping[str, Sequence[_Line]], Sequence[_Line]]:
-    """Those with plain names by name, and all others. Every connection asks, also when there are a thousand."""
+def _lines(content: bytes) -> Callable[[str], Sequence[_Line]]:
+    """What finds the lines for an entry. Every connection asks several times, also when there are a thousand.
+
+    Hashed names, which Debian's ssh writes, can only be tried one by one.
+    """
     plain: dict[str, list[_Line]] = {}
     others: list[_Line] = []
     for number, text in enumerate(content.decode(errors="replace").splitlines(), 1):
@@ -222,7 +223,12 @@ def _lines(content: bytes) -> tuple[Mapping[str, Sequence[_Line]], Sequence[_Lin
         else:
             for name in dict.fromkeys(line.names.lower().split(",")):
                 plain.setdefault(name, []).append(line)
-    return plain, others
+
+    @cache
+    def of(entry: str) -> Sequence[_Line]:
+        return sorted((*plain.get(entry.lower(), ()), *(line for line in others if _names(line.names, entry))))
+
+    return of
 
 
 def _names(patterns: str, entry: str) -> bool:

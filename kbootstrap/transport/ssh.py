@@ -17,7 +17,7 @@ PARALLEL = 50
 """Connections that are opened at once."""
 
 SPARE_FILES = 1024
-"""What a program may usually open in all: each connection takes one more."""
+"""What a program may usually open in all: each connection takes one more, or two with a ProxyCommand."""
 
 SudoPassword = Callable[[Host], str]
 """Where the sudo password of a host comes from; asked only for hosts whose sudo wants one."""
@@ -46,7 +46,7 @@ def connect_all(
     Passwords are asked for one after the other, before anything is opened. `direct` are addresses, names and networks
     that commands on the hosts reach without a proxy, whatever the login's environment says.
     """
-    allow_files(SPARE_FILES + len(hosts))
+    allow_files(SPARE_FILES + 2 * len(hosts))
     passwords = {host.name: sudo_password(host) for host in hosts if sudo_password and host.ssh.sudo is Sudo.PASSWORD}
     routes = Routes()
     with ThreadPoolExecutor(max_workers=PARALLEL, thread_name_prefix="connect") as pool:

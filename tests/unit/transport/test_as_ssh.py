@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.model.cluster import Host
-from kbootstrap.transport.ssh import connect
+from kbootstrap.transport.ssh import connect, connect_all
 from tests.unit.transport.conftest import Server, make_key, refusal, works
 
 AddKey = Callable[[Path], None]
@@ -210,6 +210,15 @@ class TestWays:
         configuration.write(block("target", server, "ProxyCommand echo no way there >&2; exit 1"))
         assert not configuration.works()
         assert "no way there" in (refusal(configuration.host).output or "")
+
+    def test_proxy_commands_of_many_hosts_do_not_overrun_the_bastion(
+        self, make_server: MakeServer, server: Server, configuration: Configuration
+    ) -> None:
+        gate = make_server(MaxStartups="10")
+        through = f"ProxyCommand ssh -F {configuration.file} -W %h:%p gate"
+        configuration.write(block("target", server, through) + block("gate", gate, "KexAlgorithms curve25519-sha256"))
+        found = connect_all([replace(configuration.host, name=f"w{number}") for number in range(40)])
+        assert [str(one) for one in found.values() if isinstance(one, Exception) or not works(one)] == []
 
     def test_the_bastion_has_a_proxy_command(
         self, make_server: MakeServer, server: Server, configuration: Configuration, tmp_path: Path
