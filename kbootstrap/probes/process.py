@@ -1,12 +1,12 @@
 """Starts the prober as a process of its own, whose times this one's work does not disturb."""
 
 import json
-import select
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
+from multiprocessing.connection import wait
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO
@@ -67,7 +67,7 @@ def _start(process: subprocess.Popen[bytes], spec: Spec, complaints: IO[bytes]) 
         process.stdin.flush()
     except BrokenPipeError:
         pass  # it has ended: what it says below tells why
-    readable, _, _ = select.select([process.stdout], [], [], START_SECONDS)
+    readable = wait([process.stdout.fileno()], START_SECONDS)  # select() fails beside a thousand open connections
     if not (readable and process.stdout.readline()):
         raise CommandFailed("the prober did not start", command=" ".join(COMMAND), output=_last_words(complaints))
 

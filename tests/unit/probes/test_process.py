@@ -7,7 +7,7 @@ import subprocess
 import sys
 import textwrap
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -21,6 +21,7 @@ from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
 from kbootstrap.probes.spec import Census, Probe, Spec
 from kbootstrap.probes.summary import summarize
+from kbootstrap.transport.ssh import allow_files
 from tests.unit.probes.server import OK, Asked, Reaction, Server, answer, serving
 
 PODS = json.dumps(
@@ -212,3 +213,11 @@ def test_phases_are_on_the_same_clock() -> None:
     assert all(before <= span.began <= span.ended <= time.monotonic() for span in seen.spans)
     assert [mark.text for mark in seen.marks] == ["fault"]
     assert seen.samples == Samples(seen.samples.tracks)
+
+
+def test_it_starts_beside_the_connections_to_a_thousand_hosts(tmp_path: Path) -> None:
+    allow_files(2048)
+    with serving(tmp_path, react) as server, ExitStack() as connections:
+        for _ in range(1024):
+            connections.enter_context(Path(os.devnull).open())
+        assert not recorded(spec(server), 0.1).account.problem
