@@ -42,6 +42,14 @@ _NODE_SYSCTLS = {
     "kernel.panic_on_oops": "1",
 }
 
+MANY_HOSTS = 250
+_NEIGHBOUR_SYSCTLS = {
+    # With more hosts than that. The kernel has one ARP table for a host and all its pods, tidies it from 512 entries
+    # on, and drops packets to further neighbours at 1,024 (ip-sysctl): "neighbor table overflow".
+    "net.ipv4.neigh.default.gc_thresh2": "16384",
+    "net.ipv4.neigh.default.gc_thresh3": "32768",
+}
+
 _ETCD_SYSCTLS = {
     # Members' streams have a packet or two under way. One that is lost again and again is sent anew every 0.2 s, not
     # after 0.2, 0.4 and 0.8 s (ip-sysctl): a third loss in a row cost a leader its followers.
@@ -151,7 +159,7 @@ def _parameters(site: Site) -> Step:
     return Sysctls(
         SYSCTL_FILE,
         ours | said,
-        at_least=frozenset(_INOTIFY_SYSCTLS | _TRACKING_SYSCTLS),
+        at_least=frozenset(_INOTIFY_SYSCTLS | _TRACKING_SYSCTLS | _NEIGHBOUR_SYSCTLS),
         returned=frozenset(said.keys() - ours.keys()),
     )
 
@@ -162,6 +170,8 @@ def _sysctls(site: Site) -> dict[str, str]:
     if site.host.is_node:
         wanted |= _NODE_SYSCTLS
         wanted |= _IPVS_SYSCTLS if settings.kube_proxy.mode == "ipvs" else {}
+    if len(site.cluster.hosts) > MANY_HOSTS:
+        wanted |= _NEIGHBOUR_SYSCTLS
     if site.host.is_etcd:
         wanted |= _ETCD_SYSCTLS
     if site.host in site.cluster.vip_hosts or (site.host.is_control_plane and site.cluster.lvs is not None):

@@ -115,3 +115,10 @@ def test_package_names_are_sorted_and_unique() -> None:
     everything = cluster(hosts("a", 1, 1, frozenset(Role)), {"endpoint": {"mode": "vip", "vip": "198.18.0.9"}})
     names = wanted_packages(everything, everything.hosts[0])
     assert list(names) == sorted(set(names))
+
+
+def test_hosts_of_a_large_cluster_have_room_for_all_their_neighbours() -> None:
+    more = (dataclasses.replace(VIP.host("w1"), name=f"more{number}") for number in range(250))
+    large = dataclasses.replace(VIP, hosts=(*VIP.hosts, *more))
+    assert sysctls(large, "cp1")["net.ipv4.neigh.default.gc_thresh3"] == "32768"
+    assert "net.ipv4.neigh.default.gc_thresh3" not in sysctls(VIP, "cp1")
