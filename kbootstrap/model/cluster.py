@@ -6,6 +6,7 @@ from datetime import datetime
 from enum import StrEnum
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network
+from itertools import islice
 from pathlib import Path
 
 from kbootstrap.model import addons
@@ -13,6 +14,9 @@ from kbootstrap.model.applications import Application, IngressController
 from kbootstrap.model.load_balancer import Lvs, router_id
 from kbootstrap.model.settings import Settings
 from kbootstrap.model.versions import Version
+
+TRIED_WORKERS = 30
+"""Workers that a check tries from one host: all pairs of a thousand hosts are a million."""
 
 
 class Role(StrEnum):
@@ -127,6 +131,11 @@ class Host:
         """Whether it runs applications. A control-plane host that is a worker too is not tainted."""
         return Role.WORKER in self.roles
 
+    @property
+    def is_plain_worker(self) -> bool:
+        """Whether it runs applications, and nothing that other hosts need."""
+        return self.roles == {Role.WORKER}
+
 
 @dataclass(frozen=True)
 class Cluster:
@@ -148,6 +157,22 @@ class Cluster:
     def host(self, name: str) -> Host:
         """The host of that name; raises KeyError."""
         return self._by_name[name]
+
+    def peers(self, host: Host) -> tuple[Host, ...]:
+        """The other hosts that checks try from this one: all, but only TRIED_WORKERS of the plain workers.
+
+        Those that follow in the inventory come first, then those from its beginning. So every host is tried.
+        """
+        start, total = self._places[host.name], len(self.hosts)
+        following = (self.hosts[(start + step) % total] for step in range(1, total))
+        workers = islice((other for other in following if other.is_plain_worker), TRIED_WORKERS)
+        needed = (*self.control_planes, *self.etcd_members, *self.load_balancers)
+        names = {other.name for other in (*workers, *needed)} - {host.name}
+        return tuple(map(self.host, sorted(names, key=lambda name: (self._places[name] - start) % total)))
+
+    @cached_property
+    def _places(self) -> Mapping[str, int]:
+        return {host.name: place for place, host in enumerate(self.hosts)}
 
     @cached_property
     def host_lines(self) -> str:

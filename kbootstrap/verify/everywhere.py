@@ -10,10 +10,9 @@ import pytest
 
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.transport.connection import Result
-from kbootstrap.verify.lend import Remote
+from kbootstrap.verify.lend import AT_ONCE, Remote
 
 SECONDS = 30.0
-AT_ONCE = 32
 
 T = TypeVar("T")
 

@@ -38,10 +38,7 @@ class Case:
 
 def junit(report: Report) -> str:
     """A verification's XML."""
-    suites = {
-        subject: [_of_outcome(outcome) for outcome in report.outcomes if outcome.subject == subject]
-        for subject in report.subjects
-    }
+    suites = {subject: list(map(_of_outcome, outcomes)) for subject, outcomes in report.by_subject.items()}
     return document(f"kbootstrap verify {report.cluster}", report.seconds, suites)
 
 

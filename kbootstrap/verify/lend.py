@@ -1,17 +1,21 @@
 """Connections lent to other processes.
 
 A test process has neither connections nor logins: it asks this process, through a pipe, to run a command on the one
-connection there is to a host.
+connection there is to a host. Any pipe serves any host.
 """
 
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from multiprocessing.connection import Connection as Pipe
-from threading import Lock
+from queue import SimpleQueue
 from typing import Protocol
 
 from kbootstrap.errors import CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
+
+AT_ONCE = 32
+"""Commands of one process, each through a pipe of its own. A new process takes 256 pipes at most."""
 
 
 class Remote(Protocol):
@@ -27,6 +31,7 @@ class Remote(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class _Call:
+    host: str
     text: str
     script: bool
     timeout: float
@@ -53,12 +58,12 @@ class _Failure:
         return kind(self.message, host=self.host, command=self.command, output=self.output, hint=self.hint)
 
 
-def lend(connection: Connection, pipe: Pipe) -> None:
-    """Runs what is asked for through the pipe on the connection, until the other end is closed."""
+def lend(connections: Mapping[str, Connection], pipe: Pipe) -> None:
+    """Runs what is asked for through the pipe on the host's connection, until the other end is closed."""
     with pipe, suppress(EOFError, OSError):
         while True:
             call: _Call = pipe.recv()
-            pipe.send(_answer(connection, call))
+            pipe.send(_answer(connections[call.host], call))
 
 
 def _answer(connection: Connection, call: _Call) -> Result | _Failure:
@@ -70,27 +75,34 @@ def _answer(connection: Connection, call: _Call) -> Result | _Failure:
         return _Failure.of(error)
 
 
-@dataclass(slots=True)
-class Borrowed:
-    """A host's connection as a test process has it: a Remote that does one thing at a time."""
+def borrowed(hosts: Iterable[str], pipes: Iterable[Pipe]) -> dict[str, Remote]:
+    """The hosts' connections as a test process has them; `lend` is at the other end of each pipe."""
+    free: SimpleQueue[Pipe] = SimpleQueue()
+    for pipe in pipes:
+        free.put(pipe)
+    return {name: _Borrowed(name, free) for name in hosts}
 
+
+@dataclass(frozen=True, slots=True)
+class _Borrowed:
     name: str
-    pipe: Pipe
-    _lock: Lock = field(default_factory=Lock)
+    free: SimpleQueue[Pipe]
 
     def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
-        return self._ask(_Call(command, False, timeout))
+        return self._ask(_Call(self.name, command, False, timeout))
 
     def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
-        return self._ask(_Call(script, True, timeout))
+        return self._ask(_Call(self.name, script, True, timeout))
 
     def _ask(self, call: _Call) -> Result:
+        pipe = self.free.get()
         try:
-            with self._lock:
-                self.pipe.send(call)
-                answer: Result | _Failure = self.pipe.recv()
+            pipe.send(call)
+            answer: Result | _Failure = pipe.recv()
         except (EOFError, OSError) as error:
             raise Unreachable("the process that holds the connection is gone", host=self.name) from error
+        finally:
+            self.free.put(pipe)
         if isinstance(answer, _Failure):
             raise answer.error()
         return answer

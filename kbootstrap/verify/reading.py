@@ -1,5 +1,6 @@
 """Reading what commands on hosts print: pure functions from text to values."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
@@ -71,5 +72,5 @@ def statuses(text: str) -> dict[str, str]:
 
 def differing(values: Mapping[str, str]) -> dict[str, str]:
     """Those whose value is not the most frequent one; empty when all agree."""
-    counted = sorted(values.values(), key=list(values.values()).count)
+    counted = sorted(values.values(), key=Counter(values.values()).__getitem__)
     return {key: value for key, value in values.items() if value != counted[-1]} if counted else {}

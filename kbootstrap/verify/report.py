@@ -1,8 +1,9 @@
 """What a verification found, as values: one outcome per test and subject."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass
 from enum import StrEnum
+from operator import attrgetter
 
 from kbootstrap.errors import KbootstrapError
 
@@ -84,9 +85,9 @@ class Report:
         return tuple(outcome for outcome in self.outcomes if outcome.verdict is Verdict.FAILED)
 
     @property
-    def subjects(self) -> tuple[str, ...]:
-        """In the order in which they appear."""
-        return tuple(dict.fromkeys(outcome.subject for outcome in self.outcomes))
+    def by_subject(self) -> dict[str, list[Outcome]]:
+        """The outcomes, grouped; subjects are in the order in which they appear."""
+        return _grouped(self.outcomes, attrgetter("subject"))
 
     def count(self, verdict: Verdict) -> int:
         return sum(outcome.verdict is verdict for outcome in self.outcomes)
@@ -111,7 +112,11 @@ def failed(subject: str, suite: str, title: str, finding: Finding) -> Outcome:
 
 def by_suite(outcomes: Sequence[Outcome]) -> dict[str, list[Outcome]]:
     """A subject's outcomes, grouped."""
+    return _grouped(outcomes, attrgetter("suite"))
+
+
+def _grouped(outcomes: Sequence[Outcome], key: Callable[[Outcome], str]) -> dict[str, list[Outcome]]:
     groups: dict[str, list[Outcome]] = {}
     for outcome in outcomes:
-        groups.setdefault(outcome.suite, []).append(outcome)
+        groups.setdefault(key(outcome), []).append(outcome)
     return groups

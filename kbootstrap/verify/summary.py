@@ -4,18 +4,25 @@ from collections.abc import Iterator, Sequence
 
 from rich.markup import escape
 
-from kbootstrap.verify.report import Outcome, Report, Verdict, by_suite
+from kbootstrap.verify.report import CLUSTER, LIVE, Outcome, Report, Verdict, by_suite
 
 SHOWN_OUTPUT_LINES = 8
+SHOWN_WELL_HOSTS = 20
+"""More than these are counted, so that the hosts with failures can be seen."""
 
 _MARKS = {Verdict.PASSED: "[green]✓[/]", Verdict.FAILED: "[red]✗[/]", Verdict.SKIPPED: "[dim]-[/]"}
 
 
 def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
     """The report; with `verbose` every test by its name."""
-    width = max((len(subject) for subject in report.subjects), default=0)
-    for subject in report.subjects:
-        outcomes = [outcome for outcome in report.outcomes if outcome.subject == subject]
+    subjects = report.by_subject
+    well = [name for name, its in subjects.items() if name not in (CLUSTER, LIVE) and _worst(its) is Verdict.PASSED]
+    if len(well) > SHOWN_WELL_HOSTS and not verbose:
+        yield f"{_MARKS[Verdict.PASSED]} [bold]{len(well)} hosts[/] pass all their tests"
+        for name in well:
+            del subjects[name]
+    width = max(map(len, subjects), default=0)
+    for subject, outcomes in subjects.items():
         mark = _MARKS[_worst(outcomes)]
         suites = "  ".join(_suite(suite, tests) for suite, tests in by_suite(outcomes).items())
         yield f"{mark} [bold]{escape(subject):<{width}}[/]  {suites}"

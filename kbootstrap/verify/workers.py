@@ -8,7 +8,7 @@ import multiprocessing
 import os
 import signal
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from multiprocessing import forkserver
@@ -17,12 +17,15 @@ from multiprocessing.context import ForkServerProcess
 from threading import Lock, Thread
 
 from kbootstrap.transport.connection import Connection
-from kbootstrap.verify.lend import Borrowed, lend
+from kbootstrap.verify.lend import AT_ONCE, borrowed, lend
 from kbootstrap.verify.report import Finding, Outcome, failed
 from kbootstrap.verify.session import Job, run_session
 
 SESSION_SECONDS = 240.0
 """How long a session may take, before the inventory's scale; whole verifications take less than half a minute."""
+
+HOST_SECONDS = 1.0
+"""The same for each host of a session, where that is more: many hosts are asked in turns."""
 
 ENDING_SECONDS = 45.0
 """How long an interrupted session may take to put everything back, before the scale: deleting a namespace takes up to
@@ -48,16 +51,16 @@ class Crew:
         """Runs a session and tells its outcomes; ends when it has ended. May be called from several threads."""
         context = multiprocessing.get_context("forkserver")
         reader, writer = context.Pipe(duplex=False)
-        pipes = {name: context.Pipe() for name in job.hosts}
-        process = context.Process(target=_work, args=(job, {n: p[1] for n, p in pipes.items()}, writer), daemon=True)
+        pipes = [context.Pipe() for _ in job.hosts[:AT_ONCE]]
+        process = context.Process(target=_work, args=(job, [theirs for _, theirs in pipes], writer), daemon=True)
         if not self._started(process):
             return
         writer.close()
-        for name, (ours, theirs) in pipes.items():
+        for ours, theirs in pipes:
             theirs.close()
-            Thread(target=lend, args=(connections[name], ours), name=f"lend {name}", daemon=True).start()
+            Thread(target=lend, args=(connections, ours), name=f"lend {job.subject}", daemon=True).start()
         try:
-            problem = self._listen(process, reader, tell)
+            problem = self._listen(process, reader, tell, max(SESSION_SECONDS, HOST_SECONDS * len(job.hosts)))
         finally:
             self._ended(process)
         if problem and not self._interrupted:
@@ -88,9 +91,11 @@ class Crew:
         with self._lock:
             self._running.discard(process)
 
-    def _listen(self, process: ForkServerProcess, reader: Pipe, tell: Callable[[Outcome], None]) -> str | None:
+    def _listen(
+        self, process: ForkServerProcess, reader: Pipe, tell: Callable[[Outcome], None], seconds: float
+    ) -> str | None:
         """Passes outcomes on until the process closes its end; what was wrong with it, if anything."""
-        seconds = SESSION_SECONDS * self.scale
+        seconds *= self.scale
         if not _drain(reader, seconds, tell):
             _signal(process, signal.SIGINT)
             if not _drain(reader, ENDING_SECONDS * self.scale, tell):
@@ -116,7 +121,7 @@ def _signal(process: ForkServerProcess, number: signal.Signals) -> None:
         os.kill(process.pid, number)
 
 
-def _work(job: Job, pipes: Mapping[str, Pipe], writer: Pipe) -> None:
+def _work(job: Job, pipes: Sequence[Pipe], writer: Pipe) -> None:
     """The whole life of a session's process."""
     os.setpgrp()  # Ctrl-C in the terminal is for the process that started us; it passes it on, once
     for name in ("PYTEST_ADDOPTS", "PYTEST_PLUGINS"):
@@ -127,5 +132,5 @@ def _work(job: Job, pipes: Mapping[str, Pipe], writer: Pipe) -> None:
             writer.send(outcome)
 
     with suppress(KeyboardInterrupt):
-        run_session(job, {name: Borrowed(name, pipe) for name, pipe in pipes.items()}, tell)
+        run_session(job, borrowed(job.hosts, pipes), tell)
     writer.close()

@@ -15,7 +15,7 @@ from kbootstrap.engine.selectors import limited
 from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact
-from kbootstrap.model.cluster import Cluster, Host, Role
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import exclusive, execute
@@ -149,15 +149,10 @@ def connected(cluster: Cluster, limit: Sequence[str] = ()) -> Iterator[dict[str,
     etcd, which knows its members, and of the load balancers, which must be told when an apiserver goes.
     """
     wanted = {host.name for host in limited(cluster, limit)}
-    asked = [host for host in cluster.hosts if host.name in wanted or not is_plain_worker(host)]
+    asked = [host for host in cluster.hosts if host.name in wanted or not host.is_plain_worker]
     with reached(cluster, asked) as (connections, failures):
         require_all({name: failure for name, failure in failures.items() if name in wanted})
         yield connections
-
-
-def is_plain_worker(host: Host) -> bool:
-    """Whether it runs applications, and nothing that other hosts need."""
-    return host.roles == {Role.WORKER}
 
 
 def look_around(

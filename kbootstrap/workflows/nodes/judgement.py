@@ -13,7 +13,6 @@ from kbootstrap.facts.volumes import LocalVolumes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.membership import Condition, Member, Refusal, departures
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.converge import is_plain_worker
 from kbootstrap.workflows.converge.members import HAS_DATA, LOOK, members, strangers
 from kbootstrap.workflows.converge.outsiders import moved, wrong_address
 from kbootstrap.workflows.guards.ahead import Drains, in_the_way
@@ -159,7 +158,7 @@ def judge(
         left_out={
             name: str(failure)
             for name, failure in failures.items()
-            if name not in order.names and is_plain_worker(cluster.host(name))
+            if name not in order.names and cluster.host(name).is_plain_worker
         },
     )
 
@@ -257,7 +256,7 @@ def _others(
     cluster: Cluster, status: Status, failures: Mapping[str, KbootstrapError], order: Order
 ) -> Iterator[Problem]:
     """Everybody else whom the cluster depends on is well; workers are not asked for that, nor nodes without a host."""
-    workers = {host.name for host in cluster.hosts if is_plain_worker(host)}
+    workers = {host.name for host in cluster.hosts if host.is_plain_worker}
     spared = workers | {*order.names} | _nodes(status) - {host.name for host in cluster.hosts}
     for trouble in degraded(status, cluster.settings):
         if trouble.where not in spared:

@@ -14,14 +14,11 @@ from kbootstrap.facts.guard import Guard
 from kbootstrap.facts.latency import SyncLatency
 from kbootstrap.facts.reach import FullPackets, PeerPort, PeerPorts
 from kbootstrap.facts.vrrp import VrrpAdverts
-from kbootstrap.model.cluster import Cluster, Host, Role
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import Finding
 
 PINGED_PEERS = 3
 """The size of packets is tried towards this many hosts only: those that follow in the inventory."""
-
-TRIED_WORKERS = 30
-"""Workers that a host tries to reach: those that follow in the inventory. All pairs of a thousand are a million."""
 
 SLOWEST_SYNC = 0.010
 """Seconds. etcd's documentation (hardware, disks): 99 of 100 syncs of its log should be faster."""
@@ -39,7 +36,7 @@ def between_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         found.append(SyncLatency(etcd.DATA))
     if host in cluster.vip_hosts:
         found.append(VrrpAdverts(host.address))
-    return [*found, *_name_guards(cluster, host)]
+    return [*found, *_name_guards(cluster, host).values()]
 
 
 def between(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
@@ -54,9 +51,7 @@ def between(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
 
 
 def _ports(cluster: Cluster, host: Host) -> PeerPorts:
-    peers = _following(cluster, host)
-    workers = [peer for peer in peers if peer.roles == {Role.WORKER}][:TRIED_WORKERS]
-    tried = (peer for peer in peers if peer in workers or peer.roles != {Role.WORKER})
+    tried = cluster.peers(host)
     return PeerPorts(tuple(PeerPort(peer.address, port) for peer in tried for port in _needed(cluster, host, peer)))
 
 
@@ -73,17 +68,11 @@ def _needed(cluster: Cluster, host: Host, peer: Host) -> Iterator[int]:
 
 
 def _pinged(cluster: Cluster, host: Host) -> tuple[IPv4Address, ...]:
-    return tuple(peer.address for peer in _following(cluster, host)[:PINGED_PEERS])
-
-
-def _following(cluster: Cluster, host: Host) -> tuple[Host, ...]:
-    """All other hosts: first those that follow in the inventory, then those from its beginning."""
-    start = cluster.hosts.index(host) + 1
-    return (*cluster.hosts[start:], *cluster.hosts[: start - 1])
+    return tuple(peer.address for peer in cluster.peers(host)[:PINGED_PEERS])
 
 
 def _blocked(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    names = {peer.address: peer.name for peer in cluster.hosts}
+    names = {peer.address: peer.name for peer in cluster.peers(host)}
     reached = facts[_ports(cluster, host)]
     blocked = [f"{names[peer.address]}:{peer.port}" for peer, how in reached.items() if how == "blocked"]
     if blocked:
@@ -97,7 +86,7 @@ def _blocked(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
 
 
 def _small_packets_only(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    names = {peer.address: peer.name for peer in cluster.hosts}
+    names = {peer.address: peer.name for peer in cluster.peers(host)}
     for address, packet in facts[FullPackets(_pinged(cluster, host))].items():
         if packet.small and not packet.large:
             yield Finding(
@@ -108,19 +97,14 @@ def _small_packets_only(cluster: Cluster, host: Host, facts: Facts) -> Iterator[
             )
 
 
-def _name_guards(cluster: Cluster, host: Host) -> list[Guard]:
+def _name_guards(cluster: Cluster, host: Host) -> dict[str, Guard]:
     if cluster.settings.host.manage_hosts_file:
-        return []
-    return [_resolves(peer) for peer in cluster.hosts if peer.is_control_plane or peer == host]
-
-
-def _resolves(peer: Host) -> Guard:
-    return Guard(f"getent ahostsv4 {peer.name}")
+        return {}
+    return {peer.name: Guard(f"getent ahostsv4 {peer.name}") for peer in (*cluster.control_planes, host)}
 
 
 def _unresolved(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    guards = _name_guards(cluster, host)
-    unknown = [peer.name for peer in cluster.hosts if (guard := _resolves(peer)) in guards and not facts[guard]]
+    unknown = [name for name, guard in _name_guards(cluster, host).items() if not facts[guard]]
     if unknown:
         yield Finding(
             host.name,

@@ -3,18 +3,20 @@
 import json
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
 
 from kbootstrap.errors import CheckFailed
+from kbootstrap.model.cluster import Role
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify import manifests, stage, waiting
 from kbootstrap.verify.catalogue import live_suites
 from kbootstrap.verify.kube import ApiRefused, Object
 from kbootstrap.verify.report import LIVE, Outcome, Verdict
+from tests.golden import sites
 from tests.unit.verify.world import failed_tests, functions, outcomes_of, use_kube, with_addons
 
 NODES = ("cp1", "w1")
@@ -269,3 +271,14 @@ def test_pods_may_run_where_only_restricted_pods_may() -> None:
 )
 def test_the_state_of_a_pod(pod: Object, said: str) -> None:
     assert stage.state_of(pod) == said
+
+
+def test_in_a_large_cluster_a_silent_pod_is_found_by_the_hosts_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    workers = sites.hosts("w", 21, 50, frozenset({Role.WORKER}))
+    cluster = replace(with_addons(), hosts=(with_addons().host("cp1"), *workers))
+    monkeypatch.setitem(globals(), "NODES", tuple(host.name for host in cluster.hosts))
+    use_kube(monkeypatch, PlayedCluster())
+    hosts: Any = {name: PlayedHost(name, silent="pod-to-pod w45$") for name in NODES}
+    told = outcomes_of(LIVE, ["live/test_network.py"], hosts, cluster=cluster)
+    failed = {outcome.test for outcome in told if outcome.verdict is Verdict.FAILED}
+    assert failed == {f"test_pod_to_pod[w{number}]" for number in range(15, 46)}

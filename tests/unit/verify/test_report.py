@@ -1,6 +1,7 @@
 """Reports: what is told to people, to CI systems and to programs."""
 
 import json
+from dataclasses import replace
 from xml.etree import ElementTree
 
 import pytest
@@ -129,3 +130,13 @@ def test_scopes() -> None:
     assert (whole.cluster, whole.live, len(whole.hosts), whole.left_out) == (True, True, 2, ())
     assert (hosts_only.cluster, hosts_only.live) == (True, False)
     assert (live_only.cluster, live_only.live, live_only.hosts) == (False, True, ())
+
+
+def test_of_many_hosts_only_those_with_failures_are_named() -> None:
+    report = Report("demo", (*(replace(PASSED, subject=f"w{n}") for n in range(999)), FAILED, SKIPPED), 3.0)
+    assert rendered(report).splitlines()[:3] == [
+        "✓ 999 hosts pass all their tests",
+        "✗ cp1   sockets 1 of 1 failed",
+        "- live  network -",
+    ]
+    assert "w998" in rendered(report, verbose=True)

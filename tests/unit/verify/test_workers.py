@@ -2,14 +2,16 @@
 
 import multiprocessing
 import time
+from dataclasses import replace
 from datetime import datetime
 from threading import Thread
 
 import pytest
 
 from kbootstrap.errors import CommandFailed, Unreachable
+from kbootstrap.transport.connection import Result
 from kbootstrap.verify import workers
-from kbootstrap.verify.lend import Borrowed, lend
+from kbootstrap.verify.lend import borrowed, lend
 from kbootstrap.verify.report import Outcome, Verdict
 from kbootstrap.verify.session import Job
 from kbootstrap.verify.workers import Crew
@@ -72,14 +74,14 @@ def test_errors_come_back_as_what_they_are() -> None:
     connection.expect("true", "yes")
     connection.expect("lost", error=Unreachable("gone", host=HOST, hint="look"))
     connection.expect("slow", error=CommandFailed("did not end", host=HOST, command="slow"))
-    Thread(target=lend, args=(connection, ours), daemon=True).start()
-    borrowed = Borrowed(HOST, theirs)
-    assert borrowed.run("true").text == "yes"
+    Thread(target=lend, args=({HOST: connection}, ours), daemon=True).start()
+    remote = borrowed([HOST], [theirs])[HOST]
+    assert remote.run("true").text == "yes"
     with pytest.raises(Unreachable, match="gone") as lost:
-        borrowed.run("lost")
+        remote.run("lost")
     assert lost.value.hint == "look"
     with pytest.raises(CommandFailed, match="did not end"):
-        borrowed.run_script("slow")
+        remote.run_script("slow")
     theirs.close()
 
 
@@ -87,4 +89,18 @@ def test_without_the_process_that_holds_the_connection_there_is_none() -> None:
     ours, theirs = multiprocessing.Pipe()
     ours.close()
     with pytest.raises(Unreachable, match="is gone"):
-        Borrowed(HOST, theirs).run("true")
+        borrowed([HOST], [theirs])[HOST].run("true")
+
+
+def test_a_session_asks_each_of_a_thousand_hosts() -> None:
+    """A new process takes 256 descriptors at most."""
+
+    class Trusting(FakeConnection):
+        def run_script(self, script, **_options):
+            said = str(time.time()) if "date" in script else "another" if self.name == "w777" else "the same"
+            return Result(self.name, script, 0, said.encode(), b"", 0.0)
+
+    hosts = {name: Trusting(name) for name in (HOST, *(f"w{number}" for number in range(1, 1000)))}
+    told: list[Outcome] = []
+    Crew().run(replace(job("cluster/test_hosts.py"), hosts=tuple(hosts)), hosts, told.append)
+    assert [outcome.finding.found for outcome in told if outcome.verdict is not Verdict.PASSED] == ["w777: another"] * 2

@@ -56,7 +56,7 @@ def test_names(host: Remote, subject: Host, cluster: Cluster) -> None:
     """
     if not cluster.settings.host.manage_hosts_file:
         pytest.skip("the inventory leaves names to others")
-    wanted = {other.name: str(other.address) for other in cluster.hosts if other != subject}
+    wanted = {other.name: str(other.address) for other in cluster.peers(subject)}
     script = f"for name in {' '.join(wanted)}; do echo $name $(getent ahostsv4 $name | head -1); done"
     answers = [line.split() for line in host.run(script).stdout.splitlines()]
     found = {name: rest[0] if rest else "no address" for name, *rest in answers}

@@ -1,10 +1,10 @@
-"""What the live checks share: the stage, its pods, and one round of requests from everywhere to everywhere."""
+"""What the live checks share: the stage, its pods, and one round of requests from every node to its peers."""
 
 from collections.abc import Iterator, Mapping
 
 import pytest
 
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify import manifests, names
 from kbootstrap.verify.asking import ANSWER_SECONDS
 from kbootstrap.verify.everywhere import Everywhere
@@ -53,7 +53,9 @@ def executions(api: Kube, stage: Stage, cluster: Cluster, pods: Pods) -> Mapping
 @pytest.fixture(scope="session")
 def probed(cluster: Cluster, stage: Stage, pods: Pods, hosts: Everywhere) -> Probed:
     """All requests, from all hosts at once."""
-    probes = {name: _probes(cluster, stage, pods.ready, pod) for name, pod in pods.ready.items()}
+    probes = {
+        name: _probes(cluster, stage, pods.ready, cluster.host(name)) for name in hosts.remotes if name in pods.ready
+    }
     return asked(hosts, probes, cluster.settings.timeouts)
 
 
@@ -79,12 +81,14 @@ def _dns_port(pod: Object) -> int:
     return next(int(port["containerPort"]) for port in ports if port.get("name") == "dns")
 
 
-def _probes(cluster: Cluster, stage: Stage, pods: Mapping[str, Pod], own: Pod) -> list[Probe]:
+def _probes(cluster: Cluster, stage: Stage, ready: Mapping[str, Pod], host: Host) -> list[Probe]:
     """The requests of one host: its own, and those that its pod makes for it."""
+    own = ready[host.name]
+    pods = {other.name: ready[other.name] for other in (host, *cluster.peers(host)) if other.name in ready}
     service = f"{manifests.CLUSTER_SERVICE}.{stage.namespace}"
     port, any_pod = manifests.SERVICE_PORT, f"{manifests.APP}-"
     vip = cluster.settings.endpoint.vip if cluster.settings.endpoint.mode == "vip" else None
-    doors = {host.name: str(host.address) for host in cluster.nodes if host.name in pods}
+    doors = {name: str(cluster.host(name).address) for name in pods}
     doors |= {"the VIP": str(vip)} if vip else {}
     full = f"{service}.svc.{cluster.settings.network.domain}"
     return [

@@ -3,8 +3,8 @@
 from collections import Counter
 
 from kbootstrap.facts.reach import PeerPorts
-from kbootstrap.model.cluster import Role
-from kbootstrap.workflows.preflight.between import TRIED_WORKERS, between_facts
+from kbootstrap.model.cluster import TRIED_WORKERS, Role
+from kbootstrap.workflows.preflight.between import between_facts
 from tests.golden.sites import TOPOLOGIES, cluster, hosts
 
 
