@@ -39,15 +39,17 @@ _FETCH_HTTP = """\
 fetch() {{
   for base in {bases}; do
     if printf '%s\\n' "$@" | while read -r sha256 && read -r file; do
+      [ "$file" != "$2" ] || file=-
       printf 'url = "%s/%s"\\noutput = "%s"\\n' "$base" "$sha256" "$file"
-    done | {curl} --show-error --fail --fail-early --connect-timeout 5 --max-time {timeout} --config - &&
-      are_whole "$@"; then return 0; fi
+    done | stdbuf -o1M {curl} --show-error --fail --fail-early --connect-timeout 5 --max-time {timeout} \\
+      --config - >"$2" && are_whole "$@"; then return 0; fi
     printf '%.0s%s\\0' "$@" | xargs -0 rm -f
   done
   echo "the artifact with sha256 $1 did not arrive whole from $base, or another one after it" >&2
   return 1
 }}
 """
+"""The first file, mostly the only one, goes through a buffer: curl's own small writes take twice the processor time."""
 
 _FETCH_PUSHED = """\
 fetch() {{
