@@ -62,7 +62,7 @@ class Packages:
             return installation
         return (
             f"off() {{ {switch_off(units)}; }}\ntrap off EXIT; trap 'exit 1' HUP INT TERM\n"
-            f"systemctl mask --runtime --quiet {units}\n{installation}"
+            f"systemctl mask --no-reload --runtime --quiet {units}\n{installation}"
         )
 
     def _from_depot(self, missing: Sequence[str], debs: Sequence[Artifact]) -> str:
@@ -81,10 +81,14 @@ def _exported(environment: Mapping[str, str]) -> str:
 
 
 def switch_off(units: str) -> str:
-    """Shell that leaves units of packages as if their administrator had disabled them."""
+    """Shell that leaves units of packages as if their administrator had disabled them.
+
+    Offline, as update-rc.d would make systemd read all units again, twice for each init script.
+    """
     return (
         f"systemctl unmask --no-reload --runtime --quiet {units}; systemctl unmask --no-reload --quiet {units}; "
-        f"systemctl disable --now --quiet {units} 2>/dev/null || true"
+        f"{{ SYSTEMD_OFFLINE=1 systemctl disable --quiet {units} && systemctl stop {units}; }} 2>/dev/null || true; "
+        "systemctl daemon-reload"
     )
 
 

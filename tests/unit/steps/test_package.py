@@ -25,9 +25,11 @@ def test_a_service_is_off_when_its_installation_ends(tmp_path: Path) -> None:
     for ending in ("true", "false", "kill -HUP $$; false"):
         world = PackageWorld(tmp_path / str(len(ending)))
         calls = calls_of_systemd(world, ending)
-        assert calls[0] == "mask --runtime --quiet some.service", ending
+        assert calls[0] == "mask --no-reload --runtime --quiet some.service", ending
         assert calls[1:] == [
             "unmask --no-reload --runtime --quiet some.service",
             "unmask --no-reload --quiet some.service",
-            "disable --now --quiet some.service",
+            "disable --quiet some.service",
+            "stop some.service",
+            "daemon-reload",
         ], ending
