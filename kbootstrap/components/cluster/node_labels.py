@@ -36,6 +36,9 @@ _WITHOUT_NOTE = {
 }
 """What is surely ours on a node that has no such annotation: an earlier release labelled it."""
 
+LABELLING_SECONDS = 2
+"""For one node: a thousand are labelled by one script."""
+
 REGISTRATION_SECONDS = 180
 """How long a kubelet that has just been started may take to register its node, before the timeouts' scale."""
 
@@ -125,19 +128,24 @@ class NodeLabels:
                 ]
             )
             or "note which labels and taints are the inventory's",
+            seconds=LABELLING_SECONDS,
         )
 
     def _script(self, labels: Mapping[str, str | None], taints: Sequence[Taint], left: Sequence[str]) -> str:
         """Labels change together with the notes. A taint is noted before it is there, and until it is gone."""
         node = quote(self.node)
         patch = json.dumps({"metadata": {"labels": labels, "annotations": self._notes()}})
-        lines = [registered(self.node, self.seconds)]
+        lines = []
         for taint in left:
             # kubectl refuses to take off what is not there: a script that died may have done it.
             there = kubectl(f"get node {node} --output=jsonpath={quote(_TAINT_LINES)}")
             gone = kubectl(f"taint node {node} {quote(f'{taint}-')} >/dev/null")
             lines.append(f"there=$({there})\n! printf '%s\\n' \"$there\" | grep -qxF {quote(taint)} || {gone}")
-        lines.append(patiently(kubectl(f"patch node {node} --type=merge --patch={quote(patch)}")))
+        marked = kubectl(f"patch node {node} --type=merge --patch={quote(patch)}")
+        # Most nodes are there by now, and each kubectl is a tenth of a second, for one node after another.
+        lines.append(
+            f"if ! {marked} >/dev/null 2>&1; then\n{registered(self.node, self.seconds)}\n{patiently(marked)}\nfi"
+        )
         if taints:
             lines.append(patiently(kubectl(f"taint node {node} --overwrite {' '.join(map(quote, taints))}")))
         return "\n".join(lines)

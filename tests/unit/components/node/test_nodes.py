@@ -175,7 +175,7 @@ def test_a_node_that_is_not_there_yet_is_waited_for() -> None:
     assert "dedicated=db:NoSchedule" in due.script
 
 
-@pytest.mark.parametrize(("seconds", "answered", "labelled"), [(9, 3, True), (1, 99, False)])
+@pytest.mark.parametrize(("seconds", "answered", "labelled"), [(9, 1, True), (9, 4, True), (1, 99, False)])
 def test_a_request_that_takes_too_long_ends_no_wait(
     seconds: int, answered: int, labelled: bool, tmp_path: Path
 ) -> None:
@@ -184,14 +184,17 @@ def test_a_request_that_takes_too_long_ends_no_wait(
     due = label_change(replace(worker, seconds=seconds), None)
     assert due is not None
     stub = f"""\
+: >{tmp_path}/done
 kubectl() {{
   echo "$*" >>{tmp_path}/asked
-  case $* in *wait*) [ "$(wc -l <{tmp_path}/asked)" -ge {answered} ] && return; echo 'timed out' >&2; return 1 ;; esac
+  [ "$(wc -l <{tmp_path}/asked)" -ge {answered} ] || {{ echo 'timed out' >&2; return 1; }}
+  echo "$*" >>{tmp_path}/done
 }}
 """
     result = shell(stub + due.script.replace(str(KUBECTL.program()), "kubectl"), "-eu")
     assert (result.ok, "timed out" in result.errors) == (labelled, not labelled)
-    assert (" patch node " in (tmp_path / "asked").read_text()) is labelled
+    assert (" patch node " in (tmp_path / "done").read_text()) is labelled
+    assert (" wait " in (tmp_path / "asked").read_text()) is (answered > 1)
 
 
 def test_labels_and_taints_are_read() -> None:
