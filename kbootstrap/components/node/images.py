@@ -13,6 +13,8 @@ from kbootstrap.model.addons import images as of_addons
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 CTR = f"{CONTAINERD.program('ctr')} --namespace k8s.io"
+IMPORT = f"{CTR} images import --local"
+"""Without containerd's transfer service, which takes an archive slowly, in pieces of 32 KiB."""
 DIGEST_LABEL = "kbootstrap.io/sha256"
 PINNED_LABEL = "io.cri-containerd.pinned"
 FOLDER = "/var/lib/kbootstrap/images"
@@ -76,7 +78,7 @@ class ImportedImage:
                 (
                     f"mkdir -p {FOLDER}",
                     f"fetch {digest} {archive}",
-                    f"{CTR} images import {archive} >/dev/null",
+                    f"{IMPORT} {archive} >/dev/null",
                     self._pin(),
                     f"rm -f {archive}",
                 )

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.components.node.images import CTR, IMPORT
 from kbootstrap.engine.delivery import delivering
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
@@ -15,7 +16,6 @@ from kbootstrap.workflows.planning.supplies import obtained, release_of
 NAME = "agnhost"
 """Kubernetes' own test image: answers over HTTP, and asks others on behalf of who asks it."""
 
-CTR = "/opt/kbootstrap/containerd/current/ctr --namespace k8s.io"
 IMPORT_SECONDS = 300.0
 
 Fetch = Callable[[Connection, Sequence[str]], str]
@@ -27,7 +27,7 @@ if {ctr} images list --quiet name=={reference} | grep -q .; then exit 0; fi
 folder=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$folder"' EXIT
 fetch {sha256} "$folder/image.tar"
-{ctr} images import "$folder/image.tar" >/dev/null
+{import_} "$folder/image.tar" >/dev/null
 {ctr} images list --quiet name=={reference} | grep -q .
 """
 
@@ -44,7 +44,9 @@ class Image:
         """Imports the image on a node that does not have it. Raises CommandFailed."""
         if self.artifact is None or self.fetch is None:
             return
-        script = _SCRIPT.format(ctr=CTR, reference=shlex.quote(self.reference), sha256=self.artifact.sha256)
+        script = _SCRIPT.format(
+            ctr=CTR, import_=IMPORT, reference=shlex.quote(self.reference), sha256=self.artifact.sha256
+        )
         fetch = self.fetch(connection, (self.artifact.sha256,))
         connection.run_script(f"{fetch}\n{script}", timeout=IMPORT_SECONDS * connection.scale).require(
             f"the image {self.reference} could not be imported",
