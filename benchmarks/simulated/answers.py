@@ -169,8 +169,13 @@ def _identity(machine: Machine) -> str:
         f"os=debian\nos_version=13\ncodename=trixie\nhostname={machine.host.name}\nkernel=6.12.0\narch=x86_64\n"
         f"machine_id={machine.host.name}\ncpus=4\nMemTotal: {8 * GIB // 1024} kB\nSwapTotal: 0 kB\n"
         f"clock={time.time()}\nsystemd=yes\ncgroup=2\nssh_client=198.18.0.1\nssh_port=22\nsources=yes\n"
-        f"addresses={json.dumps([interface])}\nroutes=[]\n"
+        f"addresses={json.dumps([interface])}\nroutes={_routes(machine)}\n"
     )
+
+
+def _routes(machine: Machine) -> str:
+    """flannel makes one for each node."""
+    return json.dumps([{"dst": part, "dev": "flannel.1"} for part in machine.api.ranges])
 
 
 def _packages(_machine: Machine) -> str:

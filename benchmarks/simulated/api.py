@@ -30,6 +30,7 @@ class Api:
             own = self._nodes[host.name] = json.loads(node)
             own["metadata"] |= {"name": host.name, "labels": {}, "annotations": {}}
             own["spec"] = {"podCIDR": str(part)}
+        self.ranges = [own["spec"]["podCIDR"] for own in self._nodes.values()]
 
     def change(self, script: str) -> None:
         """Takes over the labels, annotations and taints that a script gives to nodes."""

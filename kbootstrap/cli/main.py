@@ -41,8 +41,8 @@ MODULES: Mapping[str, tuple[str, ...]] = {
 }
 """The modules of this package and the commands that each registers, in the order of the help."""
 
-COLLECT_AFTER = 50_000
-"""New objects before Python looks for garbage among them: at first most of them are classes, which stay."""
+COLLECT_AFTER = 300_000
+"""New objects before Python looks for garbage among them: more than imports make, nearly all of which stay."""
 
 
 def _version(wanted: bool) -> None:

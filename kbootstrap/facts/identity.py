@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import dataclass
+from functools import cache
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 from kbootstrap.facts.fact import Single
@@ -128,11 +129,17 @@ class Identity(Single[HostIdentity]):
             missing_tools=tuple(value for key, value in pairs if key == "missing"),
             interfaces=_interfaces(said.get("addresses") or "[]"),
             routes=tuple(
-                Route(IPv4Network(route["dst"]), route["dev"])
+                _route(route["dst"], route["dev"])
                 for route in json.loads(said.get("routes") or "[]")
                 if route.get("dst") != "default" and "dev" in route
             ),
         )
+
+
+@cache
+def _route(network: str, interface: str) -> Route:
+    """Each of a thousand nodes has the same thousand routes to the others' pods."""
+    return Route(IPv4Network(network), interface)
 
 
 def _interfaces(text: str) -> tuple[Interface, ...]:

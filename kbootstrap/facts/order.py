@@ -1,6 +1,7 @@
 """In which order a host's own files name the hosts of its cluster."""
 
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import Single
@@ -21,4 +22,10 @@ class NamedHosts(Single[tuple[str, ...]]):
         )
 
     def value(self, output: bytes) -> tuple[str, ...]:
-        return tuple(dict.fromkeys(output.decode(errors="replace").split()))
+        return _names(output)
+
+
+@lru_cache(maxsize=8)
+def _names(output: bytes) -> tuple[str, ...]:
+    """Each of a thousand hosts says the same thousand names."""
+    return tuple(dict.fromkeys(output.decode(errors="replace").split()))

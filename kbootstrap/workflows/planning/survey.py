@@ -21,6 +21,7 @@ from kbootstrap.facts.identity import Identity
 from kbootstrap.facts.packages import InstalledPackages
 from kbootstrap.facts.pki import pki_facts
 from kbootstrap.facts.releases import RELEASES, known_releases
+from kbootstrap.facts.resolver import Resolver
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.manifests import Object
 from kbootstrap.pki.authority import Pki
@@ -67,6 +68,8 @@ REGISTRY_IMAGES = "registry-images"
 """The same for the images of both, where the control machine has them."""
 NEW_VERSION = frozenset({"upgrade", "downgrade"})
 """The playbooks after which Kubernetes is another version."""
+ASKED_ONCE: tuple[Fact[Any], ...] = (InstalledPackages(), Resolver())
+"""What both looks need, and no run changes between them."""
 
 MoreSteps = Callable[[Phase, Site], Sequence[Step]]
 """What a phase does to a host beside what its components and the playbook say."""
@@ -126,8 +129,13 @@ def make_survey(
     common = _Common(cluster, keys, supplies, manifests, charts, now, limit, joining)
     sites = {name: common.site(cluster.host(name), facts[name]) for name in connections}
     steps = {name: _steps(playbook, folder, site, more) for name, site in sites.items()}
-    seen = on_all(connections, lambda name, connection: read(connection, needs(steps[name])))
+    seen = on_all(connections, lambda name, connection: _second_look(connection, facts[name], needs(steps[name])))
     return Survey(sites, leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections), supplies)
+
+
+def _second_look(connection: Connection, first: Facts, needed: Sequence[Fact[Any]]) -> Facts:
+    known = Facts({fact: first[fact] for fact in ASKED_ONCE if fact in first})
+    return known.merged(read(connection, [fact for fact in needed if fact not in known]))
 
 
 def _charts(
