@@ -15,11 +15,12 @@ from benchmarks.openssh import OpenSsh
 from kbootstrap.errors import CommandFailed
 from kbootstrap.lab.inventory import inventory
 from kbootstrap.lab.lab import Lab
-from kbootstrap.lab.spec import LabSpec, standard
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.lab.spec import HostSpec, LabSpec, standard
+from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.load import load_inventory
 
 PROGRAM = Path(sys.executable).with_name("kbootstrap")
+FIRST_WORKER = 21
 TIMEOUT = 1200.0
 """Seconds that any command measured may take: more than the slowest needs on a busy machine."""
 
@@ -46,32 +47,32 @@ class Bed:
 
     @property
     def cluster(self) -> Cluster:
-        return load_inventory(self._inventory)
+        return load_inventory(self.inventory)
 
     @property
     def ssh(self) -> OpenSsh:
         return OpenSsh(self.lab.ssh_config)
 
     @property
-    def _inventory(self) -> Path:
+    def inventory(self) -> Path:
         return self.folder / "inventory.yml"
 
     def renew(self) -> None:
         """Bare hosts, whatever they were before."""
         self.lab.down()
         Lab.up(self.spec)
-        self._inventory.write_text(inventory(self.spec))
+        self.inventory.write_text(inventory(self.spec))
 
     def kbootstrap(self, *arguments: str, codes: Sequence[int] = (0,)) -> str:
         """What the command line prints; `CommandFailed` when it ends with none of `codes`."""
-        command = [str(PROGRAM), *arguments, "--inventory", str(self._inventory)]
+        command = [str(PROGRAM), *arguments, "--inventory", str(self.inventory)]
         return run(command, cwd=self.folder, codes=codes, environment={"XDG_STATE_HOME": str(self.folder / "state")})
 
 
 @contextmanager
-def made_bed(name: str, subnet: str, *, control_planes: int = 3, workers: int = 2) -> Iterator[Bed]:
+def made_bed(name: str, subnet: str, *, workers: int = 2) -> Iterator[Bed]:
     """Bare hosts. They are gone afterwards, whatever happens; what an earlier, killed run left goes first."""
-    spec = standard(name=name, subnet=IPv4Network(subnet), control_planes=control_planes, workers=workers)
+    spec = _lab(name, IPv4Network(subnet), workers)
     with TemporaryDirectory(prefix=f"kbootstrap-{name}-") as folder:
         bed = Bed(spec, Path(folder))
         try:
@@ -80,6 +81,14 @@ def made_bed(name: str, subnet: str, *, control_planes: int = 3, workers: int = 
         finally:
             with _undisturbed():
                 bed.lab.down()
+
+
+def _lab(name: str, subnet: IPv4Network, workers: int) -> LabSpec:
+    """The usual control plane, and workers at all addresses after it: the usual ones are for sixty."""
+    spec = standard(name=name, subnet=subnet, workers=0)
+    free = (address for address in list(subnet)[FIRST_WORKER:] if address != spec.vip)
+    more = {f"w{number + 1}": HostSpec(address=next(free), roles=(Role.WORKER,)) for number in range(workers)}
+    return spec.model_copy(update={"hosts": {**spec.hosts, **more}})
 
 
 def run(

@@ -23,6 +23,7 @@ from kbootstrap.engine.script import task_script
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.hosts.access import opened
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning.survey import Survey
@@ -33,6 +34,8 @@ LINK = f'fetch() {{ while [ $# -gt 0 ]; do ln -f "{STORE}/$1" "$2"; shift 2; don
 API_ANSWERS = f"until {KUBECTL} get --raw /readyz >/dev/null 2>&1; do sleep 0.1; done\n"
 """Has to be waited for where the checks before it are left out."""
 PREPARE_SECONDS = 600.0
+READY = "ready"
+"""The phase of `up` that waits for the nodes and DNS."""
 
 
 @dataclass(slots=True)
@@ -48,7 +51,7 @@ class Floor:
         self.bed.renew()
         cluster = self.bed.cluster
         with opened(cluster) as connections:
-            _supply(cluster, connections, survey(cluster, connections))
+            supply(cluster, connections, survey(cluster, connections))
             plan = survey(cluster, connections).plan
         self._scripts = _scripts(cluster, plan)
         self._waits = dependencies(plan)
@@ -73,33 +76,40 @@ def _after(before: Sequence[Future[None]], work: Callable[[], object]) -> None:
 
 def _scripts(cluster: Cluster, plan: Plan) -> dict[Job, str]:
     """What each host is sent in each phase; empty where nothing is to be done."""
-    scripts = {Job(task.phase, task.host): _script(task.changes) for task in plan.tasks}
+    scripts = {Job(task.phase, task.host): script_of(task.changes) for task in plan.tasks}
     for job, script in scripts.items():
         if job.phase == "cluster":
             scripts[job] = API_ANSWERS + script
-    ready = plan.playbook.phases[-1]
+    ready = plan.phase(READY)
     for host in plan.hosts(ready):
-        checks = (CHECKS[name](Scope(cluster, cluster.host(host), cluster.hosts)) for name in ready.checks)
-        scripts[Job(ready.phase, host)] = "set -e\n" + "".join(f"(\n{check.script()})\n" for check in checks)
+        scripts[Job(ready.phase, host)] = until_ready(cluster)
     return scripts
 
 
-def _script(changes: Sequence[Change]) -> str:
+def until_ready(cluster: Cluster) -> str:
+    """Shell for the first control-plane host that waits for what `up` waits for in the end."""
+    scope = Scope(cluster, cluster.control_planes[0], cluster.hosts)
+    ready = next(phase for phase in builtin("up").phases if phase.phase == READY)
+    return "set -e\n" + "".join(f"(\n{CHECKS[name](scope).script()})\n" for name in ready.checks)
+
+
+def script_of(changes: Sequence[Change]) -> str:
+    """For a host that has its artifacts, by `supply`."""
     return task_script(changes, LINK, "done").text if changes else ""
 
 
-def _supply(cluster: Cluster, connections: Mapping[str, Connection], found: Survey) -> None:
+def supply(cluster: Cluster, connections: Mapping[str, Connection], found: Survey) -> None:
     """Brings every artifact of a plan to the hosts that need it, and installs its packages."""
     addresses = {host.name: str(host.address) for host in cluster.hosts}
     with delivering(found.supplies.all, addresses, "depot") as deliver:
 
-        def supply(name: str, connection: Connection) -> None:
+        def bring(name: str, connection: Connection) -> None:
             tasks = [task for task in found.plan.tasks if task.host == name]
             digests = sorted({sha256 for task in tasks for change in task.changes for sha256 in change.deliveries})
             fetches = "\n".join(f"fetch {sha256} {STORE}/{sha256}" for sha256 in digests)
             script = f"set -eu\nmkdir -p {STORE}\n{deliver(connection, digests)}\n{fetches}\n"
             connection.run_script(script, timeout=PREPARE_SECONDS).require()
             packages = [change for task in tasks if task.phase == "packages" for change in task.changes]
-            connection.run_script(_script(packages), timeout=PREPARE_SECONDS).require()
+            connection.run_script(script_of(packages), timeout=PREPARE_SECONDS).require()
 
-        on_all(connections, supply)
+        on_all(connections, bring)

@@ -1,12 +1,19 @@
 """A second run that finds nothing to do, on five hosts with a running cluster."""
 
 import json
+import sys
 
-from benchmarks.bed import Bed
+from benchmarks.bed import Bed, run
 from benchmarks.contest import Contender, Contest
 from benchmarks.peers import Peers, versions
 from benchmarks.reading import Exchanges, scripts
 from kbootstrap.errors import CommandFailed
+
+LIBRARIES = (
+    "import gc, os; gc.disable(); "
+    "import cryptography.x509, fabric, jinja2, pydantic.main, rich.console, tenacity, typer, yaml; os._exit(0)"
+)
+"""What `up` takes without any line of its own, and without a host."""
 
 
 def contest(bed: Bed, peers: Peers, exchanges: Exchanges) -> Contest:
@@ -18,6 +25,9 @@ def contest(bed: Bed, peers: Peers, exchanges: Exchanges) -> Contest:
         (
             Contender("kbootstrap up", lambda: _up(bed)),
             Contender("parallel ssh, same reading", lambda: bed.ssh.run_all(reading)),
+            Contender(
+                "Python, importing the libraries", lambda: run([sys.executable, "-c", LIBRARIES], cwd=bed.folder)
+            ),
             Contender(f"pyinfra {version['pyinfra']}", lambda: peers.pyinfra(changes=False)),
             Contender(f"ansible-core {version['ansible-core']}", lambda: peers.ansible(changes=False)),
         ),

@@ -1,20 +1,21 @@
 """The page of figures: its tables of what was measured here, written anew."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from benchmarks.contest import Outcome
-from benchmarks.many import COMMANDS, Costs
+from benchmarks.costs import Costs
 from benchmarks.report import columns, digits, times
 
 PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
 
 
-def with_tables(page: str, outcomes: Sequence[Outcome], costs: Sequence[Costs]) -> str:
+def with_tables(page: str, outcomes: Sequence[Outcome], costs: Mapping[str, Sequence[Costs]]) -> str:
     """The page with these figures between its marks. Raises ValueError when a mark is missing."""
-    page = _between(page, "ratios", _ratios(outcomes))
-    return _between(page, "many hosts", _many(costs))
+    for name, found in costs.items():
+        page = _between(page, name, _many(found))
+    return _between(page, "ratios", _ratios(outcomes))
 
 
 def _between(page: str, mark: str, rows: Iterator[Sequence[str]]) -> str:
@@ -43,6 +44,6 @@ def _ratios(outcomes: Sequence[Outcome]) -> Iterator[Sequence[str]]:
 
 
 def _many(costs: Sequence[Costs]) -> Iterator[Sequence[str]]:
-    yield "hosts", *COMMANDS, "memory"
+    yield "hosts", *costs[0].seconds, "memory"
     for one in costs:
         yield f"{one.hosts:,}", *(f"{seconds:.2f} s" for seconds in one.seconds.values()), f"{one.memory:.0f} MiB"

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import cast
 
+from kbootstrap.engine.playbook import Playbook
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
@@ -25,11 +26,11 @@ Exchanges = Mapping[str, Sequence[Exchange]]
 """What was said to each host, in order."""
 
 
-def survey(cluster: Cluster, connections: Mapping[str, Connection]) -> Survey:
-    """What `up` does before it changes anything: both readings, and the plan."""
+def survey(cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook | None = None) -> Survey:
+    """What `up`, or another playbook, does before it changes anything: both readings, and the plan."""
     wanted = {name: preflight_facts(cluster, cluster.host(name)) for name in connections}
     looks = first_look(cluster, connections, wanted)
-    return make_survey(cluster, connections, looks, builtin("up"), Path(), ignore)
+    return make_survey(cluster, connections, looks, playbook or builtin("up"), Path(), ignore)
 
 
 def record(cluster: Cluster, connections: Mapping[str, Connection]) -> Exchanges:

@@ -14,7 +14,7 @@ from rich.table import Table
 
 import kbootstrap
 from benchmarks.contest import Outcome, Spread
-from benchmarks.many import Costs
+from benchmarks.costs import Costs
 from benchmarks.peers import versions
 
 
@@ -68,12 +68,12 @@ def _table(outcome: Outcome) -> Table:
     return table
 
 
-def as_json(around: Surroundings, outcomes: Sequence[Outcome], costs: Sequence[Costs]) -> str:
+def as_json(around: Surroundings, outcomes: Sequence[Outcome], costs: Mapping[str, Sequence[Costs]]) -> str:
     """Every single value, and what is in the tables."""
     value = {
         "surroundings": asdict(around),
         "contests": [_value(outcome) for outcome in outcomes],
-        "many": [asdict(one) for one in costs],
+        **{name: list(map(asdict, found)) for name, found in costs.items()},
     }
     return json.dumps(value, indent=2)
 

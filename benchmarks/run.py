@@ -11,9 +11,10 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
-from benchmarks import fanout, many, micro, noop, up
+from benchmarks import fanout, many, micro, noop, sshd, up
 from benchmarks.bed import made_bed
 from benchmarks.contest import Contest, Outcome, measure
+from benchmarks.costs import table
 from benchmarks.page import PAGE, with_tables
 from benchmarks.peers import Peers
 from benchmarks.reading import record
@@ -35,10 +36,13 @@ class Name(StrEnum):
     FANOUT = "fanout"
     UP = "up"
     MANY = "many"
+    SSHD = "sshd"
 
 
 ROUNDS = {Name.NOOP: 5, Name.MICRO: 7, Name.FANOUT: 5, Name.UP: 3}
 """Of what is compared, unless told otherwise: enough for a median and a span; the more, the shorter a round is."""
+
+BY_SIZE = {Name.MANY: many.measure, Name.SSHD: sshd.measure}
 
 Measure = Callable[[Name, Contest], Outcome]
 Say = Callable[[str], None]
@@ -67,11 +71,11 @@ def main(
     around = surroundings()
     names = set(only or Name)
     outcomes = _outcomes(names, measured, say)
-    costs = many.measure(say) if Name.MANY in names else []
+    costs = {name: by_size(say) for name, by_size in BY_SIZE.items() if name in names}
     console = Console()
     show(around, outcomes, console)
-    if costs:
-        console.print(many.table(costs))
+    for name, found in costs.items():
+        console.print(table(name, found))
     if page:
         PAGE.write_text(with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs), encoding="utf-8")
     if json_ is not None:

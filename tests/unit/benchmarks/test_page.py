@@ -3,19 +3,20 @@
 import pytest
 
 from benchmarks.contest import Contender, Contest, Outcome, nothing
-from benchmarks.many import COMMANDS, Costs
+from benchmarks.costs import Costs
 from benchmarks.page import PAGE, with_tables
+from benchmarks.run import BY_SIZE
 
 OUTCOME = Outcome(
     Contest("up", "bare hosts", (Contender("ours", nothing), Contender("floor", nothing), Contender("other", nothing))),
     {"ours": [3.0, 4.0, 5.0], "floor": [2.0, 2.0, 2.0], "other": [8.0, 8.0, 8.0]},
 )
-COSTS = Costs(1000, dict.fromkeys(COMMANDS, 1.5), 441)
+COSTS = {name: [Costs(1000, {"plan": 1.5}, 441)] for name in BY_SIZE}
 
 
 def test_figures_are_written_between_the_marks() -> None:
     before = PAGE.read_text()
-    page = with_tables(before, [OUTCOME], [COSTS])
+    page = with_tables(before, [OUTCOME], COSTS)
     assert (
         "| bare hosts | 4 s | floor | 2 s | 2 (1.5 .. 2.5) |\n|  |  | other | 8 s | 1/2 (1/2.67 .. 1/1.6) |\n<!--"
         in page
@@ -24,9 +25,9 @@ def test_figures_are_written_between_the_marks() -> None:
     assert [line for line in page.splitlines() if line.startswith("#")] == [
         line for line in before.splitlines() if line.startswith("#")
     ]
-    assert with_tables(page, [OUTCOME], [COSTS]) == page
+    assert with_tables(page, [OUTCOME], COSTS) == page
 
 
 def test_a_page_without_a_place_is_refused() -> None:
     with pytest.raises(ValueError, match="0 places"):
-        with_tables("# Benchmarks\n", [OUTCOME], [COSTS])
+        with_tables("# Benchmarks\n", [OUTCOME], COSTS)

@@ -1,0 +1,178 @@
+"""kubeadm, built from the same Go module, makes a cluster of the same hosts.
+
+kubeadm installs nothing, so the hosts have everything before the clock starts: packages, binaries, a running
+containerd with all images, and the authorities' keys. There is no VIP; the endpoint is the first apiserver. kube-proxy
+and flannel are the services that `up` makes, as their images cannot be built from Go modules alone.
+"""
+
+import json
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+
+from benchmarks.bed import Bed
+from benchmarks.floor import script_of, supply, until_ready
+from benchmarks.reading import survey
+from kbootstrap.artifacts.build import BuildSource
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.image import write_image
+from kbootstrap.artifacts.recipes import Image
+from kbootstrap.artifacts.source import Job, SourceSettings
+from kbootstrap.components.binaries import KUBECTL, KUBELET
+from kbootstrap.components.node.images import IMPORT
+from kbootstrap.engine.playbook import Playbook
+from kbootstrap.events import ignore
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.settings import Endpoint
+from kbootstrap.workflows.hosts.access import opened
+from kbootstrap.workflows.planning.supplies import Supplies, release_of
+
+PHASES = [
+    {"phase": "packages", "components": ["packages"]},
+    {"phase": "tools", "hosts": "control-plane", "components": ["control-plane-binaries"]},
+    {"phase": "before", "components": ["authorities", "host", "node-binaries", "containerd", "images"]},
+    {"phase": "network", "components": ["rbac", "kube-proxy", "flannel"]},
+]
+STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
+TOKEN = "abcdef.0123456789abcdef"
+API = "kubeadm.k8s.io/v1beta4"
+CONFIG = "/etc/kubeadm.yaml"
+NAME_SERVERS = "/etc/kubeadm-resolv.conf"
+
+INSTALL = f"""\
+set -eu
+chmod +x /usr/local/bin/kubeadm
+ln -s {KUBELET.current.parent}/*/kubelet /usr/local/bin/
+if cd {KUBECTL.current.parent}; then
+  ln -s * current
+  ln -s {KUBECTL.program()} /usr/local/bin/
+  mkdir /root/.kube
+  ln -s /etc/kubernetes/admin.conf /root/.kube/config
+fi
+mkdir /etc/kubernetes/manifests
+cat >/etc/systemd/system/kubelet.service <<'END'
+[Service]
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+ExecStart=/usr/local/bin/kubelet --config=/var/lib/kubelet/config.yaml --kubeconfig=/etc/kubernetes/kubelet.conf \\
+  --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf $KUBELET_KUBEADM_ARGS
+Restart=always
+END
+systemctl daemon-reload
+"""
+"""What the packages of kubeadm, kubelet and kubectl would do."""
+
+
+@dataclass
+class Kubeadm:
+    """Prepared anew before every run."""
+
+    bed: Bed
+    _network: Mapping[str, str] = field(default_factory=dict)
+
+    def prepare(self) -> None:
+        """New hosts with everything that kubeadm expects."""
+        self.bed.renew()
+        cluster, ssh = self._cluster, self.bed.ssh
+        with opened(cluster) as connections:
+            found = survey(cluster, connections, Playbook.model_validate({"name": "kubeadm", "phases": PHASES}))
+            supply(cluster, connections, found)
+
+        def scripts(phase: str) -> dict[str, str]:
+            return {task.host: script_of(task.changes) for task in found.plan.tasks_of(phase)}
+
+        ssh.run_all(scripts("tools"))
+        ssh.run_all(scripts("before"))
+        for image in self._images(found.supplies):
+            for host in cluster.control_planes:
+                ssh.send(host.name, image, f"{IMPORT} -")
+        for host in cluster.hosts:
+            ssh.send(host.name, self._program, "cat >/usr/local/bin/kubeadm")
+        ssh.run_all({host.name: INSTALL + _configured(cluster, host) for host in cluster.hosts})
+        self._network = scripts("network")
+
+    def run(self) -> None:
+        """Workers join side by side; control-plane hosts one after another, as etcd takes one new member at a time."""
+        first, *others = self._cluster.control_planes
+        self._kubeadm("init --skip-phases=addon/kube-proxy", first)
+        with ThreadPoolExecutor(len(self.bed.hosts)) as pool:
+            workers = [pool.submit(self._kubeadm, "join", host) for host in self._cluster.hosts if host.is_plain_worker]
+            for host in others:
+                self._kubeadm("join", host)
+        for joined in workers:
+            joined.result()
+        self.bed.ssh.run(first.name, until_ready(self._cluster))
+
+    def _kubeadm(self, command: str, host: Host) -> None:
+        line = f"kubeadm {command} --config={CONFIG} --ignore-preflight-errors=all </dev/null"
+        self.bed.ssh.run(host.name, f"set -e\n{line}\n{self._network[host.name]}")
+
+    @cached_property
+    def _cluster(self) -> Cluster:
+        cluster = self.bed.cluster
+        endpoint = Endpoint(mode="external", address=str(cluster.control_planes[0].address))
+        return replace(cluster, settings=cluster.settings.model_copy(update={"endpoint": endpoint}))
+
+    @cached_property
+    def _program(self) -> Path:
+        kubernetes, work = load_catalogue().projects["kubernetes"], self.bed.folder / "kubeadm"
+        recipe = kubernetes.go.model_copy(update={"commands": {"kubeadm": "k8s.io/kubernetes/cmd/kubeadm"}})
+        project = kubernetes.model_copy(update={"go": recipe})
+        work.mkdir()
+        job = Job("kubeadm", project, str(self._cluster.kubernetes), ("kubeadm",), "amd64")
+        return BuildSource(SourceSettings()).provide(job, work, ignore).files["kubeadm"]
+
+    def _images(self, supplies: Supplies) -> Iterator[Path]:
+        """Of the very binaries that `up` delivers."""
+        for name in STATIC_PODS:
+            binary, file = supplies.artifacts[name], self.bed.folder / f"{name}.tar"
+            image = Image(repository=f"registry.k8s.io/{name}", tag="v{version}", path=f"bin/{name}")
+            write_image(file, binary.path, image.reference(binary.ref.version), image, name=name, arch="amd64")
+            yield file
+
+
+def _configured(cluster: Cluster, host: Host) -> str:
+    """Shell that writes kubeadm's configuration, and a name server for CoreDNS, which does not start without one."""
+    documents = _init(cluster, host) if host == cluster.control_planes[0] else [_join(cluster, host)]
+    text = "\n---\n".join(map(json.dumps, documents))
+    return f"echo nameserver {host.address} >{NAME_SERVERS}\ncat >{CONFIG} <<'END'\n{text}\nEND\n"
+
+
+def _init(cluster: Cluster, host: Host) -> list[dict[str, object]]:
+    """With what the lab's inventory says for hosts that share a machine."""
+    settings, release = cluster.settings, release_of(cluster)
+    return [
+        {"apiVersion": API, "kind": "InitConfiguration", "bootstrapTokens": [{"token": TOKEN}], **_apiserver(host)},
+        {
+            "apiVersion": API,
+            "kind": "ClusterConfiguration",
+            "kubernetesVersion": f"v{cluster.kubernetes}",
+            "controlPlaneEndpoint": cluster.api_server_for(host),
+            "encryptionAlgorithm": "ECDSA-P256",
+            "networking": {"podSubnet": str(settings.network.pods)},
+            "etcd": {"local": {"imageTag": f"v{release.etcd}", **_environment(settings.etcd.environment)}},
+            "apiServer": _environment(settings.kube_apiserver.environment),
+            "dns": {"imageTag": f"v{release.ref('coredns').version}"},
+        },
+        {
+            "apiVersion": "kubelet.config.k8s.io/v1beta1",
+            "kind": "KubeletConfiguration",
+            "resolvConf": NAME_SERVERS,
+            **settings.kubelet.config,
+        },
+    ]
+
+
+def _join(cluster: Cluster, host: Host) -> dict[str, object]:
+    token = {"apiServerEndpoint": cluster.api_server_for(host), "token": TOKEN, "unsafeSkipCAVerification": True}
+    role = {"controlPlane": _apiserver(host)} if host.is_control_plane else {}
+    return {"apiVersion": API, "kind": "JoinConfiguration", "discovery": {"bootstrapToken": token}, **role}
+
+
+def _apiserver(host: Host) -> dict[str, object]:
+    return {"localAPIEndpoint": {"advertiseAddress": str(host.address)}}
+
+
+def _environment(variables: Mapping[str, str]) -> dict[str, object]:
+    return {"extraEnvs": [{"name": name, "value": value} for name, value in variables.items()]}
