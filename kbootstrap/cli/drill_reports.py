@@ -108,7 +108,7 @@ def history(
 
     This machine keeps the results of its runs.
     """
-    from kbootstrap.drills.reports.past import as_value, terminal  # noqa: PLC0415
+    from kbootstrap.drills.reports.trends import as_value, terminal  # noqa: PLC0415
     from kbootstrap.drills.results import kept  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.drills.results.folder import drills_folder  # noqa: PLC0415
     from kbootstrap.drills.results.history import histories  # noqa: PLC0415

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify import asking
+from kbootstrap.verify import queries
 from kbootstrap.verify.everywhere import Everywhere
 
 SHOWN = 200
@@ -54,7 +54,7 @@ class EtcdCluster:
 
 def ask(hosts: Everywhere, cluster: Cluster) -> EtcdCluster:
     """Asks every member on its own host."""
-    etcdctl = f"{asking.etcdctl(cluster)} --write-out=json"
+    etcdctl = f"{queries.etcdctl(cluster)} --write-out=json"
     # The list as the member has it, and what the member says of itself: neither needs a quorum.
     script = f"{etcdctl} member list --consistency=s; echo; echo '{_BOUNDARY}'; {etcdctl} endpoint status"
     lists: dict[str, tuple[Member, ...]] = {}

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from shlex import quote
 
 from kbootstrap.model.settings import Timeouts
-from kbootstrap.verify.asking import ANSWER_SECONDS
+from kbootstrap.verify.queries import ANSWER_SECONDS
 
 TRIED = 5
 """Names; one that is found is enough."""

@@ -13,7 +13,7 @@ from kbootstrap.artifacts.cache import Stored
 from kbootstrap.cli import artifacts, backup, bundle, certs, drill, history, lab, many, preflight, status, up, upgrade
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.timing import Timings, _Span
-from kbootstrap.drills.reports import past, terminal
+from kbootstrap.drills.reports import terminal, trends
 from kbootstrap.drills.results.history import Rates, histories
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.facts.backups import LOCAL, BackupsSeen, Copy, LastRun, Record
@@ -138,7 +138,7 @@ def _certificates(console: Output) -> None:
 
 
 def _drill_history(console: Output) -> None:
-    console.print(past.terminal(histories(suite()), Rates(4)))
+    console.print(trends.terminal(histories(suite()), Rates(4)))
 
 
 def _history(console: Output) -> None:

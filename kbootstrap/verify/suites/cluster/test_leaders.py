@@ -5,9 +5,9 @@ from datetime import UTC, datetime
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.asking import ANSWER_SECONDS
 from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.kube import Kube
+from kbootstrap.verify.queries import ANSWER_SECONDS
 
 PORTS = {"kube-controller-manager": 10257, "kube-scheduler": 10259}
 

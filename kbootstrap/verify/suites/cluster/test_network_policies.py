@@ -1,8 +1,8 @@
 """The add-on network-policies: what enforces them is well. Whether they hold is a test with pods."""
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.asking import status_code
 from kbootstrap.verify.everywhere import Everywhere
+from kbootstrap.verify.queries import status_code
 
 
 def test_nodes(hosts: Everywhere, cluster: Cluster) -> None:

@@ -4,8 +4,8 @@ import pytest
 
 from kbootstrap.model.addons import Chosen, chosen, ingress_controllers
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.asking import status_code
 from kbootstrap.verify.everywhere import Everywhere
+from kbootstrap.verify.queries import status_code
 from kbootstrap.verify.session import JOB
 
 

@@ -6,8 +6,8 @@ from testinfra.host import Host as Remote
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
-from kbootstrap.verify.asking import limit, status_code
 from kbootstrap.verify.layout import Flag
+from kbootstrap.verify.queries import limit, status_code
 from kbootstrap.verify.reading import flags
 
 HEALTH = ("/livez", "/readyz", "/healthz")

@@ -3,8 +3,8 @@
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify.asking import readyz
 from kbootstrap.verify.layout import BALANCED, RealServer, real_servers
+from kbootstrap.verify.queries import readyz
 from kbootstrap.verify.reading import forwarded
 
 TABLE = """\

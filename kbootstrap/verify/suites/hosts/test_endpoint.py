@@ -4,8 +4,8 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify.asking import readyz
 from kbootstrap.verify.layout import has_proxy
+from kbootstrap.verify.queries import readyz
 
 SHOW = """\
 for try in 1 2 3 4 5 6 7 8 9 10; do

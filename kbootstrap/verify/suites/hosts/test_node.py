@@ -8,7 +8,7 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify.asking import status_code
+from kbootstrap.verify.queries import status_code
 from kbootstrap.verify.reading import is_loopback
 
 RUNTIME_SECONDS = 10

@@ -6,10 +6,10 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify import manifests, names
-from kbootstrap.verify.asking import ANSWER_SECONDS
 from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.kube import Kube, Object
 from kbootstrap.verify.probes import Probe, Probed, asked
+from kbootstrap.verify.queries import ANSWER_SECONDS
 from kbootstrap.verify.session import JOB
 from kbootstrap.verify.stage import Pod, Pods, Stage, is_ready, of_each, running_pods, staged
 

@@ -7,9 +7,9 @@ import pytest
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify import manifests, waiting
-from kbootstrap.verify.asking import limit
 from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.kube import Kube
+from kbootstrap.verify.queries import limit
 from kbootstrap.verify.session import JOB
 from kbootstrap.verify.stage import Pod, Pods, Stage, running_pods
 

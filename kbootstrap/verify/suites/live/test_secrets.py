@@ -4,8 +4,8 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify import manifests
-from kbootstrap.verify.asking import etcdctl
 from kbootstrap.verify.everywhere import Everywhere
+from kbootstrap.verify.queries import etcdctl
 from kbootstrap.verify.stage import Stage
 
 ENCRYPTED = "k8s:enc:secretbox:v1:"

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.cli.drill_reports import fault_rates
-from kbootstrap.drills.reports.past import as_value, percent, terminal
+from kbootstrap.drills.reports.trends import as_value, percent, terminal
 from kbootstrap.drills.results.history import (
     INTERVAL,
     YEAR_SECONDS,
