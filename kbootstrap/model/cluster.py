@@ -1,7 +1,7 @@
 """The cluster that an inventory means: every host resolved, every default filled in."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from datetime import datetime
 from enum import StrEnum
 from functools import cached_property
@@ -153,6 +153,10 @@ class Cluster:
     """Certificates that were issued earlier are issued anew; None: only those that run out."""
     inventory: str = field(default="", repr=False, compare=False)
     """The text that it was read from, kept so that it can be kept with backups; no secrets are in it."""
+
+    def __getstate__(self) -> dict[str, object]:
+        """For other processes, without what was looked up: a thread may add to that while this is being pickled."""
+        return {one.name: getattr(self, one.name) for one in fields(self)}
 
     def host(self, name: str) -> Host:
         """The host of that name; raises KeyError."""

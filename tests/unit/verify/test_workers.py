@@ -1,6 +1,8 @@
 """Sessions in processes: they see hosts only through this one, and end when they are told to."""
 
+import io
 import multiprocessing
+import pickle
 import time
 from dataclasses import replace
 from datetime import datetime
@@ -104,3 +106,18 @@ def test_a_session_asks_each_of_a_thousand_hosts() -> None:
     told: list[Outcome] = []
     Crew().run(replace(job("cluster/test_hosts.py"), hosts=tuple(hosts)), hosts, told.append)
     assert [outcome.finding.found for outcome in told if outcome.verdict is not Verdict.PASSED] == ["w777: another"] * 2
+
+
+def test_a_job_is_sent_while_another_thread_asks_the_cluster_for_its_nodes() -> None:
+    """The cluster keeps the answer, and a dictionary that grows cannot be pickled."""
+    sent = replace(job(), cluster=replace(recorded_cluster()))
+
+    class Interrupted(pickle.Pickler):
+        def reducer_override(self, value):
+            if value is sent.cluster.hosts[0]:
+                assert sent.cluster.nodes
+            return NotImplemented
+
+    pipe = io.BytesIO()
+    Interrupted(pipe).dump(sent)
+    assert pickle.loads(pipe.getvalue()) == sent
