@@ -28,7 +28,12 @@ NewInventory = Annotated[
 Json = Annotated[bool, typer.Option("--json", help="Print JSON for machines.")]
 Limit = Annotated[
     list[str] | None,
-    typer.Option("--limit", "-l", metavar="HOST|ROLE", help="Only these hosts or roles (may be given again)."),
+    typer.Option(
+        "--limit",
+        "-l",
+        metavar="HOST|ROLE",
+        help="Only these hosts or roles; '!w7' leaves one out (may be given again).",
+    ),
 ]
 Batch = Annotated[
     str | None, typer.Option("--batch", metavar="N|N%", help="Workers at a time: 3, 20%, or 1,10% to begin with one.")

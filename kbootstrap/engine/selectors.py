@@ -32,12 +32,20 @@ def unknown(wanted: tuple[str, ...] | str, cluster: Cluster) -> list[str]:
 
 
 def limited(cluster: Cluster, limit: Sequence[str]) -> tuple[Host, ...]:
-    """The hosts that `--limit` (names and roles) selects, all when it is empty. Raises InvalidInput."""
-    words = tuple(limit) or ("all",)
-    missing = unknown(words, cluster)
+    """The hosts that `--limit` (names and roles) selects, all when it is empty. Raises InvalidInput.
+
+    Those after a `!` are left out, as with Ansible.
+    """
+    words = tuple(word for word in limit if not word.startswith("!")) or ("all",)
+    without = tuple(word[1:] for word in limit if word.startswith("!"))
+    missing = unknown((*words, *without), cluster)
     if missing:
         raise InvalidInput(
             f"--limit: no host and no role is called {', '.join(missing)}",
             hint=f"hosts: {', '.join(host.name for host in cluster.hosts)}; roles: {', '.join(SELECTORS)}",
         )
-    return tuple(host for host in cluster.hosts if selected(words, cluster, host))
+    wanted = (host for host in cluster.hosts if selected(words, cluster, host))
+    hosts = tuple(host for host in wanted if not selected(without, cluster, host))
+    if without and not hosts:
+        raise InvalidInput(f"--limit: no host is left without {', '.join(without)}", hint="leave fewer hosts out")
+    return hosts

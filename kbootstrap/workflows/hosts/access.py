@@ -54,5 +54,5 @@ def require_all(failures: Mapping[str, KbootstrapError]) -> None:
         raise HostsFailed(
             f"{len(failures)} hosts cannot be reached; nothing was changed",
             list(failures.values()),
-            hint="mend the access to them, or leave them out with --limit",
+            hint="mend the access to them, or leave them out with --limit '!HOST'",
         )

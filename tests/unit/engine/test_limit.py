@@ -1,0 +1,26 @@
+"""Which hosts `--limit` selects."""
+
+import pytest
+
+from kbootstrap.engine.selectors import limited
+from kbootstrap.errors import InvalidInput
+from tests.golden.sites import TOPOLOGIES
+
+
+@pytest.mark.parametrize(
+    ("limit", "hosts"),
+    [
+        ("", "cp1 cp2 cp3 w1"),
+        ("!cp2", "cp1 cp3 w1"),
+        ("!cp2 control-plane", "cp1 cp3"),
+        ("!worker !cp1", "cp2 cp3"),
+    ],
+)
+def test_hosts_and_roles_are_left_out(limit, hosts):
+    assert [host.name for host in limited(TOPOLOGIES["vip"], limit.split())] == hosts.split()
+
+
+@pytest.mark.parametrize(("limit", "said"), [("!w9", "is called w9"), ("w1 !worker", "no host is left")])
+def test_a_mistake_does_not_select_all_hosts(limit, said):
+    with pytest.raises(InvalidInput, match=said):
+        limited(TOPOLOGIES["vip"], limit.split())
