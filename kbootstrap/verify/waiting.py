@@ -7,6 +7,8 @@ from typing import Any, TypeVar
 INTERVAL = 0.2
 POLICIES_SECONDS = 20.0
 """From a pod's start until its NetworkPolicies hold, before the inventory's scale; it takes a second."""
+ELECTION_SECONDS = 20.0
+"""Until another controller-manager or scheduler leads, before the inventory's scale; it takes 16.4 s at most."""
 
 Missing = TypeVar("Missing", bound=Collection[Any])
 

@@ -444,6 +444,19 @@ def test_a_healthy_cluster_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     assert functions(outcomes) - seen == {"api.test_access", "hosts.test_shared_key"}, "never seen to fail"
 
 
+@pytest.fixture(autouse=True)
+def _no_time_for_elections(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(waiting, "ELECTION_SECONDS", 0.0)
+
+
+def test_an_election_that_is_under_way_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = healthy_hosts()
+    broken = hosts["cp1"].broken = [Answer(":10259 .*/metrics", "0\n"), *hosts["cp1"].broken]
+    monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: 0, sleep=lambda _seconds: broken.pop(0)))
+    assert failed_tests(run(monkeypatch, hosts, recorded_kube(), ("cluster/test_leaders.py",))) == set()
+    assert sum(":10259 " in asked for asked in hosts["cp1"].asked) == 2
+
+
 def test_a_leader_may_be_called_otherwise_than_in_the_inventory(monkeypatch: pytest.MonkeyPatch) -> None:
     """A cloud's hosts have names of its own, which leases bear."""
     api = recorded_kube()

@@ -5,11 +5,13 @@ from datetime import UTC, datetime
 import pytest
 
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.verify import waiting
 from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.kube import Kube
 from kbootstrap.verify.queries import ANSWER_SECONDS
 
 PORTS = {"kube-controller-manager": 10257, "kube-scheduler": 10259}
+PAUSE = 2.0
 
 
 @pytest.mark.parametrize("daemon", PORTS)
@@ -21,9 +23,16 @@ def test_leader(api: Kube, hosts: Everywhere, cluster: Cluster, daemon: str) -> 
         f" --server=https://127.0.0.1:{PORTS[daemon]} --insecure-skip-tls-verify get --raw /metrics"
         " | grep --count '^leader_election_master_status{.*} 1$' || :"
     )
-    answers = hosts.run(ask, [host.name for host in cluster.control_planes])
-    leading = [name for name, said in answers.items() if said == "1"]
-    if len(answers) == len(cluster.control_planes):
+    names = [host.name for host in cluster.control_planes]
+    all_reached = all(name in hosts.remotes for name in names)
+    leading: list[str] = []
+
+    def candidates() -> list[str]:
+        leading[:] = [name for name, said in hosts.run(ask, names).items() if said == "1"]
+        return names if all_reached and not leading else []
+
+    waiting.still_missing(candidates, waiting.ELECTION_SECONDS * hosts.scale, PAUSE)
+    if all_reached:
         assert len(leading) == 1, f"it leads on {', '.join(leading) or 'none of them'}"
     lease = api.get(f"/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}")["spec"]
     age = (datetime.now(UTC) - datetime.fromisoformat(lease["renewTime"])).total_seconds()
