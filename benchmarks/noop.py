@@ -25,9 +25,7 @@ def contest(bed: Bed, peers: Peers, exchanges: Exchanges) -> Contest:
         (
             Contender("kbootstrap up", lambda: _up(bed)),
             Contender("parallel ssh, same reading", lambda: bed.ssh.run_all(reading)),
-            Contender(
-                "Python, importing the libraries", lambda: run([sys.executable, "-c", LIBRARIES], cwd=bed.folder)
-            ),
+            Contender("importing the libraries", lambda: run([sys.executable, "-c", LIBRARIES], cwd=bed.folder)),
             Contender(f"pyinfra {version['pyinfra']}", lambda: peers.pyinfra(changes=False)),
             Contender(f"ansible-core {version['ansible-core']}", lambda: peers.ansible(changes=False)),
         ),
