@@ -97,7 +97,7 @@ class Kubeadm:
         first, *others = self._cluster.control_planes
         self._kubeadm("init --skip-phases=addon/kube-proxy", first)
         with ThreadPoolExecutor(len(self.bed.hosts)) as pool:
-            workers = [pool.submit(self._kubeadm, "join", host) for host in self._cluster.hosts if host.is_plain_worker]
+            workers = [pool.submit(self._kubeadm, "join", host) for host in self._cluster.hosts if host.is_only_worker]
             for host in others:
                 self._kubeadm("join", host)
         for joined in workers:

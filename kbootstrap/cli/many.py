@@ -10,28 +10,17 @@ from rich.markup import escape
 
 from kbootstrap.cli.marks import BAD, GOOD, UNKNOWN
 from kbootstrap.cli.words import counted
+from kbootstrap.grouping import MOST_LINES, grouped, named
 
 if TYPE_CHECKING:
     from kbootstrap.facts.nodes import NodeState
     from kbootstrap.workflows.status.diagnosis import Trouble
     from kbootstrap.workflows.status.status import Status
 
-MOST_LINES = 20
-"""Hosts that have a line each: with all other lines of a healthy cluster they fit a screen of 40."""
-NAMED = 10
-"""Hosts that are named together."""
-
 
 def are_many(found: "Status") -> bool:
     """Whether a line for each host would be too long to read."""
     return len(found.hosts) > MOST_LINES
-
-
-def named(hosts: Iterable[str]) -> str:
-    """The first names, and how many more there are."""
-    names = list(hosts)
-    more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
-    return ", ".join(names[:NAMED]) + more
 
 
 def node_state(found: "Status", node: "NodeState") -> tuple[str, str]:
@@ -61,10 +50,7 @@ def nodes(found: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
 
 def unreachable(found: "Status") -> Iterator[str]:
     """A line for each reason."""
-    hosts: dict[str, list[str]] = {}
-    for host, unread in found.unreachable.items():
-        hosts.setdefault(unread.why, []).append(host)
-    for why, names in hosts.items():
+    for why, names in grouped(found.unreachable, lambda host: found.unreachable[host].why).items():
         yield f"{BAD} {escape(named(names))}: {escape(why)}"
 
 

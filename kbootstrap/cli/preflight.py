@@ -13,6 +13,7 @@ from kbootstrap.cli.console import watching
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.words import counted
 from kbootstrap.errors import PreflightFailed
+from kbootstrap.grouping import MOST_LINES, grouped, named
 from kbootstrap.table import Cell, Column, Table
 
 if TYPE_CHECKING:
@@ -45,7 +46,8 @@ def preflight(
 
 
 def show(report: "Report", console: Output, *, wide: bool = False) -> None:
-    """Prints a row for each host, and what was found."""
+    """Prints a row for each host, and what was found. Many hosts that are alike share a row, unless it is `wide`."""
+    brief = len(report.hosts) > MOST_LINES and not wide
     table = Table(
         "host",
         "found",
@@ -55,10 +57,12 @@ def show(report: "Report", console: Output, *, wide: bool = False) -> None:
         Column("memory", drop=2, right=True),
         wide=wide,
     )
-    for host in report.hosts:
-        table.row(host.host, _verdict(host), *_machine(host))
+    for first, *alike in grouped(
+        report.hosts, lambda one: (_verdict(one), _machine(one)) if brief else one.host
+    ).values():
+        table.row(f"{first.host} and {len(alike)} more" if alike else first.host, _verdict(first), *_machine(first))
     console.print(table)
-    _print_findings(report, console)
+    _print_findings(report, console, brief=brief)
 
 
 def _verdict(host: "Inspected") -> Cell:
@@ -77,14 +81,13 @@ def _machine(host: "Inspected") -> tuple[str, str, str, str]:
     return f"{identity.os} {identity.os_version}", identity.kernel, str(identity.cpus), memory
 
 
-def _print_findings(report: "Report", console: Output) -> None:
+def _print_findings(report: "Report", console: Output, *, brief: bool) -> None:
     """What is the same on several hosts is said once."""
-    groups: dict[tuple[bool, str, str], list[str]] = {}
-    for finding in (finding for host in report.hosts for finding in host.findings):
-        groups.setdefault(_group(finding), []).append(finding.host)
-    for (passes, message, hint), hosts in sorted(groups.items(), key=lambda group: group[0][0]):
+    groups = grouped((finding for host in report.hosts for finding in host.findings), _group)
+    for (passes, message, hint), same in sorted(groups.items(), key=lambda group: group[0][0]):
+        hosts = [finding.host for finding in same]
         mark = "[yellow]![/]" if passes else "[red]✗[/]"
-        line = f"{mark} [bold]{escape(', '.join(hosts))}[/]: {escape(message)}"
+        line = f"{mark} [bold]{escape(named(hosts) if brief else ', '.join(hosts))}[/]: {escape(message)}"
         console.print(line)
         console.print(f"    [dim]{escape(hint)}[/]")
     verdict = "not fit" if report.errors else "fit"

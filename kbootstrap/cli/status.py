@@ -19,6 +19,7 @@ from kbootstrap.cli.marks import BAD, GOOD, UNKNOWN
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.words import age, counted
 from kbootstrap.errors import CheckFailed
+from kbootstrap.grouping import named
 from kbootstrap.model.addons import is_service
 
 if TYPE_CHECKING:
@@ -148,7 +149,7 @@ def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:
         told = f"{one.host} forwards {one.address} ({how}) to {servers or 'nobody'}"
         yield f"{GOOD if servers else BAD} {escape(told)}"
     for server in found.passed_over:
-        proxies = many.named(server.hosts) if brief else ", ".join(server.hosts)
+        proxies = named(server.hosts) if brief else ", ".join(server.hosts)
         told = f"apiserver {server.server} is {server.state} for the proxies of {proxies}: {server.reason}"
         yield f"{UNKNOWN} {escape(told)}"
 
@@ -171,9 +172,9 @@ def _control_plane(found: "Status", *, brief: bool) -> Iterator[str]:
     """Where it is `brief`, those that are well and do not lead are counted."""
     for unit in dict.fromkeys(part.unit for part in found.parts):
         parts = [part for part in found.parts if part.unit == unit]
-        named = [part for part in parts if not brief or part.leads or _mark(part) != GOOD]
-        others = [f"{GOOD} {counted(len(parts) - len(named), 'host')}"] if len(named) < len(parts) else []
-        yield f"{escape(unit.removesuffix('.service')):<24} {'  '.join((*others, *map(_part, named)))}"
+        shown = [part for part in parts if not brief or part.leads or _mark(part) != GOOD]
+        others = [f"{GOOD} {counted(len(parts) - len(shown), 'host')}"] if len(shown) < len(parts) else []
+        yield f"{escape(unit.removesuffix('.service')):<24} {'  '.join((*others, *map(_part, shown)))}"
 
 
 def _part(part: "Part") -> str:

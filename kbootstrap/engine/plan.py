@@ -11,6 +11,7 @@ from typing import Any
 
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.grouping import grouped
 from kbootstrap.steps.step import Change, Serving, Step
 
 HostSteps = Mapping[str, Sequence[Step]]
@@ -89,18 +90,11 @@ class Plan:
 
     @cached_property
     def _by_phase(self) -> Mapping[str, Sequence[Task]]:
-        return _grouped(self.tasks, attrgetter("phase"))
+        return grouped(self.tasks, attrgetter("phase"))
 
     @cached_property
     def _by_host(self) -> Mapping[str, Sequence[Task]]:
-        return _grouped(self.tasks, attrgetter("host"))
-
-
-def _grouped(tasks: Sequence[Task], key: Callable[[Task], str]) -> Mapping[str, Sequence[Task]]:
-    found: dict[str, list[Task]] = {}
-    for task in tasks:
-        found.setdefault(key(task), []).append(task)
-    return found
+        return grouped(self.tasks, attrgetter("host"))
 
 
 def host_steps(playbook: Playbook, steps: Callable[[Phase], Sequence[Step] | None]) -> HostSteps:

@@ -132,7 +132,7 @@ class Host:
         return Role.WORKER in self.roles
 
     @property
-    def is_plain_worker(self) -> bool:
+    def is_only_worker(self) -> bool:
         """Whether it runs applications, and nothing that other hosts need."""
         return self.roles == {Role.WORKER}
 
@@ -169,7 +169,7 @@ class Cluster:
         """
         start, total = self._places[host.name], len(self.hosts)
         following = (self.hosts[(start + step) % total] for step in range(1, total))
-        workers = islice((other for other in following if other.is_plain_worker), TRIED_WORKERS)
+        workers = islice((other for other in following if other.is_only_worker), TRIED_WORKERS)
         needed = (*self.control_planes, *self.etcd_members, *self.load_balancers)
         names = {other.name for other in (*workers, *needed)} - {host.name}
         return tuple(map(self.host, sorted(names, key=lambda name: (self._places[name] - start) % total)))

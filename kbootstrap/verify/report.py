@@ -1,11 +1,12 @@
 """What a verification found, as values: one outcome per test and subject."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from enum import StrEnum
 from operator import attrgetter
 
 from kbootstrap.errors import KbootstrapError
+from kbootstrap.grouping import grouped
 
 CLUSTER = "cluster"
 """The subject of what concerns all hosts together."""
@@ -87,7 +88,7 @@ class Report:
     @property
     def by_subject(self) -> dict[str, list[Outcome]]:
         """The outcomes, grouped; subjects are in the order in which they appear."""
-        return _grouped(self.outcomes, attrgetter("subject"))
+        return grouped(self.outcomes, attrgetter("subject"))
 
     def count(self, verdict: Verdict) -> int:
         return sum(outcome.verdict is verdict for outcome in self.outcomes)
@@ -112,11 +113,4 @@ def failed(subject: str, suite: str, title: str, finding: Finding) -> Outcome:
 
 def by_suite(outcomes: Sequence[Outcome]) -> dict[str, list[Outcome]]:
     """A subject's outcomes, grouped."""
-    return _grouped(outcomes, attrgetter("suite"))
-
-
-def _grouped(outcomes: Sequence[Outcome], key: Callable[[Outcome], str]) -> dict[str, list[Outcome]]:
-    groups: dict[str, list[Outcome]] = {}
-    for outcome in outcomes:
-        groups.setdefault(key(outcome), []).append(outcome)
-    return groups
+    return grouped(outcomes, attrgetter("suite"))

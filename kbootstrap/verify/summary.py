@@ -4,33 +4,34 @@ from collections.abc import Iterator, Sequence
 
 from rich.markup import escape
 
+from kbootstrap.grouping import MOST_LINES, grouped, named
 from kbootstrap.verify.report import CLUSTER, LIVE, Outcome, Report, Verdict, by_suite
 
 SHOWN_OUTPUT_LINES = 8
-SHOWN_WELL_HOSTS = 20
-"""More than these are counted, so that the hosts with failures can be seen."""
 
 _MARKS = {Verdict.PASSED: "[green]✓[/]", Verdict.FAILED: "[red]✗[/]", Verdict.SKIPPED: "[dim]-[/]"}
 
 
 def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
-    """The report; with `verbose` every test by its name."""
+    """The report; with `verbose` every test by its name. Without it, many hosts that are alike are told together."""
     subjects = report.by_subject
+    brief = len(subjects.keys() - {CLUSTER, LIVE}) > MOST_LINES and not verbose
     well = [name for name, its in subjects.items() if name not in (CLUSTER, LIVE) and _worst(its) is Verdict.PASSED]
-    if len(well) > SHOWN_WELL_HOSTS and not verbose:
+    if brief and len(well) > 1:
         yield f"{_MARKS[Verdict.PASSED]} [bold]{len(well)} hosts[/] pass all their tests"
         for name in well:
             del subjects[name]
     width = max(map(len, subjects), default=0)
-    for subject, outcomes in subjects.items():
-        mark = _MARKS[_worst(outcomes)]
-        suites = "  ".join(_suite(suite, tests) for suite, tests in by_suite(outcomes).items())
-        yield f"{mark} [bold]{escape(subject):<{width}}[/]  {suites}"
+    for names in grouped(subjects, lambda name: _suites(subjects[name]) if brief else name).values():
+        outcomes = subjects[names[0]]
+        yield f"{_MARKS[_worst(outcomes)]} [bold]{escape(named(names)):<{width}}[/]  {_suites(outcomes)}"
         if verbose:
             yield from (_line(outcome) for outcome in outcomes)
-    for outcome in report.failures:
+    for first, *others in grouped(report.failures, lambda one: (one.suite, one.title) if brief else id(one)).values():
         yield ""
-        yield from _explained(outcome)
+        yield from _explained(first)
+        if others:
+            yield f"    [dim]{'also on:':<10}[/] {escape(named(other.subject for other in others))}"
     yield ""
     yield from (f"[dim]{escape(text)}[/]" for text in report.left_out)
     yield _verdict(report)
@@ -38,6 +39,10 @@ def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
 
 def _worst(outcomes: Sequence[Outcome]) -> Verdict:
     return next((v for v in (Verdict.FAILED, Verdict.PASSED) if any(o.verdict is v for o in outcomes)), Verdict.SKIPPED)
+
+
+def _suites(outcomes: Sequence[Outcome]) -> str:
+    return "  ".join(_suite(suite, tests) for suite, tests in by_suite(outcomes).items())
 
 
 def _suite(suite: str, outcomes: Sequence[Outcome]) -> str:

@@ -178,6 +178,13 @@ def _preflight(console: Output) -> None:
     preflight.show(long(Report(found, 3.2)), console)
 
 
+def _preflight_of_many(console: Output) -> None:
+    identity = looks.identity(looks.cluster().hosts[0])
+    swap = ("resources", "swap is on, and the kubelet does not start", "swapoff --all")
+    found = (Inspected(f"w{n}", identity, (Finding(f"w{n}", *swap),) if n > 900 else ()) for n in range(1, 1001))
+    preflight.show(long(Report(tuple(found), 32.0)), console)
+
+
 def _status(console: Output) -> None:
     found = long(test_status.status(unreachable=("cp3",)))
     status.show_status(found, console, long(suite()))
@@ -237,6 +244,7 @@ SCREENS: Mapping[str, Callable[[Output], None]] = {
     "lab-status": _lab,
     "plan": _plan,
     "preflight": _preflight,
+    "preflight-many": _preflight_of_many,
     "status": _status,
     "status-many": _status_of_many,
     "up": _timings,

@@ -149,9 +149,10 @@ def connected(cluster: Cluster, limit: Sequence[str] = ()) -> Iterator[dict[str,
     etcd, which knows its members, and of the load balancers, which must be told when an apiserver goes.
     """
     wanted = {host.name for host in limited(cluster, limit)}
-    asked = [host for host in cluster.hosts if host.name in wanted or not host.is_plain_worker]
+    asked = [host for host in cluster.hosts if host.name in wanted or not host.is_only_worker]
     with reached(cluster, asked) as (connections, failures):
-        require_all({name: failure for name, failure in failures.items() if name in wanted})
+        missing = {name: failure for name, failure in failures.items() if name in wanted}
+        require_all(missing, "mend the access to them; `plan` and `up` leave a host out with --limit '!HOST'")
         yield connections
 
 

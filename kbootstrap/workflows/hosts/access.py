@@ -46,7 +46,7 @@ def reached(
             connection.close()
 
 
-def require_all(failures: Mapping[str, KbootstrapError]) -> None:
+def require_all(failures: Mapping[str, KbootstrapError], hint: str = "mend the access to them") -> None:
     """Raises the failures, if there are any."""
     if len(failures) == 1:
         raise next(iter(failures.values()))
@@ -54,5 +54,5 @@ def require_all(failures: Mapping[str, KbootstrapError]) -> None:
         raise HostsFailed(
             f"{len(failures)} hosts cannot be reached; nothing was changed",
             list(failures.values()),
-            hint="mend the access to them, or leave them out with --limit '!HOST'",
+            hint=hint,
         )

@@ -158,7 +158,7 @@ def judge(
         left_out={
             name: str(failure)
             for name, failure in failures.items()
-            if name not in order.names and cluster.host(name).is_plain_worker
+            if name not in order.names and cluster.host(name).is_only_worker
         },
     )
 
@@ -256,7 +256,7 @@ def _others(
     cluster: Cluster, status: Status, failures: Mapping[str, KbootstrapError], order: Order
 ) -> Iterator[Problem]:
     """Everybody else whom the cluster depends on is well; workers are not asked for that, nor nodes without a host."""
-    workers = {host.name for host in cluster.hosts if host.is_plain_worker}
+    workers = {host.name for host in cluster.hosts if host.is_only_worker}
     spared = workers | {*order.names} | _nodes(status) - {host.name for host in cluster.hosts}
     for trouble in degraded(status, cluster.settings):
         if trouble.where not in spared:

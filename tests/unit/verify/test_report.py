@@ -140,3 +140,12 @@ def test_of_many_hosts_only_those_with_failures_are_named() -> None:
         "- live  network -",
     ]
     assert "w998" in rendered(report, verbose=True)
+
+
+def test_a_test_that_fails_on_many_hosts_is_explained_once() -> None:
+    report = Report("demo", tuple(replace(FAILED, subject=f"w{n}") for n in range(200)), 3.0)
+    text = rendered(report)
+    assert text.splitlines()[0] == "✗ w0, w1, w2, w3, w4, w5, w6, w7, w8, w9 and 190 more  sockets 1 of 1 failed"
+    assert text.count("ss --listening") == 1
+    assert "also on:   w1, w2, w3, w4, w5, w6, w7, w8, w9, w10 and 189 more" in text
+    assert rendered(report, verbose=True).count("ss --listening") == 200
