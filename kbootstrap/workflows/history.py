@@ -16,6 +16,7 @@ from kbootstrap.workflows.hosts.parallel import on_all
 
 LINES_READ = 2_000
 """Of each host's journal, the newest: two for each run."""
+READ_SECONDS = 30
 
 Outcome = Literal["ok", "failed", "interrupted", "cut short"]
 
@@ -56,13 +57,20 @@ class History:
 
 def read_history(cluster: Cluster) -> History:
     """The journals of all hosts that can be reached, merged."""
+    lines: dict[str, None] = {}  # each once: most are the same on all hosts
     with reached(cluster) as (connections, failures):
-        entries = on_all(connections, lambda _, connection: _journal(connection))
-    return History(merge(entry for found in entries.values() for entry in found), failures)
 
+        def read(name: str, connection: Connection) -> None:
+            try:
+                said = connection.run(f"tail -n {LINES_READ} {HOST_JOURNAL} 2>/dev/null || true", timeout=seconds)
+            except KbootstrapError as error:
+                failures[name] = error
+            else:
+                lines.update(dict.fromkeys(said.text.splitlines()))
 
-def _journal(connection: Connection) -> list[Entry]:
-    return parse_entries(connection.run(f"tail -n {LINES_READ} {HOST_JOURNAL} 2>/dev/null || true").text)
+        seconds = cluster.settings.timeouts.scaled(READ_SECONDS)
+        on_all(connections, read)
+    return History(merge(parse_entries("\n".join(lines))), failures)
 
 
 def merge(entries: Iterable[Entry]) -> tuple[PastRun, ...]:

@@ -1,14 +1,20 @@
 """History from several hosts' journals, and locks."""
 
-from dataclasses import replace
+import json
+import re
+from contextlib import nullcontext
+from dataclasses import asdict, replace
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.engine.journal import Entry
 from kbootstrap.engine.lock import NOTE, UNLOCK
+from kbootstrap.errors import CommandFailed
+from kbootstrap.workflows import history
 from kbootstrap.workflows.history import lock_owners, merge, release
 from tests.fakes import FakeConnection
+from tests.unit.workflows import looks
 
 BEGAN = Entry("r1", "2026-11-21T03:46:41+00:00", "root@vm", "up", "started", 650)
 ENDED = replace(BEGAN, at="2026-11-21T03:47:20+00:00", outcome="ok", seconds=39.0)
@@ -48,3 +54,12 @@ def test_every_host_is_unlocked() -> None:
     for name, host in hosts.items():
         host.expect(UNLOCK, "released: {}" if name == "cp1" else "not locked")
     assert release(hosts) == {"cp1": "released: {}", "cp2": "not locked"}
+
+
+def test_a_host_that_hangs_after_the_login_is_named_beside_the_runs(monkeypatch) -> None:
+    hosts = {name: FakeConnection(name) for name in ("cp1", "w1")}
+    hosts["cp1"].expect(re.compile("tail .*"), error=CommandFailed("did not end"))
+    hosts["w1"].expect(re.compile("tail .*"), json.dumps(asdict(ENDED)))
+    monkeypatch.setattr(history, "reached", lambda _: nullcontext((hosts, {})))
+    found = history.read_history(looks.cluster())
+    assert ([run.run for run in found.runs], list(found.unread)) == (["r1"], ["cp1"])
