@@ -9,7 +9,7 @@ connection, with all its other commands and tunnels. Seen within minutes on a bu
 import threading
 from typing import Any, ClassVar
 
-from paramiko import Channel, Message, Transport
+from paramiko import Channel, Message, SSHException, Transport
 from paramiko.common import MSG_CHANNEL_CLOSE, cMSG_CHANNEL_REQUEST
 
 REKEY_BYTES = 2**36
@@ -18,6 +18,10 @@ REKEY_BYTES = 2**36
 While paramiko renegotiates keys, a channel that is closed by the server makes it wait for itself for 30 s and then
 drop the connection: not to happen in the middle of delivering artifacts.
 """
+
+
+class Silent(SSHException):
+    """sshd does not answer a request, though its host's kernel keeps the connection alive."""
 
 
 class OrderedChannel(Channel):
@@ -30,6 +34,13 @@ class OrderedChannel(Channel):
         with self.order:
             sent: int = super()._send(data, message)  # type: ignore[misc]
             return sent
+
+    def _wait_for_event(self) -> None:
+        """paramiko waits without a deadline for the answer to a request, such as the start of a command."""
+        private: Any = self
+        if not self.event.wait(private.transport.channel_timeout):
+            raise Silent("no answer to a request")
+        super()._wait_for_event()  # type: ignore[misc]
 
     def shutdown(self, how: int) -> None:
         with self.order:
@@ -100,4 +111,9 @@ class OrderedTransport(Transport):
         self.packetizer.REKEY_BYTES = REKEY_BYTES
 
     def open_channel(self, *args: Any, **options: Any) -> OrderedChannel:  # noqa: ANN401 - paramiko's
-        return ordered(super().open_channel(*args, **options))
+        try:
+            return ordered(super().open_channel(*args, **options))
+        except SSHException as error:
+            if str(error).startswith("Timeout"):
+                raise Silent(str(error)) from error
+            raise

@@ -136,7 +136,7 @@ class Dialer:
                 "sock": proxy,
                 "banner_timeout": limits.banner,
                 "auth_timeout": limits.auth,
-                "channel_timeout": limits.channel,
+                "channel_timeout": limits.channel * max(1.0, limits.scale),
                 "auth_strategy": Login(target, self._key),
                 "transport_factory": functools.partial(_transport, target.identity, limits),
             },

@@ -12,7 +12,7 @@ from paramiko import Channel, SSHException, Transport
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.transport.capture import Capture, Lines
-from kbootstrap.transport.channel import OrderedChannel
+from kbootstrap.transport.channel import OrderedChannel, Silent
 from kbootstrap.transport.mark import Mark, Marked
 from kbootstrap.transport.shell import ENDING_SECONDS, PROMPT, Invocation
 
@@ -92,6 +92,11 @@ def _lost_connection() -> Iterator[None]:
     """Turns what paramiko raises into Unreachable."""
     try:
         yield
+    except Silent as error:
+        raise Unreachable(
+            "its sshd no longer answers",
+            hint="a host that is out of memory, or whose disk hangs, does that: see its console",
+        ) from error
     except _SessionRefused as error:
         raise Unreachable(
             f"its sshd refuses another session: {error}",
@@ -130,7 +135,7 @@ def _session(transport: Transport) -> OrderedChannel:
         channel = transport.open_session()
     except SSHException as error:
         # Not always a ChannelException: of two refusals at once, paramiko knows the reason of one.
-        if transport.is_active():
+        if transport.is_active() and not isinstance(error, Silent):
             raise _SessionRefused(str(error)) from error
         raise
     assert isinstance(channel, OrderedChannel)  # noqa: S101 - for mypy

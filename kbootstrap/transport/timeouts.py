@@ -16,7 +16,7 @@ class Timeouts:
     auth: float = 30.0
     """For each key that is offered."""
     channel: float = 15.0
-    """For a channel within the connection: a command to start, a tunnel to open."""
+    """For a channel within the connection: a command to start, a tunnel to open. A `scale` above 1 counts."""
     keepalive: float = 10.0
     """Between signs of life on an idle connection."""
     silence: float = 20.0

@@ -18,6 +18,7 @@ from kbootstrap.transport import capture, process, shell
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.session import SshConnection
 from kbootstrap.transport.ssh import connect, connect_all
+from kbootstrap.transport.timeouts import Timeouts
 from tests.unit.transport.conftest import Server
 
 EVERY_BYTE = bytes(range(256)) * 40
@@ -354,3 +355,23 @@ def test_a_closed_connection_refuses_and_closes_again(server: Server) -> None:
     connection.close()
     with pytest.raises(Unreachable, match="closed"):
         connection.run("true")
+
+
+@pytest.mark.parametrize("after_open", [False, True])
+def test_an_sshd_that_freezes_is_given_up(server: Server, monkeypatch: pytest.MonkeyPatch, after_open: bool) -> None:
+    connection = connect(server.host(), timeouts=Timeouts(channel=3))
+    sshd = int(connection.run("echo $PPID").text)
+    session = process._session
+
+    def freezing(transport):
+        channel = session(transport) if after_open else None
+        os.kill(sshd, signal.SIGSTOP)
+        return channel or session(transport)
+
+    monkeypatch.setattr(process, "_session", freezing)
+    try:
+        with pytest.raises(Unreachable, match="cp1: its sshd no longer answers"):
+            connection.run("true")
+    finally:
+        os.kill(sshd, signal.SIGCONT)
+        connection.close()
