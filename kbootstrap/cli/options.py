@@ -42,6 +42,9 @@ Force = Annotated[bool, typer.Option("--force", help="Also delete pods that noth
 DeleteEmptydirData = Annotated[
     bool, typer.Option("--delete-emptydir-data", help="Also move pods with an emptyDir: its data are deleted.")
 ]
+AllPairs = Annotated[
+    bool, typer.Option("--all-pairs", help="Try the network between all hosts, also with more than 30 workers.")
+]
 Wide = Annotated[bool, typer.Option("--wide", help="Show all columns, also where they do not fit.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
 Unasked = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command never asks.")]

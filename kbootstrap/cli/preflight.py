@@ -1,7 +1,7 @@
 """`preflight`."""
 
 import json
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
 import typer
@@ -27,7 +27,10 @@ def register(app: typer.Typer) -> None:
 
 
 def preflight(
-    inventory: options.Inventory = options.DEFAULT_INVENTORY, wide: options.Wide = False, json_: options.Json = False
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    wide: options.Wide = False,
+    all_pairs: options.AllPairs = False,
+    json_: options.Json = False,
 ) -> int:
     """Tells whether the hosts are fit for a cluster.
 
@@ -35,7 +38,7 @@ def preflight(
     """
     from kbootstrap.workflows.preflight.inspection import deep_preflight  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = options.load(inventory)
+    cluster = replace(options.load(inventory), all_pairs=all_pairs)
     with watching(Output(stderr=True), f"preflight {cluster.name}") as emit:
         report = deep_preflight(cluster, emit)
     if json_:

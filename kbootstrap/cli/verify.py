@@ -1,6 +1,7 @@
 """`verify`."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -30,6 +31,7 @@ def verify(
     live_only: Annotated[bool, typer.Option("--live-only", help="Only what is done with pods of our own.")] = False,
     minimum_days: Annotated[int, typer.Option(min=0, help="Certificates must still be valid for as many days.")] = 14,
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every test.")] = False,
+    all_pairs: options.AllPairs = False,
     json_: options.Json = False,
 ) -> int:
     """Proves that hosts and cluster are what the inventory says."""
@@ -37,7 +39,7 @@ def verify(
     from kbootstrap.verify.junit import junit as as_junit  # noqa: PLC0415
 
     verification.prepare()
-    cluster = options.load(inventory)
+    cluster = replace(options.load(inventory), all_pairs=all_pairs)
     scope = verification.scope(
         cluster, tuple(limit or ()), hosts=not live_only, live=not hosts_only, minimum_days=minimum_days
     )

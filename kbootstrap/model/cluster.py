@@ -1,7 +1,7 @@
 """The cluster that an inventory means: every host resolved, every default filled in."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from datetime import datetime
 from enum import StrEnum
 from functools import cached_property
@@ -153,6 +153,8 @@ class Cluster:
     """Certificates that were issued earlier are issued anew; None: only those that run out."""
     inventory: str = field(default="", repr=False, compare=False)
     """The text that it was read from, kept so that it can be kept with backups; no secrets are in it."""
+    all_pairs: bool = field(default=False, compare=False)
+    """Whether checks try all hosts from each, however many there are."""
 
     def __getstate__(self) -> dict[str, object]:
         """For other processes, without what was looked up: a thread may add to that while this is being pickled."""
@@ -169,10 +171,17 @@ class Cluster:
         """
         start, total = self._places[host.name], len(self.hosts)
         following = (self.hosts[(start + step) % total] for step in range(1, total))
-        workers = islice((other for other in following if other.is_only_worker), TRIED_WORKERS)
+        workers = islice(
+            (other for other in following if other.is_only_worker), None if self.all_pairs else TRIED_WORKERS
+        )
         needed = (*self.control_planes, *self.etcd_members, *self.load_balancers)
         names = {other.name for other in (*workers, *needed)} - {host.name}
         return tuple(map(self.host, sorted(names, key=lambda name: (self._places[name] - start) % total)))
+
+    def around(self, host: Host) -> "Cluster":
+        """With only the host and its peers: what checks of one host need, of a size that does not grow."""
+        hosts = sorted((host, *self.peers(host)), key=lambda one: self._places[one.name])
+        return replace(self, hosts=tuple(hosts), inventory="")
 
     @cached_property
     def _places(self) -> Mapping[str, int]:

@@ -58,20 +58,27 @@ class _Failure:
         return kind(self.message, host=self.host, command=self.command, output=self.output, hint=self.hint)
 
 
-def lend(connections: Mapping[str, Connection], pipe: Pipe) -> None:
-    """Runs what is asked for through the pipe on the host's connection, until the other end is closed."""
+def lend(connections: Mapping[str, Connection], pipe: Pipe, lost: dict[str, Unreachable]) -> None:
+    """Runs what is asked for through the pipe on the host's connection, until the other end is closed.
+
+    A host that is `lost` once is not asked again: every test would wait for it anew.
+    """
     with pipe, suppress(EOFError, OSError):
         while True:
             call: _Call = pipe.recv()
-            pipe.send(_answer(connections[call.host], call))
+            pipe.send(_answer(connections[call.host], call, lost))
 
 
-def _answer(connection: Connection, call: _Call) -> Result | _Failure:
+def _answer(connection: Connection, call: _Call, lost: dict[str, Unreachable]) -> Result | _Failure:
+    if call.host in lost:
+        return _Failure.of(lost[call.host])
     try:
         if call.script:
             return connection.run_script(call.text, timeout=call.timeout)
         return connection.run(call.text, timeout=call.timeout)
     except KbootstrapError as error:
+        if isinstance(error, Unreachable):
+            lost[call.host] = error
         return _Failure.of(error)
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.verify.backend import Log
 from kbootstrap.verify.report import Finding, Outcome, Verdict, failed
 
@@ -40,6 +40,8 @@ class Narrator:
     _compared: tuple[str, object, object] | None = None
     _told: list[BaseException] = field(default_factory=list)
     """What went wrong before tests could begin: pytest says the same again for every test that needs the same."""
+    _is_lost: bool = False
+    """Whether a test has said that the subject, a host, no longer answers."""
 
     @pytest.hookimpl(trylast=True)
     def pytest_configure(self, config: pytest.Config) -> None:
@@ -87,6 +89,10 @@ class Narrator:
     def _judged(self, verdict: Verdict, error: BaseException, *, in_setup: bool) -> tuple[Verdict, Finding]:
         if any(error is told for told in self._told):
             return Verdict.SKIPPED, Finding("what it needs is not there; a test before says so")
+        if isinstance(error, Unreachable) and error.host == self.subject:
+            if self._is_lost:
+                return Verdict.SKIPPED, Finding("the host no longer answers; a test before says so")
+            self._is_lost = True
         if in_setup and verdict is Verdict.FAILED:
             self._told.append(error)
         return verdict, self._finding(error)

@@ -61,6 +61,7 @@ def _arguments(job: Job) -> list[str]:
         "--disable-plugin-autoload",
         "--import-mode=importlib",
         "--capture=no",
+        "--tb=native",  # nobody reads tracebacks, and pytest's own take long to make
         f"--config-file={os.devnull}",
         f"--rootdir={SUITES}",
         f"--confcutdir={SUITES}",

@@ -16,6 +16,9 @@ GONE_SECONDS = 30.0
 PODS_SECONDS = 60.0
 """Both before the inventory's scale."""
 
+NODES_IN_TIME = 200
+"""Both are for so many nodes, and grow with more: a controller makes 20 requests a second (--kube-api-qps)."""
+
 AT_ONCE = 16
 
 NAMESPACES = "/api/v1/namespaces"
@@ -45,6 +48,11 @@ class Stage:
     namespace: str
     cluster_ip: str
     node_port: int
+
+
+def slowed(value: float, nodes: int) -> float:
+    """A time, or its scale, for as many nodes that each get a pod or lose one."""
+    return value * max(1.0, nodes / NODES_IN_TIME)
 
 
 @contextmanager
@@ -121,7 +129,7 @@ def of_each(pods: Pods, ask: Callable[[Pod], str]) -> dict[str, str]:
 
 def running_pods(api: Kube, namespace: str, nodes: Collection[str], scale: float, app: str = manifests.APP) -> Pods:
     """Waits until the pod of every node is ready, or the deadline; not for nodes that are not ready themselves."""
-    deadline = time.monotonic() + PODS_SECONDS * scale
+    deadline = time.monotonic() + PODS_SECONDS * slowed(scale, len(nodes))
     hopeless = {node["metadata"]["name"] for node in api.items(NODES) if not is_ready(node)}
     while True:
         found = api.items(f"{NAMESPACES}/{namespace}/pods", labelSelector=f"app={app}")
@@ -132,7 +140,7 @@ def running_pods(api: Kube, namespace: str, nodes: Collection[str], scale: float
         missing = [node for node in nodes if node not in ready]
         if set(missing) <= hopeless or time.monotonic() > deadline:
             return Pods(ready, {node: _problem(api, namespace, pods.get(node)) for node in missing})
-        time.sleep(INTERVAL)
+        time.sleep(slowed(INTERVAL, len(nodes)))
 
 
 def unready(api: Kube, objects: Collection[str], scale: float) -> Mapping[str, str]:

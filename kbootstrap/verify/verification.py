@@ -130,9 +130,8 @@ def _jobs(base: Job, scope: Scope) -> Iterator[Job]:
         yield replace(base, subject=CLUSTER, suites=cluster_suites(base.cluster))
     for host in scope.hosts:
         if host.name in base.hosts:
-            yield replace(
-                base, subject=host.name, suites=host_suites(base.cluster, host), hosts=(host.name,), api="not in scope"
-            )
+            near, suites = base.cluster.around(host), host_suites(base.cluster, host)
+            yield replace(base, subject=host.name, suites=suites, cluster=near, hosts=(host.name,), api="not in scope")
 
 
 def _live(

@@ -7,15 +7,18 @@ key, no thread. They run commands on hosts through this process (see `lend`).
 import multiprocessing
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from inspect import isfunction
 from multiprocessing import forkserver
 from multiprocessing.connection import Connection as Pipe
 from multiprocessing.context import ForkServerProcess
 from threading import Lock, Thread
 
+from kbootstrap.errors import Unreachable
 from kbootstrap.transport.connection import Connection
 from kbootstrap.verify.lend import AT_ONCE, borrowed, lend
 from kbootstrap.verify.report import Finding, Outcome, failed
@@ -34,7 +37,9 @@ ENDING_SECONDS = 45.0
 
 def prepare() -> None:
     """Starts the process that the others are forked from; its imports then happen beside something else."""
-    multiprocessing.get_context("forkserver").set_forkserver_preload(["__main__", __name__])
+    # Every session runs the main script again, and Python 3.11 ignores "__main__" here: name what it imports.
+    imported = [value.__module__ for value in vars(sys.modules["__main__"]).values() if isfunction(value)]
+    multiprocessing.get_context("forkserver").set_forkserver_preload([*imported, __name__])
     forkserver.ensure_running()
 
 
@@ -46,6 +51,7 @@ class Crew:
     _lock: Lock = field(default_factory=Lock)
     _running: set[ForkServerProcess] = field(default_factory=set)
     _interrupted: bool = False
+    _lost: dict[str, Unreachable] = field(default_factory=dict)
 
     def run(self, job: Job, connections: Mapping[str, Connection], tell: Callable[[Outcome], None]) -> None:
         """Runs a session and tells its outcomes; ends when it has ended. May be called from several threads."""
@@ -58,7 +64,7 @@ class Crew:
         writer.close()
         for ours, theirs in pipes:
             theirs.close()
-            Thread(target=lend, args=(connections, ours), name=f"lend {job.subject}", daemon=True).start()
+            Thread(target=lend, args=(connections, ours, self._lost), name=f"lend {job.subject}", daemon=True).start()
         try:
             problem = self._listen(process, reader, tell, max(SESSION_SECONDS, HOST_SECONDS * len(job.hosts)))
         finally:

@@ -18,7 +18,7 @@ from kbootstrap.verify.report import Outcome, Verdict
 from kbootstrap.verify.session import Job
 from kbootstrap.verify.workers import Crew
 from tests.fakes import FakeConnection
-from tests.unit.verify.world import recorded, recorded_cluster, recorded_host
+from tests.unit.verify.world import Answer, recorded, recorded_cluster, recorded_host
 
 HOST = "cp1"
 
@@ -76,14 +76,14 @@ def test_errors_come_back_as_what_they_are() -> None:
     connection.expect("true", "yes")
     connection.expect("lost", error=Unreachable("gone", host=HOST, hint="look"))
     connection.expect("slow", error=CommandFailed("did not end", host=HOST, command="slow"))
-    Thread(target=lend, args=({HOST: connection}, ours), daemon=True).start()
+    Thread(target=lend, args=({HOST: connection}, ours, {}), daemon=True).start()
     remote = borrowed([HOST], [theirs])[HOST]
     assert remote.run("true").text == "yes"
+    with pytest.raises(CommandFailed, match="did not end"):
+        remote.run_script("slow")
     with pytest.raises(Unreachable, match="gone") as lost:
         remote.run("lost")
     assert lost.value.hint == "look"
-    with pytest.raises(CommandFailed, match="did not end"):
-        remote.run_script("slow")
     theirs.close()
 
 
@@ -121,3 +121,10 @@ def test_a_job_is_sent_while_another_thread_asks_the_cluster_for_its_nodes() -> 
     pipe = io.BytesIO()
     Interrupted(pipe).dump(sent)
     assert pickle.loads(pipe.getvalue()) == sent
+
+
+def test_a_host_that_stops_answering_is_waited_for_once_and_fails_once() -> None:
+    host = recorded_host(HOST, Answer(".", lost=True))
+    told = run(Crew(), host, "hosts/test_node.py")
+    assert [outcome.verdict for outcome in told] == [Verdict.FAILED, *[Verdict.SKIPPED] * 5]
+    assert len(host.asked) == 1

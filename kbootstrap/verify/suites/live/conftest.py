@@ -11,7 +11,7 @@ from kbootstrap.verify.kube import Kube, Object
 from kbootstrap.verify.probes import Probe, Probed, asked
 from kbootstrap.verify.queries import ANSWER_SECONDS
 from kbootstrap.verify.session import JOB
-from kbootstrap.verify.stage import Pod, Pods, Stage, is_ready, of_each, running_pods, staged
+from kbootstrap.verify.stage import Pod, Pods, Stage, is_ready, of_each, running_pods, slowed, staged
 
 PORT = manifests.PORT
 
@@ -25,7 +25,8 @@ def image_problems(request: pytest.FixtureRequest) -> Mapping[str, str]:
 @pytest.fixture(scope="session")
 def stage(api: Kube, cluster: Cluster, request: pytest.FixtureRequest) -> Iterator[Stage]:
     """The namespace of the checks; taken away when they end, however they end."""
-    with staged(api, request.config.stash[JOB].image, cluster.settings.timeouts.scale) as stage:
+    scale = slowed(cluster.settings.timeouts.scale, len(cluster.nodes))
+    with staged(api, request.config.stash[JOB].image, scale) as stage:
         yield stage
 
 

@@ -1,6 +1,7 @@
 """Whom hosts try to reach, so that a firewall between any two kinds of hosts is found."""
 
 from collections import Counter
+from dataclasses import replace
 
 from kbootstrap.facts.reach import PeerPorts
 from kbootstrap.model.cluster import TRIED_WORKERS, Role
@@ -19,9 +20,26 @@ def test_hosts_of_an_ordinary_cluster_reach_all_others():
         assert tried(of, host.name) == {peer.address for peer in of.hosts if peer != host}
 
 
-def test_in_a_large_one_each_worker_is_tried_by_several_others():
+def large():
     first = hosts("cp", 11, 3, frozenset({Role.CONTROL_PLANE, Role.ETCD}))
-    of = cluster((*first, *hosts("w", 21, 200, frozenset({Role.WORKER}))), {})
+    return cluster((*first, *hosts("w", 21, 200, frozenset({Role.WORKER}))), {})
+
+
+def test_all_pairs_are_tried_on_request():
+    assert len(tried(replace(large(), all_pairs=True), "w7")) == 202
+
+
+def test_the_cluster_around_a_host_is_small_and_has_the_same_peers():
+    of = large()
+    for host in of.hosts:
+        near = of.around(host)
+        assert (near.peers(host), near.control_planes) == (of.peers(host), of.control_planes)
+        assert len(near.hosts) <= TRIED_WORKERS + 4
+
+
+def test_in_a_large_one_each_worker_is_tried_by_several_others():
+    of = large()
+    first = of.control_planes
     asked = Counter(address for host in of.hosts for address in tried(of, host.name))
     assert {asked[host.address] for host in first} == {len(of.hosts) - 1}
     assert min(asked[host.address] for host in of.hosts) == TRIED_WORKERS
