@@ -11,12 +11,12 @@ from kbootstrap.facts.boot import BOOT_ID
 
 def nodes_ready(names: Sequence[str]) -> str:
     """Shell that succeeds when all these nodes are there and Ready, as the API prints it for people."""
+    lines = "\n".join(names)
     return f"""\
 ( said=$(
 {ask(["/api/v1/nodes?includeObject=None"], AS_TABLE)})
-for name in {" ".join(names)}; do
-  case $said in *'"cells":["'"$name"'","Ready'[\\",]*) ;; *) exit 1 ;; esac
-done )"""
+ready=$(printf '%s\\n' "$said" | grep -o '"cells":."[^"]*","Ready[",]' | cut -d'"' -f4 | grep -cxF '{lines}')
+[ "$ready" = {len(names)} ] )"""
 
 
 def boot_known(name: str) -> str:

@@ -8,15 +8,21 @@ SERVICES = ("zramswap.service", "zram-config.service", "dphys-swapfile.service")
 """Those of Debian's and Ubuntu's packages that call swapon themselves: to mask swap.target does not stop them."""
 
 _SCRIPT = f"""\
-if [ "$(systemctl is-enabled swap.target)" != masked ]; then
-  ! awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab | grep -q . || echo /etc/fstab
+found=$(
+  awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/ {{ print FILENAME }}' /etc/fstab
   for unit in /etc/systemd/system/swap.target.*/*.swap /run/systemd/generator/dev-zram*.swap \\
     /run/systemd/generator.late/*.swap; do
     [ ! -e "$unit" ] || echo "${{unit##*/}}"
   done
-fi
-for unit in {" ".join(SERVICES)}; do ! systemctl is-enabled --quiet "$unit" || echo "$unit"; done
+)
+[ -z "$found" ] || [ "$(systemctl is-enabled swap.target)" = masked ] || echo "$found"
+for unit in {" ".join(SERVICES)}; do
+  for link in /etc/systemd/system/*/"$unit" /lib/systemd/system/*/"$unit" /run/systemd/*/*/"$unit"; do
+    [ ! -L "$link" ] || ! systemctl is-enabled --quiet "$unit" || echo "$unit"
+  done
+done
 """
+"""systemctl is asked only about what is there: it takes longer than all the rest."""
 
 
 @dataclass(frozen=True, slots=True)

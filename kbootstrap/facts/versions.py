@@ -25,15 +25,17 @@ class VersionsInUse(Single[Mapping[str, InUse]]):
 
     @property
     def command(self) -> str:
-        units = " ".join(f"{program}.service" for program in self.programs)
-        return (
-            f"set -- $(systemctl show --property=MainPID --value {units} 2>/dev/null)\n"
-            f"for program in {' '.join(self.programs)}; do\n"
-            f'  link=$(readlink "{self.folder}/$program/current") &&\n'
-            '    echo "$program $link $(readlink "/proc/${1:-0}/exe")"\n'
-            "  [ $# = 0 ] || shift\n"
-            "done"
-        )
+        """systemd is asked only about what is installed: it looks for other units on disk."""
+        return f"""\
+units=
+for program in {" ".join(self.programs)}; do
+  [ ! -L "{self.folder}/$program/current" ] || units="$units $program.service"
+done
+[ -z "$units" ] || set -- $(systemctl show --property=MainPID --value $units 2>/dev/null)
+for unit in $units; do
+  echo "${{unit%.*}}" $(readlink "{self.folder}/${{unit%.*}}/current" "/proc/${{1:-0}}/exe") ''
+  [ $# = 0 ] || shift
+done"""
 
     def value(self, output: bytes) -> Mapping[str, InUse]:
         rows = (line.split(" ", 2) for line in output.decode(errors="replace").splitlines())

@@ -95,7 +95,7 @@ class Goal:
 def plan(cluster: Cluster, goal: Goal, emit: Sink) -> Plan:
     """What running the playbook would change now. Reads the hosts and changes nothing."""
     with connected(cluster, goal.limit) as connections:
-        found = _survey(cluster, connections, goal, emit).plan
+        found = checked_survey(cluster, connections, goal, emit).plan
         foretell(cluster, connections, Drains(drained_nodes(found)), emit)
         return found
 
@@ -131,7 +131,7 @@ def converge(
         concerned = {name: host for name, host in connections.items() if name in wanted}
         cluster = before(cluster, concerned, owner)
         try:
-            survey = _survey(cluster, connections, goal, run.emit)
+            survey = checked_survey(cluster, connections, goal, run.emit)
             if only is not None:
                 _require_same(only, saved(cluster, survey.plan))
             require_drains(cluster, connections, Drains(drained_nodes(survey.plan), allowed), run.emit)
@@ -178,7 +178,8 @@ def look_around(
     return looks
 
 
-def _survey(cluster: Cluster, connections: Mapping[str, Connection], goal: Goal, emit: Sink) -> Survey:
+def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal: Goal, emit: Sink) -> Survey:
+    """All that a run reads, and its plan. Raises PreflightFailed when it must not begin."""
     wanted = {host.name for host in limited(cluster, goal.limit)}
     looks = look_around(cluster, connections, wanted, emit, _belonging)
     seen = {name: look.facts for name, look in looks.items()}

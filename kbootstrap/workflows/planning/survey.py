@@ -28,7 +28,7 @@ from kbootstrap.pki.authority import Pki
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.leaders import leaders_last
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.parallel import as_they_come, on_all
 from kbootstrap.workflows.planning.charts import Planning, needs_helm
 from kbootstrap.workflows.planning.generic import to_step
 from kbootstrap.workflows.planning.helm import Helm
@@ -128,8 +128,9 @@ def make_survey(
     charts = planning.steps() if planning else ()
     common = _Common(cluster, keys, supplies, manifests, charts, now, limit, joining)
     sites = {name: common.site(cluster.host(name), facts[name]) for name in connections}
-    steps = {name: _steps(playbook, folder, site, more) for name, site in sites.items()}
-    seen = on_all(connections, lambda name, connection: _second_look(connection, facts[name], needs(steps[name])))
+    steps: dict[str, HostSteps] = {}
+    made = ((name, steps.setdefault(name, _steps(playbook, folder, site, more))) for name, site in sites.items())
+    seen = as_they_come(made, lambda name, own: _second_look(connections[name], facts[name], needs(own)))
     return Survey(sites, leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections), supplies)
 
 
