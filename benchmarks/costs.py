@@ -5,7 +5,7 @@ import io
 import json
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -41,16 +41,18 @@ def tell(hosts: int, seconds: dict[str, float]) -> None:
     print(json.dumps(asdict(Costs(hosts, seconds, round(int(line.split()[1]) / 1024)))))
 
 
-def seconds_of(command: Sequence[str], inventory: Path, expected: int = 0) -> float:
+def seconds_of(
+    command: Sequence[str], inventory: Path, expected: int = 0, clock: Callable[[], float] = time.process_time
+) -> float:
     """Runs a command in this process, which ends when the exit code is not the expected one."""
     gc.set_threshold(COLLECT_AFTER)
     said = io.StringIO()
-    began = time.process_time()
+    began = clock()
     with redirect_stdout(said), redirect_stderr(said):
         code = run([*command, "--inventory", str(inventory)])
     if code != expected:
         sys.exit(f"{said.getvalue()[-4000:]}\n`kbootstrap {' '.join(command)}` ended with {code}")
-    return round(time.process_time() - began, 2)
+    return round(clock() - began, 2)
 
 
 def table(name: str, found: Sequence[Costs]) -> Table:

@@ -1,6 +1,7 @@
 """Clusters of many hosts, which are simulated: what kbootstrap itself computes, and how much memory it takes."""
 
 import sys
+import time
 from collections.abc import Callable
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -60,6 +61,8 @@ def main(hosts: int) -> None:
             for name, command in COMMANDS.items():
                 file.write_text(inventory(hosts) + CHANGED.get(name, ""))
                 seconds[name] = seconds_of(command, file)
+            # Its tests run in other processes.
+            seconds["verify, by the clock"] = seconds_of(("verify", "--limit", "worker"), file, clock=time.monotonic)
     tell(hosts, seconds)
 
 

@@ -9,6 +9,7 @@ from kbootstrap.engine.playbook import Playbook
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
+from kbootstrap.workflows.converge.converge import Goal, checked_survey
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.planning.survey import Survey, first_look, make_survey
 from kbootstrap.workflows.preflight.judgement import preflight_facts
@@ -27,16 +28,23 @@ Exchanges = Mapping[str, Sequence[Exchange]]
 
 
 def survey(cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook | None = None) -> Survey:
-    """What `up`, or another playbook, does before it changes anything: both readings, and the plan."""
+    """The plan of `up` or of another playbook, without what only decides whether a run may begin."""
     wanted = {name: preflight_facts(cluster, cluster.host(name)) for name in connections}
     looks = first_look(cluster, connections, wanted)
     return make_survey(cluster, connections, looks, playbook or builtin("up"), Path(), ignore)
 
 
-def record(cluster: Cluster, connections: Mapping[str, Connection]) -> Exchanges:
+def as_up(cluster: Cluster, connections: Mapping[str, Connection]) -> Survey:
+    """The plan, with all that `up` reads."""
+    return checked_survey(cluster, connections, Goal(builtin("up")), ignore)
+
+
+def record(
+    cluster: Cluster, connections: Mapping[str, Connection], plan: Callable[[Cluster, Mapping[str, Connection]], Survey]
+) -> Exchanges:
     """What is said to each host for a plan."""
     recorders = {name: _Recorder(connection) for name, connection in connections.items()}
-    survey(cluster, {name: cast(Connection, recorder) for name, recorder in recorders.items()})
+    plan(cluster, {name: cast(Connection, recorder) for name, recorder in recorders.items()})
     return {name: recorder.exchanges for name, recorder in recorders.items()}
 
 

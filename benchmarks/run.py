@@ -17,7 +17,7 @@ from benchmarks.contest import Contest, Outcome, measure
 from benchmarks.costs import table
 from benchmarks.page import PAGE, with_tables
 from benchmarks.peers import Peers
-from benchmarks.reading import record
+from benchmarks.reading import as_up, record, survey
 from benchmarks.report import as_json, show, surroundings
 from kbootstrap import errors
 from kbootstrap.cli.failures import show_failure
@@ -107,9 +107,9 @@ def _on_a_cluster(names: set[Name], measured: Measure) -> list[Outcome]:
         with opened(cluster) as connections:
             if Name.NOOP in names:
                 peers.prepare(connections)
-            exchanges = record(cluster, connections)
+            whole, exchanges = record(cluster, connections, as_up), record(cluster, connections, survey)
         if Name.NOOP in names:
-            outcomes.append(measured(Name.NOOP, noop.contest(bed, peers, exchanges)))
+            outcomes.append(measured(Name.NOOP, noop.contest(bed, peers, whole)))
         if Name.MICRO in names:
             with micro.contests(bed, exchanges) as contests:
                 outcomes += [measured(Name.MICRO, contest) for contest in contests]

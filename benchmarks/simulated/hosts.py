@@ -17,6 +17,7 @@ from benchmarks.reading import survey
 from benchmarks.simulated.answers import answer, said
 from benchmarks.simulated.api import Api
 from benchmarks.simulated.machine import Machine
+from benchmarks.simulated.worker import tested
 from kbootstrap.engine.journal import Entry
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
@@ -32,7 +33,7 @@ _MADE = re.compile(r"^printf '%s\\n' '(\w+ \d+)'$", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class SimulatedConnection:
-    """As much of a Connection as plans, runs, `status` and `history` need; `tell` has the host run a script."""
+    """As much of a Connection as the measured commands need; `tell` has the host run a script."""
 
     name: str
     tell: Callable[[str], bytes]
@@ -137,4 +138,6 @@ def run(machine: Machine, script: str) -> bytes:
     if answers is not None:
         return answers
     machine.change(script)
-    return "".join(f"{line}\n" for line in _MADE.findall(script)).encode() + said(machine, script)
+    return "".join(f"{line}\n" for line in _MADE.findall(script)).encode() + (
+        said(machine, script) or tested(machine, script)
+    )

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 _FOLDER = Path(__file__).parents[2] / "tests" / "unit" / "verify" / "recorded"
+_ADDRESS = re.compile(r"198\.18\.\d+\.\d+")
 
 
 @cache
@@ -16,10 +17,20 @@ def from_api(path: str) -> dict[str, Any]:
     return answers[path]
 
 
+def from_host(command: str) -> str:
+    """What a control-plane host printed for this command, or for the same about another address."""
+    return _said().get(_ADDRESS.sub("", command), "")
+
+
+@cache
+def _said() -> dict[str, str]:
+    said = json.loads((_FOLDER / "hosts.json").read_text())["cp1"]
+    return {_ADDRESS.sub("", command): answer for command, (_, answer, _) in said.items()}
+
+
 @cache
 def listening() -> str:
     """The sockets of a control-plane host, as `ss` prints them, and that they are kbootstrap's."""
-    said = json.loads((_FOLDER / "hosts.json").read_text())["cp1"]
-    sockets = next(answer for asked, (_, answer, _) in said.items() if asked.startswith("ss "))
+    sockets = next(answer for asked, answer in _said().items() if asked.startswith("ss "))
     owners = (f"/proc/{pid}/cgroup:0::/system.slice/kubelet.service" for pid in set(re.findall(r"pid=(\d+)", sockets)))
     return "\n".join((*(f"tcp {line}" for line in sockets.splitlines()), *owners))

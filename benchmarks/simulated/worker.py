@@ -1,0 +1,52 @@
+"""What a simulated worker answers to the tests of `verify`: from its own files, or else as a real host did."""
+
+import re
+import shlex
+from collections.abc import Callable, Mapping
+
+from benchmarks.simulated.machine import Machine
+from benchmarks.simulated.recorded import from_host
+from kbootstrap.verify.layout import ANYWHERE, ports
+
+
+def tested(machine: Machine, command: str) -> bytes:
+    """What the command of a test prints; nothing for one that is not known."""
+    own = next((answer for begins, answer in _OWN.items() if command.startswith(begins)), None)
+    return ((own and own(machine, command)) or from_host(command)).encode()
+
+
+def _file(machine: Machine, command: str) -> str:
+    return machine.text(command.rsplit(maxsplit=1)[-1])
+
+
+def _owners(machine: Machine, command: str) -> str:
+    found = {path: machine.files[path] for path in shlex.split(command) if path in machine.files}
+    return "".join(f"{path} {stat.owner} {stat.mode:o}\n" for path, stat in found.items())
+
+
+def _units(machine: Machine, command: str) -> str:
+    running = (unit for unit in command.split() if unit in machine.units)
+    return "\n\n".join(f"Id={unit}\nActiveState=active\nUnitFileState=enabled" for unit in running)
+
+
+def _names(machine: Machine, command: str) -> str:
+    names = re.findall(r"\b(?:cp|w)\d+", command)
+    return "".join(f"{name} {machine.cluster.host(name).address}\n" for name in names)
+
+
+def _sockets(machine: Machine, _command: str) -> str:
+    wanted = ports(machine.cluster, machine.host)
+    lines = (f"LISTEN 0 128 {address}:{port.number} *:*\n" for port in wanted for address in port.addresses)
+    return "".join(lines).replace(ANYWHERE, "*")
+
+
+_OWN: Mapping[str, Callable[[Machine, str], str]] = {
+    "cat /run/flannel/": lambda machine, _: f"FLANNEL_SUBNET={machine.api.ranges[0]}",
+    "cat ": _file,
+    "grep ": _file,
+    "stat --format": _owners,
+    "systemctl show": _units,
+    "for name in": _names,
+    "ss ": _sockets,
+}
+"""By how a command begins."""
