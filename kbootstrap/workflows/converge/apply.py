@@ -110,6 +110,9 @@ def journalled(connections: Mapping[str, Connection], plan: Plan, run: Run) -> I
     except KbootstrapError as failure:
         outcome, error = "failed", str(failure)
         raise
+    except Exception as fault:  # only its kind: its text may hold a secret
+        outcome, error = "failed", f"kbootstrap ended with {type(fault).__name__}"
+        raise
     finally:
         seconds = round(time.monotonic() - began, 1)
         record(connections, replace(entry, at=now(), outcome=outcome, seconds=seconds, error=error))

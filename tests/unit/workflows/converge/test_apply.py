@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -116,3 +117,15 @@ def test_a_run_without_changes_ends_one_that_failed(log: Log, monkeypatch: pytes
     monkeypatch.setattr(apply, "record_recovery", lambda host, entry: noted.append((host.name, entry.outcome)))
     assert run(Task("nodes", "w1", ())).commands == []
     assert noted == [("w1", "ok")]
+
+
+@pytest.mark.parametrize(
+    ("end", "noted"),
+    [(KeyboardInterrupt, ("interrupted", "")), (KeyError, ("failed", "kbootstrap ended with KeyError"))],
+)
+def test_the_journal_tells_a_crash_from_ctrl_c(monkeypatch, end, noted) -> None:
+    entries = []
+    monkeypatch.setattr(apply, "record", lambda _, entry: entries.append(entry))
+    with pytest.raises(end), apply.journalled({}, SimpleNamespace(changes=1), Run(Owner("", "", "up", ""), ignore)):
+        raise end("a secret")
+    assert (entries[-1].outcome, entries[-1].error) == noted
