@@ -78,7 +78,7 @@ def apiserver_ready(scope: Scope) -> Check:
         "apiserver-ready",
         f"{CURL} --show-error --fail --max-time 3 --cacert {CA} {url}",
         deadline=90,
-        interval=0.1,
+        interval=0.4,  # every curl takes processor time from an apiserver that starts
         hint="on the host: journalctl -u kube-apiserver",
     )
 

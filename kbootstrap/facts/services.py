@@ -54,7 +54,14 @@ class StartedAtBoot(Single[tuple[str, ...]]):
 
     @property
     def command(self) -> str:
-        return f"systemctl show --property=Id,UnitFileState {' '.join(map(shlex.quote, self.units))}"
+        """systemd is asked only about units that another one wants, by a link: it looks for the rest on disk."""
+        return f"""\
+set --
+for unit in {" ".join(map(shlex.quote, self.units))}; do
+  for link in /etc/systemd/system/*/"$unit"; do [ ! -L "$link" ] || {{ set -- "$@" "$unit"; break; }}; done
+done
+[ $# = 0 ] || systemctl show --property=Id,UnitFileState "$@"
+"""
 
     def value(self, output: bytes) -> tuple[str, ...]:
         blocks = output.decode(errors="replace").strip().split("\n\n")
