@@ -9,6 +9,7 @@ checks, the journal, the delivery of the artifacts and the installation of packa
 
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -16,7 +17,7 @@ from benchmarks.bed import Bed
 from benchmarks.contest import nothing
 from benchmarks.reading import survey
 from kbootstrap.checks.catalogue import CHECKS, KUBECTL, Scope
-from kbootstrap.engine.delivery import delivering
+from kbootstrap.engine.delivery import Delivery, delivering
 from kbootstrap.engine.order import Job, Milestone, Waits, dependencies
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.script import task_script
@@ -43,6 +44,9 @@ class Floor:
     """Prepared anew before every run."""
 
     bed: Bed
+    bare: bool = False
+    """With this the hosts have nothing beforehand: their scripts fetch the artifacts, and install the packages."""
+    _depot: ExitStack = field(default_factory=ExitStack)
     _scripts: Mapping[Job, str] = field(default_factory=dict)
     _waits: Waits = field(default_factory=dict)
 
@@ -51,15 +55,19 @@ class Floor:
         self.bed.renew()
         cluster = self.bed.cluster
         with opened(cluster) as connections:
-            supply(cluster, connections, survey(cluster, connections))
-            plan = survey(cluster, connections).plan
-        self._scripts = _scripts(cluster, plan)
-        self._waits = dependencies(plan)
+            found, fetch = survey(cluster, connections), LINK
+            if self.bare:
+                fetch = self._depot.enter_context(_depot(cluster, found))(connections[self.bed.first], ())
+            else:
+                supply(cluster, connections, found)
+                found = survey(cluster, connections)
+        self._scripts = _scripts(cluster, found.plan, fetch)
+        self._waits = dependencies(found.plan)
 
     def run(self) -> None:
         """Every script as soon as those it waits for have ended."""
         jobs: dict[Job | Milestone, Future[None]] = {}
-        with ThreadPoolExecutor(len(self._waits)) as pool:  # one each: those that wait must not hold up the others
+        with self._depot, ThreadPoolExecutor(len(self._waits)) as pool:  # one each: none that waits holds up another
             for job, before in self._waits.items():
                 script = self._scripts[job] if isinstance(job, Job) else ""
                 send = partial(self.bed.ssh.run, job.host, script) if isinstance(job, Job) and script else nothing
@@ -74,9 +82,9 @@ def _after(before: Sequence[Future[None]], work: Callable[[], object]) -> None:
     work()
 
 
-def _scripts(cluster: Cluster, plan: Plan) -> dict[Job, str]:
+def _scripts(cluster: Cluster, plan: Plan, fetch: str) -> dict[Job, str]:
     """What each host is sent in each phase; empty where nothing is to be done."""
-    scripts = {Job(task.phase, task.host): script_of(task.changes) for task in plan.tasks}
+    scripts = {Job(task.phase, task.host): script_of(task.changes, fetch) for task in plan.tasks}
     for job, script in scripts.items():
         if job.phase == "cluster":
             scripts[job] = API_ANSWERS + script
@@ -93,15 +101,14 @@ def until_ready(cluster: Cluster) -> str:
     return "set -e\n" + "".join(f"(\n{CHECKS[name](scope).script()})\n" for name in ready.checks)
 
 
-def script_of(changes: Sequence[Change]) -> str:
-    """For a host that has its artifacts, by `supply`."""
-    return task_script(changes, LINK, "done").text if changes else ""
+def script_of(changes: Sequence[Change], fetch: str = LINK) -> str:
+    """Without `fetch`, for a host that has its artifacts, by `supply`."""
+    return task_script(changes, fetch, "done").text if changes else ""
 
 
 def supply(cluster: Cluster, connections: Mapping[str, Connection], found: Survey) -> None:
     """Brings every artifact of a plan to the hosts that need it, and installs its packages."""
-    addresses = {host.name: str(host.address) for host in cluster.hosts}
-    with delivering(found.supplies.all, addresses, "depot") as deliver:
+    with _depot(cluster, found) as deliver:
 
         def bring(name: str, connection: Connection) -> None:
             tasks = [task for task in found.plan.tasks if task.host == name]
@@ -113,3 +120,7 @@ def supply(cluster: Cluster, connections: Mapping[str, Connection], found: Surve
             connection.run_script(script_of(packages), timeout=PREPARE_SECONDS).require()
 
         on_all(connections, bring)
+
+
+def _depot(cluster: Cluster, found: Survey) -> AbstractContextManager[Delivery]:
+    return delivering(found.supplies.all, {host.name: str(host.address) for host in cluster.hosts}, "depot")
