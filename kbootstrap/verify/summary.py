@@ -27,14 +27,22 @@ def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
         yield f"{_MARKS[_worst(outcomes)]} [bold]{escape(named(names)):<{width}}[/]  {_suites(outcomes)}"
         if verbose:
             yield from (_line(outcome) for outcome in outcomes)
-    for first, *others in grouped(report.failures, lambda one: (one.suite, one.title) if brief else id(one)).values():
+    for first, *others in grouped(report.failures, lambda one: _what_and_where(one)[0] if brief else id(one)).values():
         yield ""
         yield from _explained(first)
         if others:
-            yield f"    [dim]{'also on:':<10}[/] {escape(named(other.subject for other in others))}"
+            yield f"    [dim]{'also on:':<10}[/] {escape(named(_what_and_where(other)[1] for other in others))}"
     yield ""
     yield from (f"[dim]{escape(text)}[/]" for text in report.left_out)
     yield _verdict(report)
+
+
+def _what_and_where(outcome: Outcome) -> tuple[str, str]:
+    """A test, and the host that it is about. Those of the whole cluster have the node as their parameter."""
+    if outcome.subject not in (CLUSTER, LIVE):
+        return f"{outcome.suite} {outcome.test}", outcome.subject
+    function, _, parameter = outcome.test.partition("[")
+    return f"{outcome.subject} {outcome.suite} {function}", parameter.removesuffix("]")
 
 
 def _worst(outcomes: Sequence[Outcome]) -> Verdict:

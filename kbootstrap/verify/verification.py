@@ -26,6 +26,9 @@ __all__ = ["Scope", "prepare", "scope", "verify", "verify_cluster"]
 SESSIONS_AT_ONCE = 16
 """Each is a process of about 60 MB, most of it shared."""
 
+TOLD_AT_ONCE = 50
+"""Failures that are told while the tests still run."""
+
 MINIMUM_DAYS = 14
 """A certificate with fewer days left is a failure; `up` renews them long before. Of short-lived ones: a third."""
 
@@ -69,15 +72,17 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
 
 @dataclass(slots=True)
 class _Total:
-    """Tells how many tests there were, and which failed."""
+    """Tells how many tests there were, and the first that failed: the report has all."""
 
     emit: Sink
     done: int = 0
+    failures: int = 0
 
     def __call__(self, outcome: Outcome) -> None:
         self.done += 1
         self.emit(Progress("tests", self.done, None, "steps"))
-        if outcome.verdict is Verdict.FAILED:
+        if outcome.verdict is Verdict.FAILED and self.failures < TOLD_AT_ONCE:
+            self.failures += 1
             self.emit(Note(f"{outcome.suite}: {outcome.title}", host=outcome.subject, level="warning"))
 
 

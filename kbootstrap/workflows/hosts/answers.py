@@ -100,7 +100,7 @@ def _in_time(
 
 def _late(outcome: Outcome, patience: float) -> KbootstrapError:
     hint = outcome.hint if isinstance(outcome, KbootstrapError) else None
-    return KbootstrapError(f"gave no answer within {patience:.0f} s, as most hosts did", hint=hint)
+    return KbootstrapError(f"gave no answer within {patience:.0f} s, though most hosts answered", hint=hint)
 
 
 def _impatient(cluster: Cluster) -> Cluster:

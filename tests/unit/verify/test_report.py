@@ -149,3 +149,11 @@ def test_a_test_that_fails_on_many_hosts_is_explained_once() -> None:
     assert text.count("ss --listening") == 1
     assert "also on:   w1, w2, w3, w4, w5, w6, w7, w8, w9, w10 and 189 more" in text
     assert rendered(report, verbose=True).count("ss --listening") == 200
+
+
+def test_a_live_test_that_fails_for_many_nodes_is_explained_once() -> None:
+    hosts = [replace(PASSED, subject=f"w{n}") for n in range(200)]
+    live = [replace(FAILED, subject="live", test=f"test_runs[w{n}]", title=f"It runs: w{n}") for n in range(3)]
+    text = rendered(Report("demo", (*hosts, *live), 3.0))
+    assert text.count("It runs") == 1
+    assert "also on:   w1, w2\n" in text

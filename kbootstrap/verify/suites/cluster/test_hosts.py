@@ -14,7 +14,7 @@ SHARED = (paths.CA_KEY, paths.ETCD_CA_KEY, paths.FRONT_PROXY_CA_KEY, paths.SERVI
 @pytest.mark.parametrize("path", AUTHORITIES, ids=str)
 def test_authority(hosts: Everywhere, path: object) -> None:
     """All hosts trust the same authority."""
-    assert differing(hosts.run(f"sha256sum <{path}")) == {}, f"{path} is another one on these hosts (its digest)"
+    assert differing(hosts.run(f"sha256sum <{path}")) == {}, f"{path} differs on these hosts, or cannot be read"
 
 
 @pytest.mark.parametrize("path", SHARED, ids=str)
@@ -22,7 +22,7 @@ def test_shared_key(hosts: Everywhere, cluster: Cluster, path: object) -> None:
     """All control-plane hosts have the same key."""
     control_planes = {host.name for host in cluster.control_planes}
     digests = hosts.run(f"sha256sum <{path}", control_planes)
-    assert sorted(differing(digests)) == [], f"{path} is another one on these hosts"
+    assert sorted(differing(digests)) == [], f"{path} differs on these hosts, or cannot be read"
 
 
 def test_clocks(hosts: Everywhere, cluster: Cluster) -> None:
