@@ -98,5 +98,5 @@ class _Echo:
 
 
 def _boundary(script: str) -> bytes:
-    """What divides the answers of a batch, new each time: the last word of its script."""
-    return script.rsplit(maxsplit=1)[-1].encode()
+    """What divides the answers of a batch, new each time: the last word of its script, but for closing braces."""
+    return script.rstrip("}\n").rsplit(maxsplit=1)[-1].encode()

@@ -2,8 +2,10 @@
 
 from dataclasses import dataclass
 
+import pytest
+
 from benchmarks.reading import Exchange, _Echo, scripts
-from kbootstrap.facts.fact import Single, read
+from kbootstrap.facts.fact import Single, batch_script, read
 from kbootstrap.transport.connection import Result
 
 
@@ -17,8 +19,10 @@ class Word(Single[str]):
         return output.decode().strip()
 
 
-def test_a_recorded_answer_is_read_again() -> None:
-    was = Exchange("( echo word )\nprintf 'x' old", Result("h", "", 0, b"word\n\x1e\nold\n", b"", 0))
+@pytest.mark.parametrize("waits", [False, True])
+def test_a_recorded_answer_is_read_again(monkeypatch, waits: bool) -> None:
+    monkeypatch.setattr(Word, "waits", waits)
+    was = Exchange(batch_script([[Word()]], "old"), Result("h", "", 0, b"word\n\x1e\nold\n", b"", 0))
     assert read(_Echo("h", iter([was])), [Word()])[Word()] == "word"  # type: ignore[arg-type]
 
 
