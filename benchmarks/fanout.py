@@ -13,7 +13,7 @@ def contest(bed: Bed) -> Contest:
     """`preflight` as a whole process, against `true` on every host at once."""
     return Contest(
         "fanout",
-        f"{len(bed.hosts)} bare hosts",
+        f"preflight, {len(bed.hosts)} bare hosts",
         (
             Contender("kbootstrap preflight", lambda: _preflight(bed)),
             Contender("parallel ssh, `true`", lambda: bed.ssh.run_all(dict.fromkeys(bed.hosts, "true"))),
