@@ -10,6 +10,7 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read
 from kbootstrap.facts.identity import HostIdentity, Identity
 from kbootstrap.facts.pki import gather_pki
+from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import reached
@@ -95,9 +96,7 @@ def inspected(
         said = "; ".join((failure.output or "").split("\n")[-SHOWN_LINES:])
         message = f"{failure.message}: {said}" if said else failure.message
         found.append(Finding(name, "access", message, failure.hint or "log in by hand, and try again"))
-    by_host: dict[str, list[Finding]] = {}
-    for finding in found:
-        by_host.setdefault(finding.host, []).append(finding)
+    by_host = grouped(found, lambda finding: finding.host)
     return tuple(
         Inspected(
             host.name,
