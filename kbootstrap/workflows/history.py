@@ -8,15 +8,15 @@ from typing import Literal
 from kbootstrap.engine.journal import Entry, parse_entries
 from kbootstrap.engine.lock import NOTE, UNLOCK, Owner, parse_note
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.runs import HOST_JOURNAL
+from kbootstrap.facts.fact import read
+from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import reached
+from kbootstrap.workflows.hosts.answers import ask_each
 from kbootstrap.workflows.hosts.parallel import on_all
 
 LINES_READ = 2_000
 """Of each host's journal, the newest: two for each run."""
-READ_SECONDS = 30
 
 Outcome = Literal["ok", "failed", "interrupted", "cut short"]
 
@@ -58,19 +58,10 @@ class History:
 def read_history(cluster: Cluster) -> History:
     """The journals of all hosts that can be reached, merged."""
     lines: dict[str, None] = {}  # each once: most are the same on all hosts
-    with reached(cluster) as (connections, failures):
-
-        def read(name: str, connection: Connection) -> None:
-            try:
-                said = connection.run(f"tail -n {LINES_READ} {HOST_JOURNAL} 2>/dev/null || true", timeout=seconds)
-            except KbootstrapError as error:
-                failures[name] = error
-            else:
-                lines.update(dict.fromkeys(said.text.splitlines()))
-
-        seconds = cluster.settings.timeouts.scaled(READ_SECONDS)
-        on_all(connections, read)
-    return History(merge(parse_entries("\n".join(lines))), failures)
+    journal = LastLines(HOST_JOURNAL, LINES_READ)
+    outcomes = ask_each(cluster, lambda host: lines.update(dict.fromkeys(read(host, [journal])[journal].splitlines())))
+    unread = {name: error for name, error in outcomes.items() if error is not None}
+    return History(merge(parse_entries("\n".join(lines))), unread)
 
 
 def merge(entries: Iterable[Entry]) -> tuple[PastRun, ...]:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from dataclasses import dataclass, replace
 from itertools import islice
-from typing import Any
+from typing import Any, TypeVar
 
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import Fact, Facts, read
@@ -22,8 +22,7 @@ LEAST_SECONDS = 10.0
 """Before the inventory's scale. A host that swaps takes a few."""
 LOG_IN_BY_HAND = "is it powered on, and does `ssh` to it work by hand?"
 
-Outcome = Facts | KbootstrapError
-"""What a host says, or why it says nothing."""
+T = TypeVar("T")
 
 Questions = Callable[[Host], Sequence[Fact[Any]]]
 """What is read from a host."""
@@ -46,17 +45,17 @@ class Answers:
 
 
 def ask_all(cluster: Cluster, questions: Questions) -> Answers:
-    """One round trip to every host that answers. Never raises because of the cluster's condition.
+    """One round trip to every host that answers. Never raises because of the cluster's condition."""
+    return _answers(ask_each(cluster, lambda host: read(host, questions(cluster.host(host.name)))))
 
-    One that hangs, as with a dead disk, does not hold up what the others say.
+
+def ask_each(cluster: Cluster, ask: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
+    """What `ask` gets from each host, or why it gets nothing.
+
+    A host that hangs, as with a dead disk, does not hold up what the others say.
     """
     with reached(_impatient(cluster)) as (connections, failures):
-        outcomes = _in_time(
-            connections,
-            lambda name: _asked(connections[name], questions(cluster.host(name))),
-            LEAST_SECONDS * cluster.settings.timeouts.of_daemons,
-        )
-        return _answers(outcomes, failures)
+        return {**failures, **_in_time(connections, ask, LEAST_SECONDS * cluster.settings.timeouts.of_daemons)}
 
 
 def ask_through(
@@ -67,26 +66,28 @@ def ask_through(
     at_once: int = MAX_PARALLEL,
 ) -> Answers:
     """The same through connections that are there already; `failures` says why there is none to other hosts."""
-    outcomes = on_all(connections, lambda name, host: _asked(host, questions(cluster.host(name))), at_once)
-    return _answers(outcomes, failures)
+
+    def ask(host: Connection) -> Facts:
+        return read(host, questions(cluster.host(host.name)))
+
+    return _answers({**(failures or {}), **on_all(connections, lambda _name, host: _asked(host, ask), at_once)})
 
 
-def _answers(outcomes: Mapping[str, Outcome], failures: Mapping[str, KbootstrapError] | None) -> Answers:
+def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> Answers:
     seen = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, Facts)}
-    unread = dict(failures or {})
-    unread |= {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
+    unread = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
     return Answers(seen, {name: Unread(error.message, error.hint or LOG_IN_BY_HAND) for name, error in unread.items()})
 
 
 def _in_time(
-    connections: Mapping[str, Connection], ask: Callable[[str], Outcome], least: float
-) -> Mapping[str, Outcome]:
+    connections: Mapping[str, Connection], ask: Callable[[Connection], T], least: float
+) -> Mapping[str, T | KbootstrapError]:
     """What every host says, without those that take much longer than most."""
     if not connections:
         return {}
     began = time.monotonic()
     with ThreadPoolExecutor(max_workers=min(MAX_PARALLEL, len(connections))) as pool:
-        asked = {name: pool.submit(ask, name) for name in connections}
+        asked = {name: pool.submit(_asked, host, ask) for name, host in connections.items()}
         for _ in islice(as_completed(asked.values()), len(asked) // 2 + 1):
             took = time.monotonic() - began
         patience = max(least, MUCH_LONGER * took)
@@ -98,7 +99,7 @@ def _in_time(
     }
 
 
-def _late(outcome: Outcome, patience: float) -> KbootstrapError:
+def _late(outcome: object, patience: float) -> KbootstrapError:
     hint = outcome.hint if isinstance(outcome, KbootstrapError) else None
     return KbootstrapError(f"gave no answer within {patience:.0f} s, though most hosts answered", hint=hint)
 
@@ -111,9 +112,9 @@ def _impatient(cluster: Cluster) -> Cluster:
     return replace(cluster, settings=cluster.settings.model_copy(update={"timeouts": hasty}))
 
 
-def _asked(connection: Connection, questions: Sequence[Fact[Any]]) -> Outcome:
+def _asked(connection: Connection, ask: Callable[[Connection], T]) -> T | KbootstrapError:
     try:
-        return read(connection, questions)
+        return ask(connection)
     except KbootstrapError as error:
         return error
     except (ValueError, LookupError) as error:  # a host so broken that its tools print something else

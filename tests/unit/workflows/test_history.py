@@ -1,7 +1,7 @@
 """History from several hosts' journals, and locks."""
 
 import json
-import re
+import threading
 from contextlib import nullcontext
 from dataclasses import asdict, replace
 
@@ -10,9 +10,11 @@ from hypothesis import strategies as st
 
 from kbootstrap.engine.journal import Entry
 from kbootstrap.engine.lock import NOTE, UNLOCK
-from kbootstrap.errors import CommandFailed
+from kbootstrap.errors import Unreachable
+from kbootstrap.facts.fact import Facts
 from kbootstrap.workflows import history
 from kbootstrap.workflows.history import lock_owners, merge, release
+from kbootstrap.workflows.hosts import answers
 from tests.fakes import FakeConnection
 from tests.unit.workflows import looks
 
@@ -56,10 +58,17 @@ def test_every_host_is_unlocked() -> None:
     assert release(hosts) == {"cp1": "released: {}", "cp2": "not locked"}
 
 
-def test_a_host_that_hangs_after_the_login_is_named_beside_the_runs(monkeypatch) -> None:
-    hosts = {name: FakeConnection(name) for name in ("cp1", "w1")}
-    hosts["cp1"].expect(re.compile("tail .*"), error=CommandFailed("did not end"))
-    hosts["w1"].expect(re.compile("tail .*"), json.dumps(asdict(ENDED)))
-    monkeypatch.setattr(history, "reached", lambda _: nullcontext((hosts, {})))
+def test_a_host_that_hangs_after_the_login_is_named_and_not_waited_for(monkeypatch) -> None:
+    hosts = {name: FakeConnection(name) for name in ("cp1", "cp2", "w1")}
+    closed = threading.Event()
+
+    def read(host, facts):
+        assert host.name != "cp1" or closed.wait(10)
+        return Facts({facts[0]: json.dumps(asdict(ENDED))})
+
+    monkeypatch.setattr(FakeConnection, "close", lambda _: closed.set())
+    monkeypatch.setattr(history, "read", read)
+    monkeypatch.setattr(answers, "reached", lambda _: nullcontext((hosts, {"w2": Unreachable("is off")})))
+    monkeypatch.setattr(answers, "LEAST_SECONDS", 0.2)
     found = history.read_history(looks.cluster())
-    assert ([run.run for run in found.runs], list(found.unread)) == (["r1"], ["cp1"])
+    assert ([run.run for run in found.runs], sorted(found.unread)) == (["r1"], ["cp1", "w2"])
