@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import pytest
 
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.transport.connection import Result
 from kbootstrap.verify.lend import AT_ONCE, Remote
 
@@ -21,7 +21,8 @@ T = TypeVar("T")
 class Everywhere:
     """Hosts that are asked side by side. Where none of them can be reached, a test that asks is left out."""
 
-    remotes: Mapping[str, Remote]
+    remotes: dict[str, Remote]
+    """A host that is lost leaves these, and has no answer. The verification names it once."""
     scale: float = 1.0
     """The inventory's factor for deadlines."""
 
@@ -35,6 +36,8 @@ class Everywhere:
         def ask(name: str) -> str:
             try:
                 return _said(self.remotes[name].run_script(scripts[name], timeout=seconds * self.scale))
+            except Unreachable:
+                raise
             except KbootstrapError as error:
                 return error.message
 
@@ -52,10 +55,17 @@ class Everywhere:
         return max(0.0, max(low for low, _ in bounds) - min(high for _, high in bounds))
 
     def _side_by_side(self, names: list[str], ask: Callable[[str], T]) -> dict[str, T]:
-        if not names:
-            pytest.skip("none of the hosts can be reached")
         with ThreadPoolExecutor(AT_ONCE) as pool:
-            return dict(zip(names, pool.map(ask, names), strict=True))
+            asked = {name: pool.submit(ask, name) for name in names if name in self.remotes}
+        answers = {}
+        for name, future in asked.items():
+            try:
+                answers[name] = future.result()
+            except Unreachable:
+                del self.remotes[name]
+        if not answers:
+            pytest.skip("none of the hosts can be reached")
+        return answers
 
 
 def _said(result: Result) -> str:

@@ -40,8 +40,6 @@ class Narrator:
     _compared: tuple[str, object, object] | None = None
     _told: list[BaseException] = field(default_factory=list)
     """What went wrong before tests could begin: pytest says the same again for every test that needs the same."""
-    _is_lost: bool = False
-    """Whether a test has said that the subject, a host, no longer answers."""
 
     @pytest.hookimpl(trylast=True)
     def pytest_configure(self, config: pytest.Config) -> None:
@@ -90,9 +88,7 @@ class Narrator:
         if any(error is told for told in self._told):
             return Verdict.SKIPPED, Finding("what it needs is not there; a test before says so")
         if isinstance(error, Unreachable) and error.host == self.subject:
-            if self._is_lost:
-                return Verdict.SKIPPED, Finding("the host no longer answers; a test before says so")
-            self._is_lost = True
+            return Verdict.SKIPPED, Finding("the host no longer answers; another test says so")
         if in_setup and verdict is Verdict.FAILED:
             self._told.append(error)
         return verdict, self._finding(error)

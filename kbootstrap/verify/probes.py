@@ -67,13 +67,12 @@ class Probed:
 
     def failures(self, host: str, kind: str) -> Mapping[str, str]:
         """The targets of a host's requests of a kind that did not answer, and what was said instead."""
-        if host not in self.probes:
+        if host not in self.output:
             pytest.skip("the host cannot be reached, or its pod does not run; another test says so")
         return unanswered(self.probes[host], kind, self.output[host])
 
 
 def asked(hosts: Everywhere, probes: Mapping[str, Sequence[Probe]], timeouts: Timeouts) -> Probed:
     """Has each host that can be reached make its requests, all at once."""
-    wanted = {name: own for name, own in probes.items() if name in hosts.remotes}
-    scripts = {name: script(own, timeouts) for name, own in wanted.items()}
-    return Probed(wanted, hosts.run_each(scripts, seconds=DEADLINE_SECONDS + 30))
+    scripts = {name: script(own, timeouts) for name, own in probes.items()}
+    return Probed(probes, hosts.run_each(scripts, seconds=DEADLINE_SECONDS + 30))

@@ -127,6 +127,8 @@ def verify(
         if scope.live:
             sessions.append(pool.submit(_live, base, crew, connections, image, told))
         _wait(sessions, crew)
+    for name, error in crew.lost.copy().items():  # a command of a killed session may still be under way
+        told(failed(name, "ssh", "the host answers until all tests have ended", Finding.of(error)))
     return Report(cluster.name, _ordered(cluster, told.outcomes), time.monotonic() - began, scope.left_out)
 
 

@@ -48,10 +48,11 @@ class Crew:
     """The sessions that run now."""
 
     scale: float = 1.0
+    lost: dict[str, Unreachable] = field(default_factory=dict)
+    """The hosts that stopped answering in any session."""
     _lock: Lock = field(default_factory=Lock)
     _running: set[ForkServerProcess] = field(default_factory=set)
     _interrupted: bool = False
-    _lost: dict[str, Unreachable] = field(default_factory=dict)
 
     def run(self, job: Job, connections: Mapping[str, Connection], tell: Callable[[Outcome], None]) -> None:
         """Runs a session and tells its outcomes; ends when it has ended. May be called from several threads."""
@@ -64,7 +65,7 @@ class Crew:
         writer.close()
         for ours, theirs in pipes:
             theirs.close()
-            Thread(target=lend, args=(connections, ours, self._lost), name=f"lend {job.subject}", daemon=True).start()
+            Thread(target=lend, args=(connections, ours, self.lost), name=f"lend {job.subject}", daemon=True).start()
         try:
             problem = self._listen(process, reader, tell, max(SESSION_SECONDS, HOST_SECONDS * len(job.hosts)))
         finally:

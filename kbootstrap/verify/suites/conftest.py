@@ -50,7 +50,8 @@ def now(request: pytest.FixtureRequest) -> datetime:
 @pytest.fixture(scope="session")
 def hosts(request: pytest.FixtureRequest, cluster: Cluster) -> Everywhere:
     """All hosts that the session can reach."""
-    return Everywhere(request.config.stash[REMOTES], cluster.settings.timeouts.scale)
+    remotes = request.config.stash[REMOTES]
+    return Everywhere(dict(remotes), cluster.settings.timeouts.scale)
 
 
 @pytest.fixture(scope="session")

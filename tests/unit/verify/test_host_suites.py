@@ -282,14 +282,6 @@ def test_a_module_that_is_not_loaded_is_noticed_outside_of_containers() -> None:
     assert failed_tests(outcomes) == {"test_module[br_netfilter]"}
 
 
-def test_a_lost_connection_is_told_in_words() -> None:
-    host = recorded_host(HOST, Answer("endpoint health", lost=True))
-    outcomes = outcomes_of(HOST, ["hosts/test_etcd.py"], {HOST: host})
-    [failure] = [outcome for outcome in outcomes if outcome.verdict is Verdict.FAILED]
-    assert failure.finding is not None
-    assert failure.finding.message == "cp1: the connection was lost"
-
-
 def test_private_keys_are_never_read() -> None:
     cluster = recorded_cluster()
     host = recorded_host(HOST)

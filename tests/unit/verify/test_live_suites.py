@@ -5,11 +5,12 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import CheckFailed, Unreachable
 from kbootstrap.model.cluster import Role
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify import manifests, stage, waiting
@@ -103,11 +104,15 @@ class PlayedHost:
     """What its pods do that a NetworkPolicy forbids."""
     answered: str = "answer 0 1 129 128 0 1 0 1 0 0 0 0\n"
     """By the cluster's DNS on it, when it is asked for them."""
+    lost: str = ""
+    """The host no longer answers when a script has this in it."""
 
     def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         raise AssertionError(f"not expected: {command}")
 
     def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
+        if self.lost and self.lost in script:
+            raise Unreachable("the connection was lost", host=self.name)
         if "etcdctl" in script:
             return self._result(script, self.stored)
         if "audit.log" in script:
@@ -282,3 +287,19 @@ def test_in_a_large_cluster_a_silent_pod_is_found_by_the_hosts_before_it(monkeyp
     told = outcomes_of(LIVE, ["live/test_network.py"], hosts, cluster=cluster)
     failed = {outcome.test for outcome in told if outcome.verdict is Verdict.FAILED}
     assert failed == {f"test_pod_to_pod[w{number}]" for number in range(15, 46)}
+
+
+@pytest.mark.parametrize(("lost", "test"), [("pod-to-pod", "test_pod_to_pod"), (" reached ", "test_isolation")])
+def test_tests_of_a_lost_host_are_left_out_and_the_others_run(monkeypatch, lost, test) -> None:
+    outcomes = play(monkeypatch, PlayedCluster(), lost=lost)
+    verdicts = {outcome.test: outcome.verdict for outcome in outcomes}
+    assert (verdicts[f"{test}[cp1]"], verdicts[f"{test}[w1]"]) == (Verdict.SKIPPED, Verdict.PASSED)
+    assert failed_tests(outcomes) == set()
+
+
+@pytest.mark.parametrize(("nodes", "times"), [(5, 1), (200, 1), (1000, 5)])
+def test_pods_of_many_nodes_are_waited_for_longer(monkeypatch, nodes, times) -> None:
+    slept = []
+    monkeypatch.setattr(stage, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+    stage.running_pods(PlayedCluster(), "test", [f"n{number}" for number in range(nodes)], 1.0)
+    assert sum(slept) == pytest.approx(stage.PODS_SECONDS * times, rel=0.05)

@@ -4,6 +4,7 @@ import io
 import multiprocessing
 import pickle
 import time
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import datetime
 from threading import Thread
@@ -14,8 +15,9 @@ from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.transport.connection import Result
 from kbootstrap.verify import workers
 from kbootstrap.verify.lend import borrowed, lend
-from kbootstrap.verify.report import Outcome, Verdict
+from kbootstrap.verify.report import CLUSTER, Outcome, Verdict
 from kbootstrap.verify.session import Job
+from kbootstrap.verify.verification import scope, verify
 from kbootstrap.verify.workers import Crew
 from tests.fakes import FakeConnection
 from tests.unit.verify.world import Answer, recorded, recorded_cluster, recorded_host
@@ -125,6 +127,16 @@ def test_a_job_is_sent_while_another_thread_asks_the_cluster_for_its_nodes() -> 
 
 def test_a_host_that_stops_answering_is_waited_for_once_and_fails_once() -> None:
     host = recorded_host(HOST, Answer(".", lost=True))
-    told = run(Crew(), host, "hosts/test_node.py")
-    assert [outcome.verdict for outcome in told] == [Verdict.FAILED, *[Verdict.SKIPPED] * 5]
+    cluster = recorded_cluster()
+    report = verify(cluster, scope(cluster, (HOST,)), {HOST: host}, {}, nullcontext, lambda _: None)
+    failures = [(one.subject, one.finding.message) for one in report.outcomes if one.verdict is Verdict.FAILED]
+    assert failures == [(HOST, "the connection was lost")]
     assert len(host.asked) == 1
+
+
+def test_a_host_that_is_lost_while_hosts_are_compared_is_noted_and_differs_in_nothing() -> None:
+    hosts = {HOST: recorded_host(HOST), "w1": recorded_host("w1", Answer(".", lost=True))}
+    crew, told = Crew(), []
+    crew.run(replace(job("cluster/test_hosts.py"), subject=CLUSTER, hosts=tuple(hosts)), hosts, told.append)
+    assert {outcome.verdict for outcome in told} == {Verdict.PASSED}
+    assert list(crew.lost) == ["w1"]

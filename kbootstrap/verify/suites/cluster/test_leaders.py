@@ -24,15 +24,17 @@ def test_leader(api: Kube, hosts: Everywhere, cluster: Cluster, daemon: str) -> 
         " | grep --count '^leader_election_master_status{.*} 1$' || :"
     )
     names = [host.name for host in cluster.control_planes]
-    all_reached = all(name in hosts.remotes for name in names)
     leading: list[str] = []
+
+    def all_reached() -> bool:
+        return all(name in hosts.remotes for name in names)
 
     def candidates() -> list[str]:
         leading[:] = [name for name, said in hosts.run(ask, names).items() if said == "1"]
-        return names if all_reached and not leading else []
+        return names if all_reached() and not leading else []
 
     waiting.still_missing(candidates, waiting.ELECTION_SECONDS * hosts.scale, PAUSE)
-    if all_reached:
+    if all_reached():
         assert len(leading) == 1, f"it leads on {', '.join(leading) or 'none of them'}"
     lease = api.get(f"/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}")["spec"]
     age = (datetime.now(UTC) - datetime.fromisoformat(lease["renewTime"])).total_seconds()

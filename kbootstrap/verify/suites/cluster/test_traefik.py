@@ -20,7 +20,7 @@ def test_nodes(hosts: Everywhere, cluster: Cluster, instance: Chosen) -> None:
     """Its NodePort answers on every node, and leads to an Ingress by its name."""
     port, namespace = ingress_controllers(cluster.settings.addons)[instance.name].node_port, instance.addon.namespace
     ask = f"{status_code(cluster)} --header 'Host: traefik.{namespace}'"
-    nodes = {node.name: node.address for node in cluster.nodes if node.name in hosts.remotes}
+    nodes = {node.name: node.address for node in cluster.nodes}
     answers = hosts.run_each({name: f"{ask} http://{address}:{port}/ping" for name, address in nodes.items()})
     wrong = {name: said for name, said in answers.items() if said != "200"}
     assert wrong == {}, f"kubectl -n {namespace} logs deployment/traefik"

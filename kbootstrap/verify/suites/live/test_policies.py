@@ -35,7 +35,8 @@ def let_through(
     def look() -> Mapping[str, Sequence[str]]:
         return {node: said.splitlines() for node, said in hosts.run_each(scripts).items() if said.strip()}
 
-    return dict.fromkeys(scripts, ()) | dict(waiting.still_missing(look, waiting.POLICIES_SECONDS * scale, PAUSE))
+    reached = waiting.still_missing(look, waiting.POLICIES_SECONDS * scale, PAUSE)
+    return {node: reached.get(node, ()) for node in scripts if node in hosts.remotes}
 
 
 def _attempts(
@@ -54,5 +55,5 @@ def _attempts(
 def test_isolation(let_through: Mapping[str, Sequence[str]], node: Host) -> None:
     """Pods on the node neither reach pods that a NetworkPolicy closes, nor are reached by them."""
     if node.name not in let_through:
-        pytest.skip("not all of its pods run; another test says so")
+        pytest.skip("the host cannot be reached, or not all of its pods run; another test says so")
     assert [*let_through[node.name]] == [], "on the nodes: journalctl -u kube-router, or the log of your network plugin"
