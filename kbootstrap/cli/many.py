@@ -56,17 +56,17 @@ def unreachable(found: "Status") -> Iterator[str]:
 
 def together(wrong: "Iterable[Trouble]", hosts: Collection[str]) -> "list[Trouble]":
     """The same trouble of several hosts once; HOST stands for the name of each."""
-    groups: dict[tuple[str, str, str], list[Trouble]] = {}
     known = set(hosts)
-    for trouble in wrong:
-        key = (trouble.where, trouble.what, trouble.next)
-        if trouble.where in known:
-            name = re.compile(rf"(?<![\w.-]){re.escape(trouble.where)}(?![\w.-])")
-            key = ("", name.sub("HOST", trouble.what), name.sub("HOST", trouble.next))
-        groups.setdefault(key, []).append(trouble)
+
+    def without_host(trouble: "Trouble") -> tuple[str, str, str]:
+        if trouble.where not in known:
+            return trouble.where, trouble.what, trouble.next
+        name = re.compile(rf"(?<![\w.-]){re.escape(trouble.where)}(?![\w.-])")
+        return "", name.sub("HOST", trouble.what), name.sub("HOST", trouble.next)
+
     return [
         same[0]
         if len(same) == 1
         else replace(same[0], where=named(trouble.where for trouble in same), what=what, next=next_)
-        for (_, what, next_), same in groups.items()
+        for (_, what, next_), same in grouped(wrong, without_host).items()
     ]

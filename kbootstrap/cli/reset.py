@@ -12,6 +12,7 @@ from kbootstrap.cli.console import watching
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.words import counted
 from kbootstrap.events import ignore
+from kbootstrap.grouping import grouped
 
 if TYPE_CHECKING:
     from kbootstrap.workflows.reset.reset import Done, Ready
@@ -84,9 +85,6 @@ def _print_outcome(ready: "Ready", done: "Done", console: Output) -> None:
     if ready.untouched:
         console.print(f"Nothing of kbootstrap's was on {', '.join(ready.untouched)}.", markup=False)
     console.print(f"{counted(done.changes, 'change')}.")
-    hosts_by_rest: dict[tuple[str, ...], list[str]] = {}
-    for host, rest in done.left.items():
-        hosts_by_rest.setdefault(rest, []).append(host)
-    for rest, hosts in hosts_by_rest.items():
+    for rest, hosts in grouped(done.left, lambda host: done.left[host]).items():
         if rest:
             console.print(f"Left on {', '.join(hosts)}: {'; '.join(rest)}.", markup=False)
