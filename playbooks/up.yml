@@ -27,7 +27,7 @@ phases:
     checks: [etcd-healthy]
     gates: [etcd-in-step]
 
-  - phase: packages             # before the bulk of the binaries: dpkg waits for the disk at every step
+  - phase: packages             # before the binaries of nodes: dpkg waits for the disk at every step
     components: [packages]
     after: [prepare]
 
@@ -36,10 +36,10 @@ phases:
     components: [backup]
     after: [etcd, packages]
 
-  - phase: deliver-control-plane # its binaries, beside etcd
+  - phase: deliver-control-plane # its binaries, beside etcd and the packages: apiservers need none, and are slow to start
     hosts: control-plane
     components: [control-plane-binaries]
-    after: [packages]
+    after: [prepare]
 
   - phase: apiservers
     hosts: control-plane
