@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from inspect import isfunction
 from multiprocessing import forkserver
 from multiprocessing.connection import Connection as Pipe
+from multiprocessing.connection import wait
 from multiprocessing.context import ForkServerProcess
 from threading import Lock, Thread
 
@@ -51,6 +52,8 @@ class Crew:
     lost: dict[str, Unreachable] = field(default_factory=dict)
     """The hosts that stopped answering in any session."""
     _lock: Lock = field(default_factory=Lock)
+    """Also held to ask whether a process has ended. Every start of one reads the others' exit codes from their pipes,
+    and a second reader gets 255."""
     _running: set[ForkServerProcess] = field(default_factory=set)
     _interrupted: bool = False
 
@@ -104,12 +107,15 @@ class Crew:
         """Passes outcomes on until the process closes its end; what was wrong with it, if anything."""
         seconds *= self.scale
         if not _drain(reader, seconds, tell):
-            _signal(process, signal.SIGINT)
+            with self._lock:
+                _signal(process, signal.SIGINT)
             if not _drain(reader, ENDING_SECONDS * self.scale, tell):
                 process.kill()
             return f"they did not end within {seconds:.0f} s"
-        process.join(ENDING_SECONDS * self.scale)
-        return None if process.exitcode == 0 else f"the process that ran them ended with {process.exitcode}"
+        wait([process.sentinel], ENDING_SECONDS * self.scale)
+        with self._lock:
+            code = process.exitcode
+        return None if code == 0 else f"the process that ran them ended with {code}"
 
 
 def _drain(reader: Pipe, seconds: float, tell: Callable[[Outcome], None]) -> bool:

@@ -7,6 +7,8 @@ import time
 from contextlib import nullcontext
 from dataclasses import replace
 from datetime import datetime
+from itertools import count
+from multiprocessing import forkserver
 from threading import Thread
 
 import pytest
@@ -140,3 +142,20 @@ def test_a_host_that_is_lost_while_hosts_are_compared_is_noted_and_differs_in_no
     crew.run(replace(job("cluster/test_hosts.py"), subject=CLUSTER, hosts=tuple(hosts)), hosts, told.append)
     assert {outcome.verdict for outcome in told} == {Verdict.PASSED}
     assert list(crew.lost) == ["w1"]
+
+
+def test_a_session_ends_well_while_another_one_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+    crew, read, reads = Crew(), forkserver.read_signed, count(1)
+    other = Thread(target=run, args=(crew, recorded_host(HOST), "hosts/test_etcd.py"))
+
+    def overtaken(descriptor):
+        if next(reads) == 2:  # the exit code, after the process's id
+            other.start()
+            other.join(1)
+        return read(descriptor)
+
+    multiprocessing.active_children()  # the exit codes of earlier tests
+    monkeypatch.setattr(forkserver, "read_signed", overtaken)
+    told = run(crew, recorded_host(HOST), "hosts/test_etcd.py")
+    other.join(60)
+    assert [outcome.finding for outcome in told] == [None, None]
