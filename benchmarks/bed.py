@@ -57,6 +57,11 @@ class Bed:
     def inventory(self) -> Path:
         return self.folder / "inventory.yml"
 
+    @property
+    def environment(self) -> dict[str, str]:
+        """Keeps kbootstrap's records out of the user's own."""
+        return {"XDG_STATE_HOME": str(self.folder / "state")}
+
     def renew(self) -> None:
         """Bare hosts, whatever they were before."""
         self.lab.down()
@@ -66,7 +71,7 @@ class Bed:
     def kbootstrap(self, *arguments: str, codes: Sequence[int] = (0,)) -> str:
         """What the command line prints; `CommandFailed` when it ends with none of `codes`."""
         command = [str(PROGRAM), *arguments, "--inventory", str(self.inventory)]
-        return run(command, cwd=self.folder, codes=codes, environment={"XDG_STATE_HOME": str(self.folder / "state")})
+        return run(command, cwd=self.folder, codes=codes, environment=self.environment)
 
 
 @contextmanager

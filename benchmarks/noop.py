@@ -1,10 +1,13 @@
 """A second run that finds nothing to do, on five hosts with a running cluster."""
 
 import json
+import os
 import sys
+from unittest.mock import patch
 
 from benchmarks.bed import Bed, run
 from benchmarks.contest import Contender, Contest
+from benchmarks.costs import seconds_of
 from benchmarks.peers import Peers, versions
 from benchmarks.reading import Exchanges, scripts
 from kbootstrap.errors import CommandFailed
@@ -26,6 +29,7 @@ def contest(bed: Bed, peers: Peers, exchanges: Exchanges) -> Contest:
             Contender("kbootstrap up", lambda: _up(bed)),
             Contender("parallel ssh, same reading", lambda: bed.ssh.run_all(reading)),
             Contender("importing the libraries", lambda: run([sys.executable, "-c", LIBRARIES], cwd=bed.folder)),
+            Contender("`up`, all imported before", lambda: _up_here(bed)),
             Contender(f"pyinfra {version['pyinfra']}", lambda: peers.pyinfra(changes=False)),
             Contender(f"ansible-core {version['ansible-core']}", lambda: peers.ansible(changes=False)),
         ),
@@ -37,3 +41,9 @@ def _up(bed: Bed) -> None:
     changes = json.loads(said.splitlines()[-1])["changes"]
     if changes:
         raise CommandFailed(f"`kbootstrap up` made {changes} changes where none were due", output=said)
+
+
+def _up_here(bed: Bed) -> None:
+    """In this process, which has imported everything and compiled the templates: no quicker start gains more."""
+    with patch.dict(os.environ, bed.environment):
+        seconds_of(("up", "--json"), bed.inventory)
