@@ -46,7 +46,7 @@ class Answers:
 
 def ask_all(cluster: Cluster, questions: Questions) -> Answers:
     """One round trip to every host that answers. Never raises because of the cluster's condition."""
-    return _answers(ask_each(cluster, lambda host: read(host, questions(cluster.host(host.name)))))
+    return _answers(ask_each(cluster, _reader(cluster, questions)))
 
 
 def ask_each(cluster: Cluster, ask: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
@@ -66,11 +66,12 @@ def ask_through(
     at_once: int = MAX_PARALLEL,
 ) -> Answers:
     """The same through connections that are there already; `failures` says why there is none to other hosts."""
-
-    def ask(host: Connection) -> Facts:
-        return read(host, questions(cluster.host(host.name)))
-
+    ask = _reader(cluster, questions)
     return _answers({**(failures or {}), **on_all(connections, lambda _name, host: _asked(host, ask), at_once)})
+
+
+def _reader(cluster: Cluster, questions: Questions) -> Callable[[Connection], Facts]:
+    return lambda host: read(host, questions(cluster.host(host.name)))
 
 
 def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> Answers:
