@@ -55,14 +55,15 @@ class Everywhere:
         return max(0.0, max(low for low, _ in bounds) - min(high for _, high in bounds))
 
     def _side_by_side(self, names: list[str], ask: Callable[[str], T]) -> dict[str, T]:
-        with ThreadPoolExecutor(AT_ONCE) as pool:
-            asked = {name: pool.submit(ask, name) for name in names if name in self.remotes}
-        answers = {}
-        for name, future in asked.items():
+        def answer(name: str) -> tuple[str, T] | None:
             try:
-                answers[name] = future.result()
+                return name, ask(name)
             except Unreachable:
                 del self.remotes[name]
+                return None
+
+        with ThreadPoolExecutor(AT_ONCE) as pool:  # an interrupted `map` drops the questions that still wait
+            answers = dict(filter(None, pool.map(answer, [name for name in names if name in self.remotes])))
         if not answers:
             pytest.skip("none of the hosts can be reached")
         return answers

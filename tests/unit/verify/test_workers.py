@@ -133,6 +133,7 @@ def test_a_host_that_stops_answering_is_waited_for_once_and_fails_once() -> None
     report = verify(cluster, scope(cluster, (HOST,)), {HOST: host}, {}, nullcontext, lambda _: None)
     failures = [(one.subject, one.finding.message) for one in report.outcomes if one.verdict is Verdict.FAILED]
     assert failures == [(HOST, "the connection was lost")]
+    assert [one.verdict for one in report.outcomes if one.suite == "node"] == [Verdict.SKIPPED] * 6
     assert len(host.asked) == 1
 
 
