@@ -1,14 +1,38 @@
 """What a host's etcd member says of itself."""
 
 import json
+import re
+from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Single, scaled
+from kbootstrap.model.membership import quorum
 
 ANSWER_SECONDS = 2
+HASH_SECONDS = 40
+"""Timeout for hashing the key space, which reads the whole database."""
+
+
+class AlarmKind(StrEnum):
+    """etcd's alarms. Either one makes every member reject writes until it is disarmed."""
+
+    NOSPACE = "NOSPACE"
+    CORRUPT = "CORRUPT"
+
+
+@dataclass(frozen=True, slots=True)
+class Alarm:
+    """An active alarm. Every member reports all of them; `member` is the ID it was raised for, 0 for the cluster."""
+
+    kind: AlarmKind
+    member: int
+
+
+_ALARM = re.compile(rf"(?:memberID:(\d+)\s+)?alarm:({'|'.join(AlarmKind)})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +52,16 @@ class MemberStatus:
     alarms: tuple[str, ...]
     cluster: int = 0
     """The cluster's own id: another one after a restore."""
+
+    @property
+    def active_alarms(self) -> tuple[Alarm, ...]:
+        """The alarms among `alarms`, which also holds errors such as "etcdserver: no leader"."""
+        matches = filter(None, map(_ALARM.search, self.alarms))
+        return tuple(Alarm(AlarmKind(match[2]), int(match[1] or 0)) for match in matches)
+
+    def has_alarm(self, kind: AlarmKind) -> bool:
+        """Whether an alarm of this kind is active for any member."""
+        return any(alarm.kind is kind for alarm in self.active_alarms)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +108,10 @@ def _listed(member: Mapping[str, Any]) -> ListedMember:
     )
 
 
-def _ask(etcdctl: PurePosixPath, question: str) -> str:
-    patience = f"{scaled(ANSWER_SECONDS)}s"
+def _ask(etcdctl: PurePosixPath, question: str, seconds: int = ANSWER_SECONDS) -> str:
     return (
-        f"timeout {scaled(ANSWER_SECONDS + 1)} {etcdctl} --dial-timeout={patience}"
-        f" --command-timeout={patience} {question} --write-out=json"
+        f"timeout {scaled(seconds + 1)} {etcdctl} --dial-timeout={scaled(ANSWER_SECONDS)}s"
+        f" --command-timeout={scaled(seconds)}s {question} --write-out=json"
     )
 
 
@@ -117,3 +150,57 @@ class EtcdStatus(Single[MemberStatus | None]):
             )
         except (ValueError, LookupError, TypeError):
             return None
+
+
+@dataclass(frozen=True, slots=True)
+class KeySpaceHash:
+    """The hash of a member's key space. Members with the same data have equal values."""
+
+    revision: int
+    compact_revision: int
+    hash: int
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdHash(Single[KeySpaceHash | None]):
+    """The hash of the local member's key space; None unless a CORRUPT alarm is active and the member responds.
+
+    The alarm blocks all writes, so hashes read from different hosts at different times are comparable.
+    """
+
+    waits = True
+
+    etcdctl: PurePosixPath
+
+    @property
+    def command(self) -> str:
+        alarmed = f"{_ask(self.etcdctl, 'endpoint status')} | grep -q alarm:{AlarmKind.CORRUPT}"
+        return f"{alarmed} && {_ask(self.etcdctl, 'endpoint hashkv', HASH_SECONDS)}"
+
+    def value(self, output: bytes) -> KeySpaceHash | None:
+        try:
+            response = json.loads(output)[0]["HashKV"]
+            return KeySpaceHash(response["header"]["revision"], response.get("compact_revision", 0), response["hash"])
+        except (ValueError, LookupError, TypeError):
+            return None
+
+
+def diverged_hosts(
+    statuses: Mapping[str, MemberStatus | None], hashes: Mapping[str, KeySpaceHash | None]
+) -> tuple[str, ...] | None:
+    """The hosts whose members a CORRUPT alarm is about; both arguments are by etcd host, None for no response.
+
+    Empty without an alarm, or if its member has been removed. None if no quorum has the same data: then no member can
+    be trusted. Hashes take precedence over the member that the alarm names, because etcd's periodic check blames a
+    follower when the leader has diverged (etcdserver/corrupt.go).
+    """
+    alarms = {alarm for status in statuses.values() if status for alarm in status.active_alarms}
+    named = {alarm.member for alarm in alarms if alarm.kind is AlarmKind.CORRUPT}
+    if not named:
+        return ()
+    known = {host: value for host, value in hashes.items() if value is not None}
+    majority = next((value for value, count in Counter(known.values()).items() if count >= quorum(len(statuses))), None)
+    if majority is None:
+        return None
+    differing = tuple(host for host, value in known.items() if value != majority)
+    return differing or tuple(host for host, status in statuses.items() if status and status.member in named)
