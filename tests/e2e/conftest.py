@@ -14,64 +14,10 @@ import pytest
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.lab.spec import LabSpec, standard
 from tests.e2e.bed import CHANGES, Bed, Outcome
-from tests.e2e.groups import group_of, pytest_runtest_setup, pytest_sessionfinish
 from tests.e2e.observe import belongings, footprint
-
-__all__ = ["pytest_runtest_setup", "pytest_sessionfinish"]
 
 PREFIX = "e2e-"
 """How every lab of these tests is called."""
-
-ORDER = (
-    "test_lab",
-    "test_half_made",
-    # the shared cluster, until it is reset; last what measures outages
-    "test_up",
-    "test_playbook",
-    "test_lock",
-    "test_drains",
-    "test_verify",
-    "test_drift",
-    "test_removal",
-    "test_addons",
-    "test_traefik",
-    "test_charts",
-    "test_tenants",
-    "test_images",
-    "test_nodes",
-    "test_certs",
-    "test_ha",
-    "test_drills",
-    "test_drills_fail",
-    "test_schedules",
-    "test_upgrade",
-    "test_takeover",
-    "test_changes",
-    "test_reset",
-    # another one on the hosts that were reset
-    "test_places",
-    # clusters of their own
-    "test_rehearsal",
-    "test_service_ranges",
-    "test_former_addresses",
-    "test_restore",
-    "test_access",
-    "test_topologies",
-    "test_load_balancers",
-    "test_upgrade_tier",
-    "test_drills_tier",
-    "test_mixed_lab",
-    "test_backup",
-    "test_backup_members",
-    "test_backup_load",
-    "test_kill",
-    "test_pod_range",
-    "test_walk",
-    "test_own_network",
-    "test_offline",
-    "test_upgrade_path",
-)
-"""The modules in the order they run: what is quick to tell comes first."""
 
 BEDS = pytest.StashKey[list[Bed]]()
 NOTES = pytest.StashKey[list[str]]()
@@ -148,6 +94,9 @@ class Shared:
         self.first_up = None
 
 
+SHARED = pytest.StashKey[Shared]()
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.stash[BEDS] = []
     config.stash[NOTES] = []
@@ -158,9 +107,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         if Path(__file__).parent in item.path.parents:
             item.add_marker(pytest.mark.lab)
             item.add_marker(pytest.mark.skipif(os.geteuid() != 0, reason="a lab needs root"))
-            item.add_marker(pytest.mark.xdist_group(group_of(item)))
-    rank = {name: number for number, name in enumerate(ORDER)}
-    items.sort(key=lambda item: rank.get(item.path.stem, len(ORDER)))
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -225,9 +171,11 @@ def _noting(config: pytest.Config) -> Callable[[str], None]:
 
 
 @pytest.fixture(scope="module")
-def beds(new_bed: BedFactory) -> Iterator[BedFactory]:
-    """Beds of a module's own, whose hosts have booted."""
+def beds(request: pytest.FixtureRequest, new_bed: BedFactory) -> Iterator[BedFactory]:
+    """Beds of a module's own, whose hosts have booted. The shared cluster is removed first, to free the CPUs."""
     made: list[Bed] = []
+    if SHARED in request.config.stash:
+        request.config.stash[SHARED].remove()
 
     def make(spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Bed:
         made.append(new_bed(spec, settings, **environment))
@@ -240,8 +188,9 @@ def beds(new_bed: BedFactory) -> Iterator[BedFactory]:
 
 
 @pytest.fixture(scope="session")
-def shared_cluster(new_bed: BedFactory) -> Iterator[Shared]:
+def shared_cluster(request: pytest.FixtureRequest, new_bed: BedFactory) -> Iterator[Shared]:
     cluster = Shared(new_bed(*ordinary_hosts(f"{PREFIX}ha", IPv4Network("198.18.40.0/24")), DEPLOY_SUDO="deploy"))
+    request.config.stash[SHARED] = cluster
     yield cluster
     cluster.remove()
 

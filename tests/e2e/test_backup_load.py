@@ -32,8 +32,6 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
 
-pytestmark = pytest.mark.long
-
 SUBNET = IPv4Network("198.18.75.0/24")
 OBJECTS = 20_000
 OBJECT_BYTES = 5_000

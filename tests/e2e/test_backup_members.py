@@ -19,8 +19,6 @@ from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
 from tests.e2e.test_backup import CHECK_FAILED, ETCDCTL, FOLDER, KEEP, LOCKED, PROGRAM, STAMP
 
-pytestmark = pytest.mark.long
-
 SUBNET = IPv4Network("198.18.75.0/24")
 STAGGER = 30
 """Seconds from one host's backup to the next one's (components/control_plane/backup.py)."""

@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-import pytest
-
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.certificate import inspect
 from kbootstrap.pki.issue import issue
@@ -39,7 +37,6 @@ def test_all_are_listed_and_good(shared: Bed) -> None:
     shared.run("certs", "check", "--days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
 
 
-@pytest.mark.long
 def test_everything_is_issued_anew_without_a_failed_request(shared: Bed) -> None:
     units, serials = running_units(shared), _serials(shared)
     with probing(_reader(shared)) as probe:
@@ -53,7 +50,6 @@ def test_everything_is_issued_anew_without_a_failed_request(shared: Bed) -> None
     shared.require_converged()
 
 
-@pytest.mark.long
 def test_a_cluster_whose_certificates_have_expired_comes_back(shared: Bed) -> None:
     """Members of etcd refuse each other then, so none of them can be healthy before all have new ones."""
     for host, script in _expiring(shared).items():

@@ -161,7 +161,6 @@ def require_one_after_another(done: Outcome, hosts: list[str]) -> None:
     ]
 
 
-@pytest.mark.long
 def test_another_mode_of_the_endpoint_and_backend_of_flannel_while_users_go_on(shared: Bed, old: Cluster) -> None:
     """From the VIP to a proxy on every node, to a load balancer that exists (a host stands for it), and back."""
     vip, *former = map(str, old.api_vips)

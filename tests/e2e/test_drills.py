@@ -27,11 +27,7 @@ from tests.e2e.observe import vip_holders
 
 
 def test_a_drill_passes_and_a_degraded_cluster_is_refused(shared: Bed) -> None:
-    """The only one that is not left to `make test-drills`. Other tests run beside it, and may hold the cluster up."""
-    for _ in range(3):
-        _, [result] = drilled(shared, "apiserver-kill")
-        if result["verdict"] != "refused":
-            break
+    _, [result] = drilled(shared, "apiserver-kill")
     assert result["verdict"] != "refused", result["problems"]
     assert not [problem for problem in result["problems"] if "lost" in problem or "read back" in problem]
     assert [moment["kind"] for moment in result["moments"]][:3] == ["steady", "armed", "fault"]
@@ -62,7 +58,6 @@ def bed(ground: Drilled) -> Bed:
     return ground.bed
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "name",
     [
@@ -90,12 +85,10 @@ def test_it_passes(bed: Bed, name: str) -> None:
     require_passed(bed, name)
 
 
-@pytest.mark.long
 def test_a_quorum_is_lost_and_restored(ground: Drilled) -> None:
     require_passed(ground.bed, "quorum-loss-restore", options=("--identity", str(ground.identity)))
 
 
-@pytest.mark.long
 def test_what_the_kernel_cannot_do_is_refused_with_the_evidence(bed: Bed) -> None:
     outcome, [result] = drilled(bed, "network-delay")
     if result["verdict"] == "passed":
@@ -104,12 +97,10 @@ def test_what_the_kernel_cannot_do_is_refused_with_the_evidence(bed: Bed) -> Non
     assert "cannot delay packets" in result["problems"][0]
 
 
-@pytest.mark.long
 def test_a_full_disk(bed: Bed) -> None:
     require_passed(bed, "disk-full")
 
 
-@pytest.mark.long
 def test_production_needs_its_name(bed: Bed) -> None:
     bed.write({"drills": {"production": True}})
     try:
@@ -120,7 +111,6 @@ def test_production_needs_its_name(bed: Bed) -> None:
         bed.write({})
 
 
-@pytest.mark.long
 def test_killed_in_the_middle_the_host_heals_itself_and_status_says_so(bed: Bed) -> None:
     with struck(bed, "keepalived-stop") as process:
         process.kill()
@@ -139,7 +129,6 @@ def test_killed_in_the_middle_the_host_heals_itself_and_status_says_so(bed: Bed)
     assert "was cut short; the host healed itself at" in result["remarks"][0]
 
 
-@pytest.mark.long
 def test_killed_while_a_host_has_no_power_it_gets_it_back(bed: Bed) -> None:
     with struck(bed, "vip-holder-power-off") as process:
         wait_until(lambda: bool(off(bed)), seconds=30, what="a host is off")
@@ -150,7 +139,6 @@ def test_killed_while_a_host_has_no_power_it_gets_it_back(bed: Bed) -> None:
     bed.run("status").expect(CheckFailed.exit_code, "drill run vip-holder-power-off", "cut short")
 
 
-@pytest.mark.long
 def test_interrupted_it_heals_before_it_ends(bed: Bed) -> None:
     with struck(bed, "nginx-stop") as process:
         process.send_signal(signal.SIGINT)

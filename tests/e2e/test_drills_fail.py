@@ -12,8 +12,6 @@ from tests.e2e.conftest import BedFactory, wait_until
 from tests.e2e.drilling import SLOW_ADVERTS, Drilled, changed, drilled, drilled_cluster, leads, require_failed
 from tests.e2e.observe import vip_holders
 
-pytestmark = pytest.mark.long
-
 KEEPALIVED = "/etc/kbootstrap/keepalived.conf"
 SERVERS = "/etc/kbootstrap/nginx-apiservers.conf"
 ENDPOINT = "/opt/kbootstrap/libexec/kube-endpoint"

@@ -14,8 +14,6 @@ from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.drilling import AS_USERS, REFUSED, SLOW_ADVERTS, changed, drilled, require_failed, require_passed
 from tests.e2e.observe import vip_holders
 
-pytestmark = pytest.mark.long
-
 BALANCERS = ["lb1", "lb2"]
 KEEPALIVED = "/etc/kbootstrap/keepalived.conf"
 ALIVE = "/opt/kbootstrap/libexec/endpoint-alive"

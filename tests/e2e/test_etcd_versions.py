@@ -3,8 +3,6 @@
 import json
 from ipaddress import IPv4Network
 
-import pytest
-
 from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
@@ -19,7 +17,6 @@ def running(bed: Bed) -> set[str]:
     return {json.loads(status)[0]["Status"]["version"] for status in said.values()}
 
 
-@pytest.mark.long
 def test_etcd_goes_back_minor_by_minor(beds: BedFactory) -> None:
     first, *earlier = PATH
     bed = beds(

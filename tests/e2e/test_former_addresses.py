@@ -142,7 +142,7 @@ def asking(ask: Callable[[str], None], address: str, failures: list[str]) -> Ite
         thread.join()
 
 
-@pytest.mark.parametrize("mode", ["nftables", pytest.param("iptables", marks=pytest.mark.long)])
+@pytest.mark.parametrize("mode", ["nftables", "iptables"])
 def test_the_api_and_dns_answer_at_their_former_addresses_all_the_time(mode: str, tmp_path: Path) -> None:
     with network_of_its_own(), trial_of(tmp_path) as trial:
         endpoints()

@@ -13,8 +13,6 @@ from kbootstrap.workflows.history import DRILL
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 
-pytestmark = pytest.mark.long
-
 HOOK = "/tmp/webhook"
 RECEIVER = f"""#!/bin/bash
 while IFS= read -r line; do

@@ -26,8 +26,6 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.probe import Probe, probing
 
-pytestmark = pytest.mark.long
-
 SUBNET = IPv4Network("198.18.54.0/24")
 VIP, SECOND = str(SUBNET[100]), str(SUBNET[101])
 LOG = "/var/log/kube-edge/access.log"

@@ -22,9 +22,8 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.drilling import changed, require_failed, require_passed
 from tests.e2e.probe import Probe, probing
-from tests.e2e.test_upgrade import NEWER, report, require_unnoticed, versions
-
-pytestmark = pytest.mark.long
+from tests.e2e.test_upgrade import report, require_unnoticed, versions
+from tests.e2e.versions import NEWER
 
 SUBNET = IPv4Network("198.18.55.0/24")
 VIP = str(SUBNET[100])

@@ -122,7 +122,6 @@ def move(bed: Bed, host: str) -> None:
     require_whole(bed)
 
 
-@pytest.mark.long
 def test_a_replacement_that_is_killed_is_gone_on_with(own: Bed) -> None:
     """The first control-plane host: what concerns the whole cluster is done from there."""
     lose(own, "cp1")
@@ -147,7 +146,6 @@ def kill(bed: Bed, command: Sequence[str], changes: int) -> None:
             process.kill()
 
 
-@pytest.mark.long
 def test_hosts_are_added_removed_and_given_up(own: Bed) -> None:
     five = grown(own, control_planes=5, workers=2)
     five.run("up").expect(0, "is ready")

@@ -15,10 +15,8 @@ from tests.debian_programs import unpacked
 from tests.e2e.bed import UP_SECONDS, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.test_nodes import lose
-from tests.e2e.test_upgrade import NEWER
+from tests.e2e.versions import NEWER
 from tests.unit.contracts.cached import program
-
-pytestmark = pytest.mark.long
 
 ADMIN = "bare1"
 """Where kbootstrap gets installed."""

@@ -4,15 +4,11 @@ import json
 import time
 from ipaddress import IPv4Address, IPv4Network
 
-import pytest
-
 from kbootstrap.lab.spec import standard
 from tests.e2e.applications import deploy, everywhere
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.probe import probing
-
-pytestmark = pytest.mark.long
 
 SUBNET = IPv4Network("198.18.51.0/24")
 PODS = IPv4Network("10.250.0.0/16")

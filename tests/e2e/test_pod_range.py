@@ -6,14 +6,10 @@ import struct
 import time
 from ipaddress import IPv4Address, IPv4Network
 
-import pytest
-
 from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.probe import InTurn, probing
-
-pytestmark = pytest.mark.long
 
 OLD, NEW = IPv4Network("10.244.0.0/16"), IPv4Network("10.200.0.0/16")
 PORT = 30053

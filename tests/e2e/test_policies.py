@@ -8,8 +8,6 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 
-pytestmark = pytest.mark.long
-
 AGNHOST = load_catalogue().release(load_catalogue().newest()).image_reference("agnhost")
 """Every node has it from `verify`."""
 TENANTS = {"shop": {"namespaces": ["shop", "shop-test"]}, "billing": {"namespaces": ["billing"]}}

@@ -14,8 +14,6 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.unit.contracts.cached import program
 
-pytestmark = pytest.mark.long
-
 PASSWORD = "s3cret word"
 COPIED_SECONDS = 30
 BACK_SECONDS = 120

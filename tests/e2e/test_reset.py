@@ -1,4 +1,4 @@
-"""`reset` takes everything off. What is left are bare hosts again: test_places.py makes the next cluster on them."""
+"""`reset` takes everything off. What is left are bare hosts again, on which test_places.py can make a cluster."""
 
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import Shared

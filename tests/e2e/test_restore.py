@@ -19,8 +19,6 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
 
-pytestmark = pytest.mark.long
-
 KEYS = 300
 """Acknowledged before the backup."""
 SUBNET = IPv4Network("198.18.76.0/24")

@@ -1,12 +1,8 @@
 """An application gets more pods while many people use it, and fewer afterwards."""
 
-import pytest
-
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.test_policies import AGNHOST
-
-pytestmark = pytest.mark.long
 
 HTTP_PORT = 30008
 LEAST, MOST = 2, 5

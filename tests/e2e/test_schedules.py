@@ -18,8 +18,6 @@ from tests.e2e.drilling import Drilled, drilled_cluster
 from tests.e2e.operations import COMMAND, equip
 from tests.e2e.small_cluster import KUBERNETES
 
-pytestmark = pytest.mark.long
-
 HOST = "w2"
 """Not one of the cluster's: a drill would hurt the machine that has to undo it."""
 DRILL = "scheduler-kill"

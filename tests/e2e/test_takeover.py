@@ -19,8 +19,6 @@ from tests.e2e import bed as beds_module
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
 
-pytestmark = pytest.mark.long
-
 RELEASED = "f6580be"
 SUBNET = IPv4Network("198.18.76.0/24")
 ROOT = Path(__file__).parents[2]

@@ -9,9 +9,8 @@ from tests.e2e.applications import NamedProbe, deploy, outside_authority, renew
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.probe import probing
-from tests.e2e.test_upgrade import NEWER, PROBES, older, report, require_unnoticed  # noqa: F401 - a fixture
-
-pytestmark = pytest.mark.long
+from tests.e2e.test_upgrade import PROBES, older, report, require_unnoticed  # noqa: F401 - a fixture
+from tests.e2e.versions import NEWER
 
 HTTPS_PORT = 30043
 MOVED_SECONDS = 240

@@ -4,11 +4,9 @@ import json
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
-import yaml
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.endpoint.health import LIST, PROGRAM, UNIT
@@ -17,9 +15,7 @@ from tests.e2e.bed import Bed, Outcome
 from tests.e2e.conftest import Shared
 from tests.e2e.observe import running_units, vip_holders
 from tests.e2e.probe import Probe, probing
-
-NEWER = "1.37.1"
-"""One minor above the version of the lab's inventory; `make e2e` has it in the cache."""
+from tests.e2e.versions import DEFAULT, NEWER
 
 PROBES = ("--probe-rate", "15")
 """75 requests a second in all: hosts that share two cores have work enough with the upgrade itself."""
@@ -49,7 +45,7 @@ spec:
 @pytest.fixture
 def older(shared: Bed) -> str:
     """The version that the shared cluster was made with."""
-    return str(yaml.safe_load(Path("inventories/lab.yml").read_text())["cluster"]["kubernetes"])
+    return DEFAULT
 
 
 def report(bed: Bed, outcome: Outcome, name: str) -> dict[str, Any]:

@@ -1,18 +1,16 @@
-"""The whole way through the versions, minor by minor and one patch: `make test-upgrades`, not part of `make test`.
+"""The whole way through the versions, minor by minor and one patch.
 
 Each version is minutes of building the first time.
 """
 
 from ipaddress import IPv4Network
 
-import pytest
-
 from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
+from tests.e2e.versions import PATH
 
-PATH = ("1.35.8", "1.36.4", "1.37.0", "1.37.1")
 SUBNET = IPv4Network("198.18.45.0/24")
 UNFIT = 5
 
@@ -24,7 +22,6 @@ OTHERS = {"etcd": "3.6.15", "containerd": "2.3.6"}
 """Earlier ones than belong to any version of `PATH`: the first upgrade brings them along."""
 
 
-@pytest.mark.long
 def test_minor_by_minor_and_back(beds: BedFactory) -> None:
     bed = beds(standard(name=f"{PREFIX}path", subnet=SUBNET), {"cluster": {"kubernetes": PATH[0]}})
     bed.write({"artifacts": {"versions": OTHERS}})

@@ -2,16 +2,13 @@
 
 from ipaddress import IPv4Network
 
-import pytest
-
 from kbootstrap.lab.spec import standard
 from tests.e2e.applications import PROBES as EDGE_PROBES
 from tests.e2e.applications import application, deploy, in_inventory, outside_authority, renew
 from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.probe import probing
-from tests.e2e.test_upgrade import NEWER, PROBES, report, require_unnoticed, versions
-
-pytestmark = pytest.mark.long
+from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
+from tests.e2e.versions import NEWER
 
 SUBNET = IPv4Network("198.18.46.0/24")
 VIP = str(SUBNET[100])

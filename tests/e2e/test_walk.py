@@ -20,8 +20,6 @@ from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.observe import running_units
 from tests.e2e.probe import probing
 
-pytestmark = pytest.mark.long
-
 SEED, STEPS = (int(os.environ.get(name) or default) for name, default in (("SEED", "1"), ("STEPS", "15")))
 SUBNET = IPv4Network("198.18.49.0/24")
 VIP = IPv4Address("198.18.49.100")

@@ -1,9 +1,12 @@
-"""What `make` says while it installs things."""
+"""The scripts that the Makefile calls."""
 
 import pty
+import shutil
 import subprocess
 from os import close, read
 from pathlib import Path
+
+import pytest
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"
 
@@ -27,3 +30,12 @@ def test_who_waits_sees_each_second_how_far_it_is() -> None:
     first, *states = said.replace("\r\033[K", "\n").split("\n")
     assert first.strip() == "installing (usually a minute)"
     assert len({state for state in states if state.endswith(" s  1 of 9: rich")}) >= 2
+
+
+@pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck is not installed")
+def test_shell_scripts_pass_shellcheck() -> None:
+    project = SCRIPTS.parent
+    scripts = [path for path in SCRIPTS.iterdir() if path.read_text().startswith("#!/usr/bin/env bash")]
+    others = [project / ".ci/run", project / "kbootstrap/artifacts/bundles/install.sh"]
+    done = subprocess.run(["shellcheck", *scripts, *others], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout

@@ -1,0 +1,16 @@
+"""The Kubernetes versions that end-to-end tests install."""
+
+from pathlib import Path
+
+import yaml
+
+_LAB_INVENTORY = Path(__file__).parents[2] / "inventories/lab.yml"
+
+DEFAULT: str = yaml.safe_load(_LAB_INVENTORY.read_text())["cluster"]["kubernetes"]
+"""The version of the lab's inventory."""
+
+NEWER = "1.37.1"
+"""One minor version above the default."""
+
+PATH = ("1.35.8", "1.36.4", "1.37.0", "1.37.1")
+"""An upgrade path of two minor versions and one patch."""

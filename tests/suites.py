@@ -1,0 +1,142 @@
+"""Every end-to-end suite, with its test modules and what they need. `make test-NAME` runs one.
+
+A module belongs to exactly one suite. To split a module over several, give each of them a `select` expression.
+"""
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.e2e.versions import NEWER, PATH
+
+TESTS = Path(__file__).parent
+
+MAX_MINUTES = 30
+
+ADDON_IMAGES = ("metrics-server", "traefik", "local-path-provisioner", "busybox")
+MONITORING_IMAGES = (
+    *("victoria-metrics", "vmalert", "vmagent", "alertmanager", "kube-state-metrics"),
+    *("victoria-logs", "vlagent"),
+)
+QEMU = ("qemu-system-x86",)
+VAGRANT = (
+    *("vagrant", "vagrant-libvirt", "libvirt-daemon", "libvirt-daemon-driver-qemu", "libvirt-clients"),
+    *(*QEMU, "qemu-utils", "dnsmasq-base", "iptables", "passwd"),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Suite:
+    """Test modules that run in one pytest session."""
+
+    summary: str
+    minutes: int
+    """Approximate duration on two CPUs, with all binaries in the cache."""
+    modules: str
+    """In the order they run, separated by spaces: `drift` is `test_drift.py`."""
+    select: str = ""
+    """An expression for `pytest -k`."""
+    directory: str = "e2e"
+    versions: tuple[str, ...] = ()
+    """Kubernetes versions to fetch besides the default."""
+    artifacts: tuple[str, ...] = ()
+    """Optional artifacts to fetch, by their names in the catalogue."""
+    packages: tuple[str, ...] = ()
+    """Debian packages to install besides those of `make test`."""
+
+    @property
+    def paths(self) -> list[Path]:
+        """The files of the modules."""
+        return [TESTS / self.directory / f"test_{name}.py" for name in self.modules.split()]
+
+
+_LVS_CHANGES = "(an_upgrade_goes or lvs_is_taken_out)"
+
+SUITES = {
+    "lab": Suite("The lab itself, with up to 50 hosts", 6, "lab"),
+    "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
+    "up": Suite(
+        "Saved plans, playbooks, the lock, verify, drift, reset and proxies, on five different hosts",
+        20,
+        "up playbook lock drains verify drift removal images reset places",
+        artifacts=("crane",),
+    ),
+    "kill": Suite("`up` is killed at ten moments; etcd on five hosts of its own", 12, "kill topologies"),
+    "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
+    "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes"),
+    "changes": Suite(
+        "A running cluster gets another VIP, domain, service CIDR and endpoint mode",
+        20,
+        "service_ranges former_addresses changes",
+        packages=("iptables",),
+    ),
+    "networks": Suite(
+        "A running cluster gets another pod CIDR and CNI", 18, "pod_range own_network", packages=("iptables",)
+    ),
+    "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
+    "takeover": Suite("Clusters, backups and plans of the first release", 7, "takeover"),
+    "upgrades": Suite("An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,)),
+    "upgrade-path": Suite(
+        "Upgrades through four versions; etcd downgrades", 22, "upgrade_path etcd_versions", versions=PATH
+    ),
+    "backups": Suite("Backups to S3, SFTP and disk, of one and three members", 22, "backup backup_members"),
+    "restores": Suite("Rehearsals and restores, also of 100 MB", 20, "rehearsal restore backup_load"),
+    "addons": Suite(
+        "Add-ons, Helm charts, tenants, network policies, autoscaling",
+        20,
+        "addons charts tenants policies scaling",
+        artifacts=(*ADDON_IMAGES, "helm", "kube-router"),
+    ),
+    "ingress": Suite(
+        "Traefik serves while its pods move and during an upgrade",
+        14,
+        "traefik",
+        versions=(NEWER,),
+        artifacts=(*ADDON_IMAGES, "kube-router"),
+    ),
+    "monitoring": Suite("Metrics, alerts and logs", 12, "gathering", artifacts=(*ADDON_IMAGES, *MONITORING_IMAGES)),
+    "registry": Suite("The cluster's own image registry", 12, "registry", artifacts=("crane",)),
+    "offline": Suite(
+        "An air-gapped installation and upgrade from bundles",
+        18,
+        "offline",
+        versions=(NEWER,),
+        artifacts=("metrics-server", "traefik", "crane"),
+    ),
+    "drills": Suite("Each drill passes", 21, "drills", select="test_it_passes"),
+    "drills-safety": Suite(
+        "Drills that are refused, killed or interrupted; quorum loss", 14, "drills", select="not test_it_passes"
+    ),
+    "drills-fail": Suite("Each drill can fail", 25, "drills_fail"),
+    "drills-tier": Suite("Drills with load-balancer hosts", 20, "drills_tier"),
+    "schedules": Suite("Scheduled rehearsals and drills on an operations host", 10, "schedules"),
+    "load-balancers": Suite(
+        "Two load balancers: applications, a power cut, an upgrade",
+        15,
+        "load_balancers upgrade_tier",
+        versions=(NEWER,),
+    ),
+    "lvs-nat": Suite(
+        "LVS with NAT on virtual machines", 22, "mixed_lab", select=f"[nat] and not {_LVS_CHANGES}", packages=QEMU
+    ),
+    "lvs-dr": Suite("LVS with direct routing", 22, "mixed_lab", select=f"[dr] and not {_LVS_CHANGES}", packages=QEMU),
+    "lvs-changes": Suite(
+        "An upgrade and a rollback behind LVS; from LVS to Nginx and back",
+        26,
+        "mixed_lab",
+        select=_LVS_CHANGES,
+        versions=(NEWER,),
+        packages=QEMU,
+    ),
+    "vagrant": Suite(
+        "The Vagrantfile's larger topologies boot", 11, "validate topologies", directory="vagrant", packages=VAGRANT
+    ),
+    "vagrant-up": Suite(
+        "A cluster on Vagrant's machines", 22, "cluster", select="not verify", directory="vagrant", packages=VAGRANT
+    ),
+    "vagrant-hosts": Suite(
+        "`verify --hosts-only` on them", 28, "cluster", select="hosts-only", directory="vagrant", packages=VAGRANT
+    ),
+    "vagrant-live": Suite(
+        "`verify --live-only` on them", 23, "cluster", select="live-only", directory="vagrant", packages=VAGRANT
+    ),
+}
