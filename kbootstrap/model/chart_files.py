@@ -1,5 +1,7 @@
 """What can be told of a chart from its files alone: before Helm is asked, and without it."""
 
+import json
+import re
 import tarfile
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -10,10 +12,12 @@ from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.charts import Chart
 from kbootstrap.model.document import read_text
 from kbootstrap.model.manifests import RELATIVE
-from kbootstrap.model.nodes import Malformed, MapNode, parse, plain_value
+from kbootstrap.model.nodes import Malformed, MapNode, ScalarNode, parse_all
 
 _CHART_FILE = "Chart.yaml"
 _PACK = "`helm package FOLDER` makes one"
+_ESCAPE = re.compile(r"(\\ud[89ab]..\\ud[c-f]..)|\\.")
+"""An escape sequence of JSON; the group is a surrogate pair."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +47,18 @@ def mistakes(chart: Chart) -> Iterator[Problem]:
 def values_text(path: Path) -> str:
     """A file with values, as Helm reads it. Raises InvalidInput."""
     text = read_text(path, if_missing=RELATIVE)
-    _mapping(text, path)
+    _documents(text, path)
     return text
+
+
+def inline_values_text(values: Mapping[str, object]) -> str:
+    """The inventory's `values` as a file for Helm: JSON, except for surrogate pairs, which Helm's YAML refuses."""
+
+    def for_yaml(escape: re.Match[str]) -> str:
+        character: str | None = escape[1] and json.loads(f'"{escape[1]}"')
+        return f"\\U{ord(character):08x}" if character else escape[0]
+
+    return _ESCAPE.sub(for_yaml, json.dumps(values))
 
 
 def read_archive(path: Path) -> Archive:
@@ -78,25 +92,30 @@ def _look_at(path: Path) -> None:
 
 def _about(text: str, file: Path) -> tuple[str, str]:
     """The name and the version of a chart that can be installed. Raises InvalidInput."""
-    said = _mapping(text, file)
+    said = {
+        key: str(node.text)
+        for document in _documents(text, file)[:1]
+        for key, (_, node) in document.entries.items()
+        if isinstance(node, ScalarNode) and node.text is not None
+    }
     if said.get("type") == "library":
         raise _refusal(file, "this chart is a library for others: it cannot be installed")
     name, version = said.get("name"), said.get("version")
-    if not isinstance(name, str) or not isinstance(version, str):
+    if name is None or version is None:
         raise _refusal(file, "a chart has a 'name' and a 'version'")
     return name, version
 
 
-def _mapping(text: str, file: Path) -> Mapping[str, object]:
-    """A YAML file that holds nothing, or a mapping. Raises InvalidInput."""
+def _documents(text: str, file: Path) -> list[MapNode]:
+    """The mappings in a YAML file; Helm merges those of a values file. Raises InvalidInput."""
     try:
-        root = parse(text, str(file), any_tag=True)
+        documents = parse_all(text, str(file))
     except Malformed as error:
         raise InvalidInput(f"{file} cannot be read", error.problems) from None
-    value = {} if root is None else plain_value(root) if isinstance(root, MapNode) else None
-    if not isinstance(value, dict):
+    mappings = [document for document in documents if isinstance(document, MapNode)]
+    if len(mappings) != len(documents):
         raise _refusal(file, "it must hold `key: value` lines")
-    return value
+    return mappings
 
 
 def _refusal(path: Path, message: str, hint: str | None = None) -> InvalidInput:

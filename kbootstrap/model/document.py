@@ -40,7 +40,7 @@ class Document:
     @property
     def value(self) -> dict[str, object]:
         """The content as dictionaries, lists and text."""
-        return {key: plain_value(node) for key, (_, node) in self.root.entries.items()}
+        return {str(key): plain_value(node) for key, (_, node) in self.root.entries.items()}
 
     def place(self, location: Location, *, of_key: bool = False) -> Mark:
         """Where `location` stands, or the nearest thing around it that exists.

@@ -1,14 +1,16 @@
 """People's own objects for the cluster, as their files have them: read the way Kubernetes reads YAML, and checked."""
 
+import json
+import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.document import read_text
-from kbootstrap.model.nodes import ListNode, Malformed, MapNode, Mark, Node, Plain, ScalarNode, parse_all
+from kbootstrap.model.nodes import ListNode, Malformed, MapNode, Mark, Node, Plain, ScalarNode, is_null, parse_all
 
 KUSTOMIZATIONS = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 """How kustomize finds one in a folder."""
@@ -22,15 +24,23 @@ DEFAULT_NAMESPACE = "default"
 RELATIVE = "paths are relative to the inventory; ~ is your home folder"
 """What to know where there is no file."""
 
+_TO_DELETE = "to delete its objects from the cluster, remove the entry from the inventory"
+
 Object = Mapping[str, Any]
 
 _BOOLEANS = {
     **dict.fromkeys(("y", "yes", "true", "on"), True),
     **dict.fromkeys(("n", "no", "false", "off"), False),
 }
-_INTEGER = re.compile(r"[-+]?(0[0-7]*|[1-9][0-9]*|0o[0-7]+|0x[0-9a-fA-F]+|0b[01]+)")
+_INTEGER = re.compile(r"[-+]?(0[0-7]*|[1-9][0-9]*|0[oO][0-7]+|0[xX][0-9a-fA-F]+|0[bB][01]+)")
 _OCTAL = re.compile(r"[-+]?0[0-7]+")
 _FLOAT = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
+_INTEGERS = range(-(2**63), 2**64)
+_MAX_DIGITS = 1000
+"""Python refuses to convert much longer numbers."""
+_EXPONENT_FROM = 1e21
+"""Go writes smaller floats without an exponent, so whole ones arrive as integers."""
+_STRING_MAPS = ("labels", "annotations")
 
 
 class ObjectKey(NamedTuple):
@@ -78,8 +88,8 @@ class Reading:
             self.problems.append(Problem(f"{error.strerror}", str(path), hint=f"ls -ld {path}"))
             return self
         if not files:
-            hint = f"files that end with {', '.join(SUFFIXES)}; folders inside are not looked into"
-            self.problems.append(Problem("there are no manifests in this folder", str(path), hint=hint))
+            hint = f"files must end with {', '.join(SUFFIXES)}, and subdirectories are not read; {_TO_DELETE}"
+            self.problems.append(Problem("there are no manifests in this directory", str(path), hint=hint))
         for file in files:
             try:
                 text = read_text(file, at_most=MAX_BYTES, if_missing=RELATIVE)
@@ -87,36 +97,34 @@ class Reading:
                 self.problems += error.problems
             else:
                 self.take(text, str(file))
+        return self.require_objects(path)
+
+    def require_objects(self, path: Path) -> Self:
+        """Refuses an entry without objects: a truncated file must not pass for the wish to delete them all."""
+        if not self.objects and not self.problems:
+            hint = f"restore its content; {_TO_DELETE}"
+            self.problems.append(Problem("there are no Kubernetes objects in it", str(path), hint=hint))
         return self
 
     def take(self, text: str, file: str) -> Self:
         """Adds the objects in a text that is from `file`."""
         try:
-            documents = parse_all(text, file)
+            documents = parse_all(text, file, try_json=True)
         except Malformed as error:
             self.problems += error.problems
             return self
-        for document in documents:
-            if not _is_null(document):
-                self._add(document, file)
+        for node in _flattened(documents):
+            self._add(node, file)
         return self
 
     def _add(self, node: Node, file: str) -> None:
-        """An object, or those of a list."""
-        if not isinstance(node, MapNode):
-            self._refuse(file, node.mark, "this is no object of Kubernetes")
-            return
-        items = _entry(node, "items")
-        if isinstance(items, ListNode) and str(_value(_entry(node, "kind"))).endswith("List"):
-            for inner in items.items:
-                self._add(inner, file)
-            return
-        faults = list(_faults(node))
+        """Adds one object."""
+        faults = [*_identity_faults(node), *_metadata_faults(_entry(node, "metadata"))]
         for fault in faults:
             self._refuse(file, *fault)
-        if faults:
+        if faults or not isinstance(node, MapNode):
             return
-        item = _mapping(node)
+        item = _object(node, str)
         place = f"{file}:{node.mark.line}"
         first = self.known.setdefault(ObjectKey.of(item), place)
         if first is not place:
@@ -125,6 +133,25 @@ class Reading:
 
     def _refuse(self, file: str, mark: Mark, message: str, hint: str | None = None) -> None:
         self.problems.append(Problem(message, file, mark.line, mark.column, hint))
+
+
+def rendered_objects(text: str, source: str) -> list[Object]:
+    """The objects that Helm has rendered, as Helm sends them to the API. Raises InvalidInput.
+
+    Unlike a manifest, a chart may have an object twice, and hooks with `generateName` instead of a name.
+    """
+    try:
+        nodes = list(_flattened(parse_all(text, source, try_json=True)))
+    except Malformed as error:
+        raise InvalidInput(f"{source} cannot be read", error.problems) from None
+    problems = [
+        Problem(message, source, mark.line, mark.column)
+        for node in nodes
+        for mark, message, _ in _identity_faults(node)
+    ]
+    if problems:
+        raise InvalidInput(f"{source} cannot be read", problems)
+    return [_object(node, _resolved_key) for node in nodes if isinstance(node, MapNode)]
 
 
 def is_kustomization(path: Path) -> bool:
@@ -141,36 +168,64 @@ def _files(path: Path) -> list[Path]:
     return sorted(file for file in path.iterdir() if file.suffix in SUFFIXES and file.is_file())
 
 
+def _flattened(nodes: Iterable[Node]) -> Iterator[Node]:
+    """The nodes, with each `kind: List` replaced by its items."""
+    for node in nodes:
+        items = _entry(node, "items")
+        has_items = isinstance(node, MapNode) and "items" in node.entries
+        if not has_items or not str(_value(_entry(node, "kind"))).endswith("List"):
+            yield node
+        elif isinstance(items, ListNode):
+            yield from _flattened(items.items)
+        elif not is_null(items):
+            yield node
+
+
 _Fault = tuple[Mark, str, str | None]
 
 
-def _faults(node: MapNode) -> Iterator[_Fault]:
-    """What an object lacks to be applied again and again, and what an apiserver would say no to in other words."""
+def _identity_faults(node: Node) -> Iterator[_Fault]:
+    """What a node lacks to be an object that the API can create."""
+    if not isinstance(node, MapNode):
+        yield node.mark, "this is not a Kubernetes object", None
+        return
     for key, hint in (("apiVersion", "such as apps/v1"), ("kind", "such as Deployment")):
         yield from _text(node, key, hint)
     metadata = _entry(node, "metadata")
     if not isinstance(metadata, MapNode):
         yield node.mark, "'metadata' is missing", "its name belongs there"
         return
-    if "name" not in metadata.entries and "generateName" in metadata.entries:
-        mark = metadata.entries["generateName"][0]
-        yield mark, "'generateName' would make another object at every run", "write 'name'"
-    else:
+    if not _has_generated_name(metadata):
         yield from _text(metadata, "name", "every object has one; quote a number")
-    if "namespace" in metadata.entries:
-        yield from _text(metadata, "namespace", "leave it out for the default one")
-    for key in ("labels", "annotations"):
+    if not is_null(_entry(metadata, "namespace")):
+        yield from _text(metadata, "namespace", "quote it")
+
+
+def _metadata_faults(metadata: Node) -> Iterator[_Fault]:
+    """What keeps an object from being applied again and again, and what an apiserver would refuse less clearly."""
+    if isinstance(metadata, MapNode) and _has_generated_name(metadata):
+        yield (
+            metadata.entries["generateName"][0],
+            "'generateName' would make another object at every run",
+            "write 'name'",
+        )
+    for key in _STRING_MAPS:
         entries = _entry(metadata, key)
         if isinstance(entries, MapNode):
-            for name in entries.entries:
-                yield from _text(entries, name, f"values of {key} are text: quote it")
-        elif not _is_null(entries):
-            yield entries.mark, f"{key!r} is no mapping", "key: value"
+            for name, (_, value) in entries.entries.items():
+                if not is_null(value):
+                    yield from _text(entries, name, f"values of {key} are text: quote it")
+        elif not is_null(entries):
+            yield entries.mark, f"{key!r} is not a mapping", "key: value"
 
 
-def _entry(node: MapNode, key: str) -> Node:
-    """What a mapping has under a key; null where it has nothing."""
-    return node.entries.get(key, (node.mark, ScalarNode(node.mark, None)))[1]
+def _has_generated_name(metadata: MapNode) -> bool:
+    return "generateName" in metadata.entries and "name" not in metadata.entries
+
+
+def _entry(node: Node, key: str) -> Node:
+    """What a mapping has under a key; null where it has nothing, or is not a mapping."""
+    return node.entries[key][1] if isinstance(node, MapNode) and key in node.entries else ScalarNode(node.mark, None)
 
 
 def _text(node: MapNode, key: str, hint: str) -> Iterator[_Fault]:
@@ -182,30 +237,44 @@ def _text(node: MapNode, key: str, hint: str) -> Iterator[_Fault]:
         yield mark, f"{key!r} must be text", hint
 
 
-def _is_null(node: Node) -> bool:
-    return isinstance(node, ScalarNode) and node.text is None
+def _object(node: MapNode, key_of: Callable[[str], str]) -> Object:
+    """A valid object. As for kubectl, a null namespace is the default one, and a null label or annotation is empty."""
+    item: dict[str, Any] = _value(node, key_of)
+    metadata = item["metadata"]
+    if metadata.get("namespace", "") is None:
+        del metadata["namespace"]
+    for key in _STRING_MAPS:
+        if isinstance(metadata.get(key), dict):
+            metadata[key] = {name: "" if value is None else value for name, value in metadata[key].items()}
+    return item
 
 
-def _mapping(node: MapNode) -> dict[str, Any]:
-    return {key: _value(value) for key, (_, value) in node.entries.items()}
-
-
-def _value(node: Node) -> Any:  # noqa: ANN401 - any value of a JSON document
+def _value(node: Node, key_of: Callable[[str], str] = str) -> Any:  # noqa: ANN401 - any value of a JSON document
     if isinstance(node, MapNode):
-        return _mapping(node)
+        return {key_of(key): _value(value, key_of) for key, (_, value) in node.entries.items()}
     if isinstance(node, ListNode):
-        return [_value(item) for item in node.items]
+        return [_value(item, key_of) for item in node.items]
     return resolved(node.text) if isinstance(node.text, Plain) else node.text
 
 
+def _resolved_key(key: str) -> str:
+    """A key as Helm sends it: an unquoted `on` or `y` becomes "true". Manifests keep their keys as written."""
+    value = resolved(key) if isinstance(key, Plain) else key
+    return value if isinstance(value, str) else json.dumps(value)
+
+
 def resolved(text: str) -> object:
-    """What kubectl and Helm take unquoted text for (sigs.k8s.io/yaml): `0o644` is a number, `12:30` is text."""
+    """What kubectl and Helm take unquoted text for (sigs.k8s.io/yaml): `0o644` is a number, `12:30` is text.
+
+    So is a number beyond the range of a float, such as the commit 1234e567.
+    """
     if text.lower() in _BOOLEANS and text in (text.lower(), text.upper(), text.capitalize()):
         return _BOOLEANS[text.lower()]
     digits = text.replace("_", "") if text[:1] in "+-0123456789" else text
-    if _INTEGER.fullmatch(digits):
-        return int(digits, 8 if _OCTAL.fullmatch(digits) else 0)
-    if _FLOAT.fullmatch(digits):
-        number = float(digits)
-        return int(number) if number.is_integer() else number
+    if len(digits) <= _MAX_DIGITS and _INTEGER.fullmatch(digits):
+        integer = int(digits, 8 if _OCTAL.fullmatch(digits) else 0)
+        if integer in _INTEGERS:
+            return integer
+    if _FLOAT.fullmatch(digits) and math.isfinite(number := float(digits)):
+        return int(number) if number.is_integer() and abs(number) < _EXPONENT_FROM else number
     return str(text)

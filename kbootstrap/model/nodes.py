@@ -3,17 +3,27 @@
 Scalars stay the text that was written (`1.10` is not 1.1, `no` is not false); the models that read a tree say
 what type each one has. The tree is built from the parser's events, so that nesting, aliases and size are
 bounded before anything is expanded.
+
+kbootstrap's own files are read strictly (`parse`). Files for kubectl and Helm are read as their library, go-yaml v2,
+reads them (`parse_all`).
 """
 
+import base64
+from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 import yaml
 
 from kbootstrap.errors import Problem
+from kbootstrap.model.json_events import is_json, json_events
 
 MAX_NODES = 200_000
-"""Values in a document once aliases and merge keys are expanded: a thousand hosts take about 20,000."""
+"""Values in a file once aliases and merge keys are expanded: a thousand hosts take about 20,000."""
+MAX_NODES_OF_OBJECTS = 1_000_000
+"""Values in a file of Kubernetes objects, over all its documents, aliases expanded."""
+MAX_TEXT = 64 * 2**20
+"""Bytes of keys and values in a file, aliases expanded."""
 MAX_DEPTH = 32
 """Levels of mappings and lists, aliases expanded."""
 MAX_DEPTH_OF_OBJECTS = 100
@@ -22,6 +32,8 @@ MAX_PROBLEMS = 100
 """Problems collected before giving up."""
 
 _STR_TAG = "tag:yaml.org,2002:str"
+_BINARY_TAG = "tag:yaml.org,2002:binary"
+_TYPED_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("int", "float", "bool", "null", "merge"))
 _KNOWN_TAGS = frozenset(f"tag:yaml.org,2002:{name}" for name in ("str", "int", "float", "bool", "null", "map", "seq"))
 _NULLS = frozenset(("", "~", "null", "Null", "NULL"))
 _MERGE = "<<"
@@ -55,27 +67,24 @@ class ScalarNode:
 
     mark: Mark
     text: str | None
-    size: int = 1
     depth: int = 0
 
 
 @dataclass(slots=True)
 class ListNode:
-    """A list. `size` counts all values in it, `depth` its levels, both with aliases expanded."""
+    """A list. `depth` counts its levels, with aliases expanded."""
 
     mark: Mark
     items: "list[Node]" = field(default_factory=list)
-    size: int = 1
     depth: int = 1
 
 
 @dataclass(slots=True)
 class MapNode:
-    """A mapping, each entry with the place of its key."""
+    """A mapping, each entry with the place of its key. Keys without quotes are Plain."""
 
     mark: Mark
     entries: "dict[str, tuple[Mark, Node]]" = field(default_factory=dict)
-    size: int = 1
     depth: int = 1
 
 
@@ -96,20 +105,28 @@ def parse(text: str, file: str, *, any_tag: bool = False) -> Node | None:
     Tags other than YAML's own are refused, or ignored with `any_tag`.
     """
     builder = _Builder(file, any_tag=any_tag)
-    _feed(builder, text)
+    _feed(builder, yaml.parse(text, Loader=yaml.CSafeLoader))
     return next(iter(builder.roots), None)
 
 
-def parse_all(text: str, file: str) -> list[Node]:
-    """The trees of all documents in `text`, as files of Kubernetes' objects have them; raises Malformed."""
-    builder = _Builder(file, max_depth=MAX_DEPTH_OF_OBJECTS, max_documents=None)
-    _feed(builder, text)
-    return builder.roots
+def parse_all(text: str, file: str, *, try_json: bool = False) -> list[Node]:
+    """The trees of all documents in a file for kubectl or Helm, without the empty ones; raises Malformed.
+
+    kubectl tries JSON before YAML (`try_json`); Helm reads values as YAML only.
+    """
+    builder = _GoBuilder(file, any_tag=True)
+    _feed(builder, json_events(text) if try_json and is_json(text) else yaml.parse(text, Loader=yaml.CSafeLoader))
+    return [root for root in builder.roots if not is_null(root)]
 
 
-def _feed(builder: "_Builder", text: str) -> None:
+def is_null(node: Node) -> bool:
+    """Whether a node is YAML's null."""
+    return isinstance(node, ScalarNode) and node.text is None
+
+
+def _feed(builder: "_Builder", events: Iterable[yaml.Event]) -> None:
     try:
-        for event in yaml.parse(text, Loader=yaml.CSafeLoader):
+        for event in events:
             builder.take(event)
     except yaml.MarkedYAMLError as error:
         builder.refuse(_mark(error.problem_mark), _syntax(error), _syntax_hint(error))
@@ -124,7 +141,7 @@ def _feed(builder: "_Builder", text: str) -> None:
 def plain_value(node: Node) -> object:
     """The tree as dictionaries, lists, text (unquoted text as Plain) and None."""
     if isinstance(node, MapNode):
-        return {key: plain_value(child) for key, (_, child) in node.entries.items()}
+        return {str(key): plain_value(child) for key, (_, child) in node.entries.items()}
     if isinstance(node, ListNode):
         return [plain_value(child) for child in node.items]
     return node.text
@@ -155,35 +172,40 @@ class _GaveUp(Exception):
     """Reading on makes no sense."""
 
 
+class _Size(NamedTuple):
+    """How much a file, or a part of it, holds with its aliases expanded."""
+
+    values: int
+    text: int
+
+
 @dataclass(slots=True)
 class _Open:
     """A mapping or list whose end has not come yet."""
 
     node: MapNode | ListNode
     anchor: str | None
+    before: _Size
+    """The size of the file up to its start."""
     key: tuple[str, Mark] | None = None
     """In a mapping: the key that waits for its value."""
-    merged: list[MapNode] = field(default_factory=list)
-
-    @property
-    def wants_key(self) -> bool:
-        return isinstance(self.node, MapNode) and self.key is None
+    written: dict[str, Mark] = field(default_factory=dict)
+    """In a mapping: its own keys, without the merged ones."""
 
 
 class _Builder:
     """Puts the parser's events together; goes on after a problem where that makes sense."""
 
-    def __init__(
-        self, file: str, *, any_tag: bool = False, max_depth: int = MAX_DEPTH, max_documents: int | None = 1
-    ) -> None:
+    max_depth = MAX_DEPTH
+    max_values = MAX_NODES
+
+    def __init__(self, file: str, *, any_tag: bool = False) -> None:
         self.file = file
         self._any_tag = any_tag
-        self._max_depth = max_depth
-        self._max_documents = max_documents
         self.roots: list[Node] = []
         self.problems: list[Problem] = []
-        self._documents = 0
-        self._anchors: dict[str, Node] = {}
+        self._values = self._text = 0
+        self._anchors: dict[str, tuple[Node, _Size]] = {}
         self._stack: list[_Open] = []
 
     def refuse(self, mark: Mark, message: str, hint: str | None = None) -> None:
@@ -208,71 +230,92 @@ class _Builder:
         elif isinstance(event, yaml.AliasEvent):
             self._alias(event)
         elif isinstance(event, yaml.DocumentStartEvent):
-            self._documents += 1
-            self._anchors.clear()
-            if self._max_documents is not None and self._documents > self._max_documents:
-                self.stop(_mark(event.start_mark), "a second document begins here", "one document a file")
+            self._document(_mark(event.start_mark))
+
+    def _document(self, mark: Mark) -> None:
+        if self.roots:
+            self.stop(mark, "a second document begins here", "one document a file")
+
+    @property
+    def _wants_key(self) -> bool:
+        return bool(self._stack) and isinstance(self._stack[-1].node, MapNode) and self._stack[-1].key is None
 
     def _scalar(self, event: yaml.ScalarEvent) -> None:
         mark = _mark(event.start_mark)
         self._check_tag(mark, event.tag)
-        if self._stack and self._stack[-1].wants_key:
-            self._key(self._stack[-1], mark, event.value)
-            return
-        if event.style or event.tag == _STR_TAG:
-            node = ScalarNode(mark, event.value)
+        text = self._scalar_text(mark, event)
+        is_key, length = self._wants_key, len(text.encode())
+        self._count(mark, 0 if is_key else 1, length)
+        node = ScalarNode(mark, None if isinstance(text, Plain) and text in _NULLS else text)
+        if event.anchor is not None:
+            self._anchors[event.anchor] = (node, _Size(1, length))
+        if is_key:
+            self._key(mark, text)
         else:
-            node = ScalarNode(mark, None if event.value in _NULLS else Plain(event.value))
-        self._finish(node, event.anchor)
+            self._finish(node)
+
+    def _scalar_text(self, mark: Mark, event: yaml.ScalarEvent) -> str:
+        return event.value if event.style or event.tag == _STR_TAG else Plain(event.value)
 
     def _begin(self, event: yaml.CollectionStartEvent) -> None:
         mark = _mark(event.start_mark)
         self._check_tag(mark, event.tag)
-        if self._stack and self._stack[-1].wants_key:
+        if self._wants_key:
             self.stop(mark, "a key must be a single value", "quote a value that begins with '{' or '['")
-        if len(self._stack) >= self._max_depth:
-            self.stop(mark, f"nested deeper than {self._max_depth} levels")
+        if len(self._stack) >= self.max_depth:
+            self.stop(mark, f"nested deeper than {self.max_depth} levels")
         node = MapNode(mark) if isinstance(event, yaml.MappingStartEvent) else ListNode(mark)
-        self._stack.append(_Open(node, event.anchor))
+        self._stack.append(_Open(node, event.anchor, _Size(self._values, self._text)))
+        self._count(mark, 1, 0)
 
     def _end(self) -> None:
         done = self._stack.pop()
-        for source in done.merged:
-            self._merge(done.node, source)
-        self._finish(done.node, done.anchor)
+        if done.anchor is not None:
+            size = _Size(self._values - done.before.values, self._text - done.before.text)
+            self._anchors[done.anchor] = (done.node, size)
+        self._finish(done.node)
 
     def _alias(self, event: yaml.AliasEvent) -> None:
         mark = _mark(event.start_mark)
-        node = self._anchors.get(event.anchor or "")
-        if node is None:
+        if event.anchor not in self._anchors:
             self.stop(mark, f"*{event.anchor} does not refer to anything before it", "define it with & first")
-        if self._stack and self._stack[-1].wants_key:
-            self.stop(mark, "an alias cannot be a key")
-        self._finish(node, None)
+        node, size = self._anchors[event.anchor]
+        self._count(mark, *size)
+        if self._wants_key:
+            self._alias_key(mark, node)
+        else:
+            self._finish(node)
 
-    def _key(self, container: _Open, mark: Mark, key: str) -> None:
-        if isinstance(container.node, MapNode) and key in container.node.entries:
-            first = container.node.entries[key][0]
+    def _alias_key(self, mark: Mark, node: Node) -> None:
+        self.stop(mark, "an alias cannot be a key")
+
+    def _key(self, mark: Mark, key: str) -> None:
+        container = self._stack[-1]
+        first = container.written.setdefault(key, mark)
+        if first is not mark and key != _MERGE:
             self.refuse(mark, f"{key!r} is here for the second time", f"the first is in line {first.line}")
         container.key = (key, mark)
 
-    def _finish(self, node: Node, anchor: str | None) -> None:
+    def _finish(self, node: Node) -> None:
         """Puts a complete value where it belongs."""
-        if anchor is not None:
-            self._anchors[anchor] = node
         if not self._stack:
             self.roots.append(node)
             return
         container = self._stack[-1]
+        depth = node.depth + 1
         if isinstance(container.node, ListNode):
             container.node.items.append(node)
         elif container.key is not None:
             (key, mark), container.key = container.key, None
-            if key == _MERGE:
-                container.merged.extend(self._mappings(mark, node))
-                return
-            container.node.entries.setdefault(key, (mark, node))
-        self._grow(container.node, node.size, node.depth, node.mark)
+            if key == _MERGE and isinstance(key, Plain):
+                sources = self._mappings(mark, node)
+                self._merge(container.node, sources)
+                depth = max((source.depth for source in sources), default=1)
+            else:
+                container.node.entries[key] = (mark, node)
+        container.node.depth = max(container.node.depth, depth)
+        if container.node.depth > self.max_depth:
+            self.stop(node.mark, f"nested deeper than {self.max_depth} levels")
 
     def _mappings(self, mark: Mark, node: Node) -> list[MapNode]:
         """What a merge key may hold: a mapping, or a list of mappings."""
@@ -282,20 +325,52 @@ class _Builder:
             self.refuse(mark, "'<<' merges mappings only", "write <<: *name, with &name at a mapping")
         return mappings
 
-    def _merge(self, target: MapNode | ListNode, source: MapNode) -> None:
-        """Adds the entries of `source` that `target` does not have itself."""
-        if isinstance(target, MapNode):
+    def _merge(self, target: MapNode, sources: list[MapNode]) -> None:
+        """Adds the entries of `sources` that `target` does not have yet."""
+        for source in sources:
             target.entries = {**source.entries, **target.entries}
-            self._grow(target, source.size, source.depth - 1, target.mark)
 
-    def _grow(self, container: MapNode | ListNode, size: int, depth: int, mark: Mark) -> None:
-        container.size += size
-        container.depth = max(container.depth, depth + 1)
-        if container.size > MAX_NODES:
-            self.stop(mark, f"more than {MAX_NODES} values", "an alias counts each time it is used")
-        if container.depth > self._max_depth:
-            self.stop(mark, f"nested deeper than {self._max_depth} levels")
+    def _count(self, mark: Mark, values: int, text: int) -> None:
+        """Charges the budget of the whole file."""
+        self._values += values
+        self._text += text
+        hint = "an alias counts each time it is used"
+        if self._values > self.max_values:
+            self.stop(mark, f"more than {self.max_values} values in this file", hint)
+        if self._text > MAX_TEXT:
+            self.stop(mark, f"more than {MAX_TEXT // 2**20} MiB of text in this file", hint)
 
     def _check_tag(self, mark: Mark, tag: str | None) -> None:
         if tag is not None and tag not in _KNOWN_TAGS and not self._any_tag:
             self.refuse(mark, f"the tag {tag} is not understood", "leave the tag out")
+
+
+class _GoBuilder(_Builder):
+    """Reads as go-yaml v2 does: many documents, any tag, and whatever sets a key last wins, a merge key included."""
+
+    max_depth = MAX_DEPTH_OF_OBJECTS
+    max_values = MAX_NODES_OF_OBJECTS
+
+    def _document(self, mark: Mark) -> None:
+        self._anchors.clear()
+
+    def _scalar_text(self, mark: Mark, event: yaml.ScalarEvent) -> str:
+        if event.tag == _BINARY_TAG:
+            try:
+                return base64.b64decode(event.value.replace("\n", ""), validate=True).decode(errors="replace")
+            except ValueError:
+                self.refuse(mark, "this !!binary value is not base64")
+        is_open = event.tag in _TYPED_TAGS or (event.tag is None and not event.style)
+        return Plain(event.value) if is_open else event.value
+
+    def _alias_key(self, mark: Mark, node: Node) -> None:
+        if not isinstance(node, ScalarNode) or node.text is None:
+            self.stop(mark, "a key must be a single value")
+        self._key(mark, node.text)
+
+    def _key(self, mark: Mark, key: str) -> None:
+        self._stack[-1].key = (key, mark)
+
+    def _merge(self, target: MapNode, sources: list[MapNode]) -> None:
+        for source in reversed(sources):
+            target.entries.update(source.entries)

@@ -26,7 +26,7 @@ def _read(reading: Reading, path: Path, kubectl: Path) -> Reading:
     except CommandFailed as error:
         reading.problems.append(Problem(error.message, str(path), hint=error.hint))
         return reading
-    return reading.take(built, f"{path} (as built)")
+    return reading.take(built, f"{path} (as built)").require_objects(path)
 
 
 def _built(path: Path, kubectl: Path) -> str:

@@ -5,8 +5,9 @@ import tarfile
 from pathlib import Path
 
 import pytest
+import yaml
 
-from kbootstrap.model.chart_files import mistakes, read_archive
+from kbootstrap.model.chart_files import inline_values_text, mistakes, read_archive, values_text
 from kbootstrap.model.charts import Chart
 from tests.unit.model.worlds import GOOD, Desk
 
@@ -111,3 +112,14 @@ def test_files_as_people_save_them(desk: Desk, text: str) -> None:
     path = folder(desk, "")
     (path / "Chart.yaml").write_bytes(text.encode())
     assert list(mistakes(Chart(chart=str(path)))) == []
+
+
+@pytest.mark.parametrize("text", ["---\n# nothing\n", "a: 1\n---\n", "a: 1\na: 2\n", "a: 1\n---\nb: 2\n", "~"])
+def test_values_files_that_helm_accepts(tmp_path: Path, text: str) -> None:
+    (tmp_path / "values.yaml").write_text(text)
+    assert values_text(tmp_path / "values.yaml") == text
+
+
+def test_inline_values_are_valid_yaml_with_any_character() -> None:
+    values = {"greeting": "é😀", "path": "\\ud83d\\ude00"}
+    assert yaml.load(inline_values_text(values), Loader=yaml.CSafeLoader) == values

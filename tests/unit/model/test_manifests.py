@@ -1,10 +1,14 @@
 """People's own objects: what their files mean, and what is refused, with its place."""
 
+import json
 from pathlib import Path
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
-from kbootstrap.model.manifests import ObjectKey, Reading
+from kbootstrap.errors import InvalidInput
+from kbootstrap.model.manifests import ObjectKey, Reading, rendered_objects
 from tests.unit.model.worlds import GOOD, Desk
 
 CONFIG = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n"
@@ -36,7 +40,7 @@ def test_everything_wrong_is_told_at_once(desk: Desk) -> None:
     assert f"manifests.one: {desk.folder}/a.yaml:6:12: 'name' must be text" in told
     assert f"b.yaml:1:1: ConfigMap a is in {desk.folder}/a.yaml:1 already" in told
     assert "none.yaml: there is no such file" in told
-    assert "empty: there are no manifests in this folder" in told
+    assert "empty: there are no manifests in this directory" in told
 
 
 def test_a_kustomization_is_built_later(desk: Desk) -> None:
@@ -73,14 +77,15 @@ def test_all_ways_to_write_the_same(tmp_path: Path, content: bytes) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("just text", "f.yaml:1:1 this is no object of Kubernetes"),
+        ("just text", "f.yaml:1:1 this is not a Kubernetes object"),
         (CONFIG.replace("{name: a}", ""), "f.yaml:1:1 'metadata' is missing"),
         (CONFIG.replace("name", "generateName"), "f.yaml:3:12 'generateName' would make another object at every run"),
         (CONFIG.replace("a}", "a, labels: {on: true}}"), "f.yaml:3:30 'on' must be text"),
-        (CONFIG.replace("a}", "a, annotations: [x]}"), "f.yaml:3:34 'annotations' is no mapping"),
+        (CONFIG.replace("a}", "a, annotations: [x]}"), "f.yaml:3:34 'annotations' is not a mapping"),
         (f"{CONFIG}---\n{CONFIG}", "f.yaml:5:1 ConfigMap a is in f.yaml:1 already"),
         (f"{CONFIG}---\n{IN_DEFAULT}", "f.yaml:5:1 ConfigMap a is in f.yaml:1 already"),
-        (f"{CONFIG}kind: Pod\n", "f.yaml:4:1 'kind' is here for the second time"),
+        (f"{CONFIG}data: !!binary '?'\n", "f.yaml:4:7 this !!binary value is not base64"),
+        ('{"apiVersion": "v1", "kind": "Pod",\n\t"metadata": {"name": 7}}', "f.yaml:2:15 'name' must be text"),
         (f"{CONFIG}- a\n", "f.yaml:4:1 YAML syntax: did not find expected key while parsing a block mapping"),
     ],
 )
@@ -113,6 +118,20 @@ def test_the_same_name_in_another_group_is_another_object() -> None:
         ("'yes'", "yes"),
         ("~", None),
         ("_1", "_1"),
+        ("1234e567", "1234e567"),
+        ("1234e56", 1.234e59),
+        ("0XfF", 255),
+        ("18446744073709551615", 2**64 - 1),
+        ("1" + "0" * 30, 1e30),
+        pytest.param("9" * 5000, "9" * 5000, id="5000 digits"),
+        ("!!binary aGk=", "hi"),
+        ("!!int '7'", 7),
+        ("!custom 7", "7"),
+        ("{a: 1, a: 2}", {"a": 2}),
+        ("{a: {x: 1}, a: {z: 2}}", {"a": {"z": 2}}),
+        ("{a: 1, <<: [{a: 2, b: 2}, {a: 3, b: 3}], b: 4}", {"a": 2, "b": 4}),
+        ("{'<<': 1}", {"<<": 1}),
+        ("{a: &k b, *k : 1}", {"a": "b", "b": 1}),
     ],
 )
 def test_unquoted_text_means_what_it_means_to_kubectl(written: str, meant: object) -> None:
@@ -126,3 +145,55 @@ def test_a_deep_schema_is_read_and_a_bomb_is_not() -> None:
     assert refused(f"{CONFIG}data: {deep}\n") == []
     bomb = "".join(f"x{n}: &x{n} [{', '.join([f'*x{n - 1}'] * 9) if n else 1}]\n" for n in range(9))
     assert "more than" in refused(CONFIG + bomb)[0]
+
+
+@pytest.mark.parametrize(
+    "content", ["", "\n", "# Source: a.yaml\n", "---\n---\n", "null", "apiVersion: v1\nkind: List\nitems: []\n"]
+)
+@pytest.mark.parametrize("entry", ["deploy", "deploy/shop.yaml"])
+def test_an_entry_without_objects_is_an_error(desk: Desk, content: str, entry: str) -> None:
+    (desk.folder / "deploy").mkdir()
+    (desk.folder / "deploy/shop.yaml").write_text(content)
+    problem = desk.problem(f"{GOOD}manifests: {{shop: {entry}}}\n")
+    assert problem.message == f"manifests.shop: {desk.folder / entry}: there are no Kubernetes objects in it"
+    assert "remove the entry" in (problem.hint or "")
+
+
+def test_null_namespaces_and_annotations_are_empty() -> None:
+    reading = read(CONFIG.replace("{name: a}", "\n  name: a\n  namespace:\n  labels:\n  annotations:\n    note:\n"))
+    assert reading.problems == []
+    assert reading.objects[0]["metadata"] == {"name": "a", "labels": None, "annotations": {"note": ""}}
+
+
+@settings(max_examples=40, derandomize=True)
+@given(st.dictionaries(st.text(), st.text() | st.integers(0, 2**62) | st.booleans() | st.none()), st.booleans())
+def test_any_json_is_read_as_json(data: dict[str, object], escaped: bool) -> None:
+    items = [
+        {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "data": [data, "😀\x7f\x85"]} for name in "ab"
+    ]
+    reading = read("".join(json.dumps(item, ensure_ascii=escaped, indent="\t") for item in items))
+    assert (reading.problems, reading.objects) == ([], items)
+
+
+def test_the_budget_is_for_the_whole_file() -> None:
+    aliases = f"a: &a [{', '.join('1' * 50)}]\nb: &b [{', '.join(['*a'] * 50)}]\nc: [{', '.join(['*b'] * 48)}]\n"
+    [problem] = refused("---\n".join([CONFIG + aliases] * 100))
+    assert "more than 1000000 values in this file" in problem
+    [problem] = refused(f"{CONFIG}a: &a {'x' * 2**20}\nb: [{', '.join(['*a'] * 5000)}]\n")
+    assert "more than 64 MiB of text in this file" in problem
+
+
+def test_rendered_charts_are_read_as_helm_sends_them() -> None:
+    hook = "apiVersion: batch/v1\nkind: Job\nmetadata: {generateName: job-}\n"
+    twice = CONFIG.replace("a}", "a, labels: {app: x, app: z}}") + "data: {y: a, 'n': b, 0x10: c}\n"
+    empty = "apiVersion: v1\nkind: List\nitems:\n"
+    first, second, job = rendered_objects("---\n".join((twice, twice, hook, empty, "# nothing\n")), "chart")
+    assert first == second
+    assert (first["metadata"]["labels"], first["data"]) == ({"app": "z"}, {"true": "a", "n": "b", "16": "c"})
+    assert job["kind"] == "Job"
+
+
+@pytest.mark.parametrize("text", ["a: [", "text", "kind: Pod"])
+def test_an_unreadable_chart_is_not_an_empty_one(text: str) -> None:
+    with pytest.raises(InvalidInput, match="chart cannot be read"):
+        rendered_objects(f"{CONFIG}---\n{text}", "chart")

@@ -37,7 +37,7 @@ def test_everything_wrong_is_told_at_once(tmp_path: Path) -> None:
         own_objects({"shop": kustomization(tmp_path), "one": tmp_path / "one.yaml"}, program)
     assert [problem.message for problem in caught.value.problems] == [
         "`kubectl kustomize` says: accumulating resources: no such file",
-        "this is no object of Kubernetes",
+        "this is not a Kubernetes object",
     ]
 
 
@@ -49,3 +49,9 @@ def test_a_kubectl_of_other_processors(tmp_path: Path) -> None:
         own_objects({"shop": kustomization(tmp_path)}, program)
     [problem] = caught.value.problems
     assert problem.message == "kubectl does not run on this machine: Exec format error"
+
+
+def test_a_kustomization_that_builds_nothing_is_an_error(tmp_path: Path) -> None:
+    with pytest.raises(InvalidInput) as caught:
+        own_objects({"shop": kustomization(tmp_path)}, kubectl(tmp_path, "true"))
+    assert [problem.message for problem in caught.value.problems] == ["there are no Kubernetes objects in it"]
