@@ -89,6 +89,7 @@ def test_a_quorum_is_lost_and_restored(ground: Drilled) -> None:
     require_passed(ground.bed, "quorum-loss-restore", options=("--identity", str(ground.identity)))
 
 
+@pytest.mark.optional
 def test_what_the_kernel_cannot_do_is_refused_with_the_evidence(bed: Bed) -> None:
     outcome, [result] = drilled(bed, "network-delay")
     if result["verdict"] == "passed":

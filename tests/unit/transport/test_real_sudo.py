@@ -50,7 +50,7 @@ exec "$@"
 """
 
 
-@pytest.fixture(params=["sudo", "sudo-rs"])
+@pytest.fixture(params=["sudo", pytest.param("sudo-rs", marks=pytest.mark.optional)])  # not in Debian 12
 def make_sudoer(
     request: pytest.FixtureRequest, make_server: Callable[..., Server], tmp_path: Path
 ) -> Callable[..., Host]:
