@@ -21,7 +21,7 @@ NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
 LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux
 BUILD_PACKAGES := git gcc libc6-dev pkg-config libseccomp-dev
 TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream logrotate rclone keepalived shellcheck systemd openssl \
-  libcap2-bin tcsh
+  libcap2-bin tcsh zsh fish busybox-static
 
 .PHONY: help demo demo-down quick test check unit binaries contracts suites bench lock clean lab-packages test-packages installed
 
@@ -59,7 +59,7 @@ quick: $(VENV)/.installed ## Lint, types, layers, golden and pure unit tests; wi
 
 test: test-packages $(VENV)/.installed ## All of that, all unit and contract tests, and one cluster's lifecycle (as root)
 	@$(MAKE) --jobs=3 check unit binaries
-	@$(MAKE) contracts
+	@$(MAKE) contracts test-lifecycle
 
 check: $(VENV)/.installed ## Lint, types, layers
 	@$(BIN)/ruff check .

@@ -31,7 +31,8 @@ def fetch_commands(suite: Suite) -> Iterator[Command]:
 
 def pytest_command(suite: Suite) -> Command:
     """The command that runs a suite's tests."""
-    return [BIN / "pytest", "--durations=10", "-k", suite.select, *suite.paths]
+    stop = ["--exitfirst"] if suite.stop_at_failure else []
+    return [BIN / "pytest", "--durations=10", *stop, "-k", suite.select, *suite.paths]
 
 
 def run_suite(suite: Suite) -> bool:

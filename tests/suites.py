@@ -42,6 +42,8 @@ class Suite:
     """Optional artifacts to fetch, by their names in the catalogue."""
     packages: tuple[str, ...] = ()
     """Debian packages to install besides those of `make test`."""
+    stop_at_failure: bool = False
+    """For tests that each continue from the one before."""
 
     @property
     def paths(self) -> list[Path]:
@@ -52,6 +54,13 @@ class Suite:
 _LVS_CHANGES = "(an_upgrade_goes or lvs_is_taken_out)"
 
 SUITES = {
+    "lifecycle": Suite(
+        "One cluster from the latest release to its reset; part of `make test`",
+        9,
+        "lifecycle",
+        versions=(NEWER,),
+        stop_at_failure=True,
+    ),
     "lab": Suite("The lab itself, with up to 50 hosts", 6, "lab"),
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(

@@ -145,6 +145,11 @@ def deploy(bed: Bed) -> None:
     image = bed.kubectl("-n kube-system get deployment coredns -o jsonpath='{.spec.template.spec.containers[0].image}'")
     bed.ssh("cp1", "kubectl apply -f -", said=APPLICATION.replace("IMAGE", image) + "".join(map(service, NAMES)))
     bed.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)
+    wait_for_answers(bed)
+
+
+def wait_for_answers(bed: Bed) -> None:
+    """Wait until the application answers at its NodePorts on every node."""
     ports = f"http://$(hostname --all-ip-addresses | cut -d' ' -f1):{{{','.join(map(str, NAMES.values()))}}}/"
     bed.on_all(f"curl --silent --show-error --retry 30 --retry-delay 1 --retry-all-errors {ports}", bed.nodes)
 

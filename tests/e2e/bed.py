@@ -83,6 +83,7 @@ class Bed:
     settings: Mapping[str, Any] = field(default_factory=dict)
     environment: Mapping[str, str] = field(default_factory=dict)
     note: Callable[[str], None] = lambda _: None
+    program: Path = PROGRAM
 
     @property
     def lab(self) -> Lab:
@@ -119,7 +120,7 @@ class Bed:
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         """Start a command on the inventory, and do not wait for it."""
         return subprocess.Popen(
-            [str(PROGRAM), *arguments, "--inventory", str(self.inventory)],
+            [str(self.program), *arguments, "--inventory", str(self.inventory)],
             env=self._environment(),
             cwd=self.folder,
             stdin=subprocess.DEVNULL,

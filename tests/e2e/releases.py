@@ -1,0 +1,48 @@
+"""Released versions of kbootstrap, installed from this repository's history into the cache."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from kbootstrap.artifacts.cache import default_cache
+
+FIRST = "f6580be"
+LATEST = "eadd81e"
+
+ROOT = Path(__file__).parents[2]
+INSTALL_SECONDS = 900
+
+
+def install_release(commit: str) -> Path:
+    """Install a release, with the library versions of its lock file, unless it is cached. Return its command."""
+    environment = default_cache().root / "test-tools" / f"kbootstrap-{commit}-{sys.implementation.cache_tag}"
+    if not (environment / "complete").exists():
+        shutil.rmtree(environment, ignore_errors=True)
+        with TemporaryDirectory() as directory:
+            source = Path(directory)
+            _export(commit, source)
+            # As constraints, so that the lock file's development tools are left out.
+            pins = re.findall(r"^[a-z]\S*==\S+", (source / "requirements.lock").read_text(), re.MULTILINE)
+            (source / "constraints.txt").write_text("\n".join(pins))
+            subprocess.run([sys.executable, "-m", "venv", "--without-pip", environment], check=True)
+            pip = [sys.executable, "-m", "pip", "--python", environment, "--disable-pip-version-check", "--quiet"]
+            install = ["install", "--no-compile", "--constraint", source / "constraints.txt", source]
+            subprocess.run([*pip, *install], check=True, timeout=INSTALL_SECONDS)
+        (environment / "complete").touch()
+    return environment / "bin/kbootstrap"
+
+
+def _export(commit: str, directory: Path) -> None:
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True, check=False)
+    if archive.returncode != 0:
+        pytest.fail(
+            f"the release {commit} is not in the git history of {ROOT}: {archive.stderr.decode().strip()}\n"
+            "Run the tests in a full clone; `git fetch --unshallow` completes a shallow one.",
+            pytrace=False,
+        )
+    subprocess.run(["tar", "--extract", "--directory", directory], input=archive.stdout, check=True)

@@ -1,0 +1,162 @@
+"""One cluster through its whole life: the end-to-end test of `make test`. Each test continues from the one before.
+
+The latest release builds the cluster. An application and the data written then must outlive every step.
+"""
+
+import json
+import time
+from dataclasses import dataclass, replace
+from ipaddress import IPv4Network
+from pathlib import Path
+
+import pyrage  # type: ignore[import-untyped]
+import pytest
+
+from kbootstrap.lab.spec import standard
+from tests.e2e import applications
+from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.observe import belongings, vip_holders
+from tests.e2e.probe import Probe, probing
+from tests.e2e.releases import LATEST, install_release
+from tests.e2e.test_restore import require_as_before, require_secret, write_after, write_before
+from tests.e2e.test_takeover import take_over
+from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
+from tests.e2e.versions import NEWER
+
+SUBNET = IPv4Network("198.18.39.0/24")
+UNHEALTHY = 7
+"""The exit code of `status`."""
+
+LONGEST_OUTAGE_SECONDS = 6.0
+"""Generous, for shared CI machines; test_ha.py holds the failover to its real limit."""
+OUTAGE_WATCHED_SECONDS = 12
+RECOVERY_SECONDS = 180
+
+
+@dataclass(frozen=True, slots=True)
+class Life:
+    """The cluster, and what the tests need to remember of its beginning."""
+
+    bed: Bed
+    identity: Path
+    """The private key of its backups."""
+    bare: dict[str, str]
+    """What `belongings` found on the hosts before the installation."""
+
+
+@pytest.fixture(scope="module")
+def life(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Life:
+    """A cluster with data, an application, a backup and a saved plan, all made by the latest release."""
+    program = install_release(LATEST)
+    key = pyrage.x25519.Identity.generate()
+    identity = tmp_path_factory.mktemp("key") / "age.txt"
+    identity.touch(0o600)
+    identity.write_text(f"{key}\n")
+    bed = beds(standard(name=f"{PREFIX}life", subnet=SUBNET), {"backup": {"recipients": [str(key.to_public())]}})
+    bare = belongings(bed)
+    released = replace(bed, program=program)
+    released.run("up").expect(0, "is ready")
+    write_before(bed)
+    applications.deploy(bed)
+    released.run("backup", "run").expect()
+    bed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
+    released.run("plan", "--out", "released.plan").expect(CHANGES)
+    bed.write({})
+    return Life(bed, identity, bare)
+
+
+@pytest.fixture
+def bed(life: Life) -> Bed:
+    return life.bed
+
+
+def require_healthy(bed: Bed) -> None:
+    """`status` is healthy, the plan is empty, the Secret is readable, and the application answers at every node."""
+    bed.run("status").expect(0, "healthy")
+    bed.require_converged()
+    require_secret(bed)
+    applications.wait_for_answers(bed)
+
+
+def test_the_saved_plan_of_the_release_is_read(bed: Bed) -> None:
+    """It is refused as outdated, because the label that it would set has left the inventory."""
+    bed.run("up", "--plan", "released.plan").expect(1, "since the plan was made", "disk", "nothing was done")
+
+
+def test_takeover(bed: Bed) -> None:
+    take_over(bed)
+    require_healthy(bed)
+    bed.run("up").expect(0, "Nothing to change")
+
+
+def test_the_backup_and_the_history_of_the_release_are_read(life: Life) -> None:
+    life.bed.run("backup", "rehearse", "latest", "--identity", str(life.identity)).expect(0, "proven")
+    life.bed.run("history").expect(0, "up")
+
+
+def test_verify(bed: Bed) -> None:
+    bed.run("verify").expect(0, "tests passed")
+
+
+DRIFT = {
+    "cp1": ("kubectl --namespace=kube-system delete deployment coredns", "coredns"),
+    "cp2": ("rm /etc/kubernetes/pki/apiserver-etcd-client.crt", "apiserver-etcd-client"),
+    "cp3": ("systemctl stop kube-scheduler", "kube-scheduler.service"),
+    "w1": ("sysctl --quiet --write net.ipv4.ip_forward=0", "kernel parameters"),
+    "w2": ("rm /etc/containerd/config.toml", "/etc/containerd/config.toml"),
+}
+"""By host: a command that damages something, and what the plan must name there."""
+
+
+def test_drift(bed: Bed) -> None:
+    for host, (damage, _) in DRIFT.items():
+        bed.ssh(host, damage)
+    bed.run("status").expect(UNHEALTHY, "kube-scheduler")
+    planned = bed.plan()
+    for host, (_, name) in DRIFT.items():
+        assert any(name in title for title in planned.get(host, ())), (host, planned)
+    bed.run("up").expect(0, "is ready")
+    require_healthy(bed)
+
+
+def test_power_cut(bed: Bed) -> None:
+    """The host with the VIP loses power. The API answers and takes writes, and the host recovers without `up`."""
+    [holder] = vip_holders(bed)
+    others = [host for host in bed.control_planes if host != holder]
+    probe = Probe(str(bed.spec.vip), 6443, bed.ssh(holder, "cat /etc/kubernetes/pki/ca.crt"))
+    with bed.without_power(holder):
+        cut = time.monotonic()
+        with probing(probe):
+            time.sleep(OUTAGE_WATCHED_SECONDS)
+        assert probe.outage(cut) <= LONGEST_OUTAGE_SECONDS, probe.summary(cut)
+        assert len(vip_holders(bed, others)) == 1
+        bed.kubectl("create configmap during-the-power-cut", host=others[0])
+        assert holder in bed.run("status").expect(UNHEALTHY).text
+    wait_until(lambda: bed.run("status").code == 0, seconds=RECOVERY_SECONDS, what=f"{holder} recovers")
+    bed.kubectl("get configmap during-the-power-cut", host=holder)
+    require_healthy(bed)
+
+
+def test_upgrade(bed: Bed) -> None:
+    done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", "upgrade.html", timeout=1200)
+    done.expect(0, f"runs Kubernetes {NEWER}")
+    require_unnoticed(report(bed, done, "upgrade"))
+    assert versions(bed) == {NEWER}
+    require_healthy(bed)
+
+
+def test_backup_and_restore(life: Life) -> None:
+    bed = life.bed
+    [backup] = json.loads(bed.run("backup", "run", "--json").expect().out.splitlines()[0]).values()
+    write_after(bed)
+    bed.run("restore", backup, "--identity", str(life.identity), "--yes").expect(0, "is back after")
+    require_as_before(bed)
+    assert versions(bed) == {NEWER}
+    require_healthy(bed)
+
+
+def test_reset(life: Life) -> None:
+    assert belongings(life.bed) != life.bare
+    life.bed.run("reset", "--yes").expect()
+    assert belongings(life.bed) == life.bare
