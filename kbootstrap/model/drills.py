@@ -52,7 +52,7 @@ class Power(Section):
 
 
 class ProbeRates(Section):
-    """How many requests a second of each kind are sent while a drill goes on, and from where."""
+    """The most requests a second of each probe in a drill. Probes start low and rise as far as the cluster sustains."""
 
     control: float = Field(50.0, ge=1, le=1000, description="from the machine that drills")
     worker: float = Field(

@@ -26,8 +26,10 @@ async def _run(prober: Prober) -> None:
 
 
 def _read(prober: Prober) -> None:
-    """Nothing more is said through stdin: it only ends."""
-    if not os.read(sys.stdin.fileno(), 1024):
+    """After the spec, each line on stdin is a new rate limit. The end of stdin stops the prober."""
+    if limits := os.read(sys.stdin.fileno(), 1024).split():
+        prober.throttle.limit = float(limits[-1])
+    else:
         asyncio.get_running_loop().remove_reader(sys.stdin.fileno())
         prober.stop()
 

@@ -1,24 +1,35 @@
-"""How many requests the hosts bear: slow answers while nothing is done to a cluster tell how busy its hosts are."""
+"""The probe rate that a cluster sustains, found from its response times before anything is done to it."""
 
+import math
+import os
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
+from statistics import fmean
 
 from kbootstrap.probes.recording import Observation, Recording
-from kbootstrap.probes.samples import Track
+from kbootstrap.probes.samples import Samples, Track
 from kbootstrap.probes.summary import percentile
+from kbootstrap.probes.throttle import BUSY_SECONDS
 
 BASELINE_SECONDS = 4.0
-"""Without a failed request, before anything is done: two hundred of each probe."""
+"""Without a failed or slow request before anything is done. Shorter than a backoff, so that hosts count as too busy
+only if they are slow at the lowest rate."""
 
 BASELINE_PATIENCE = 30.0
 """For requests that do not fail, then for quick ones: what brings the probes' application is work for the cluster."""
 
-BUSY_SECONDS = 0.25
-"""Half of the shortest outage that a budget allows. One answer of a hundred that takes longer is too many."""
+STEP_SECONDS = 2.0
+"""How long each rate is tried."""
 
-LEAST_RATE = 5.0
-"""Requests a second of each probe: fewer do not tell outages of half a second apart."""
+SETTLE_SECONDS = 15.0
+"""For the first step to be free of slow responses: the probes' application has only just been deployed."""
+
+QUEUEING_SECONDS = 0.01
+"""When the typical response takes this much longer than at a lower rate, requests are waiting for a CPU or a disk."""
+
+HEADROOM = 2.0
+"""Probes keep to this fraction of what was sustained: a fault takes capacity away, and recovery needs some."""
 
 UNSENT_SHARE = 0.01
 """Of a probe's requests: more that were never sent hide how long an outage was."""
@@ -69,13 +80,58 @@ def wait_until_quick(recording: Recording, seconds: float, deadline: float) -> J
         time.sleep(PAUSE)
 
 
-def too_busy(slowest: Jitter, rate: float) -> str:
+def ramp_up(recording: Recording, ceiling: float) -> None:
+    """Double the recording's rate limit step by step up to `ceiling`, as long as response times do not grow.
+
+    At the first sign of queueing, settle below the last rate that was sustained, but not below the starting rate.
+    """
+    start = recording.limit
+    if start >= ceiling:
+        return
+    deadline = time.monotonic() + SETTLE_SECONDS
+    while (best := _try_rate(recording, start)) == math.inf:
+        if time.monotonic() > deadline:
+            return
+    while (sustained := recording.limit) < ceiling:
+        latency = _try_rate(recording, min(2 * sustained, ceiling))
+        if latency > best + QUEUEING_SECONDS:
+            recording.set_limit(max(start, sustained / HEADROOM))
+            return
+        best = min(best, latency)
+
+
+def _try_rate(recording: Recording, rate: float) -> float:
+    since = time.monotonic()
+    recording.set_limit(rate)
+    time.sleep(STEP_SECONDS)
+    return typical_latency(recording.samples(), since, rate)
+
+
+def typical_latency(samples: Samples, since: float, rate: float) -> float:
+    """The mean of the probes' median response times after a moment.
+
+    Infinite if `rate` was not sustained: a request failed or was slow, or the prober is backing off.
+    """
+    found = jitter(samples.tracks, since, math.inf)
+    failed = any(failure.began >= since for track in samples.tracks for failure in track.failures)
+    if not found or failed or slow(found) or samples.lowest_limit(math.inf) < rate:
+        return math.inf
+    return fmean(one.median for one in found)
+
+
+def too_busy(slowest: Jitter) -> str:
     """Why an outage cannot be measured: it would contain how slow the hosts are by themselves."""
     return (
-        f"with {rate:g} requests a second of each probe, one of a hundred answers of {slowest.probe} took"
-        f" {slowest.p99:.2f} s and more before anything was done: the hosts are too busy to measure an outage;"
-        " `--probe-rate` sends fewer, and other work on the hosts can wait"
+        f"the hosts are too busy to measure an outage: at the lowest probe rate and before anything was done,"
+        f" {slowest.probe} took {slowest.p99:.2f} s ({BUSY_SECONDS:g} s is the limit){local_load()};"
+        " stop other work on the hosts and on this machine, or run from a machine closer to them"
     )
+
+
+def local_load() -> str:
+    """A clause about this machine if it is overloaded, which slows the probes and the hosts of a lab; else empty."""
+    load, cpus = os.getloadavg()[0], os.cpu_count() or 1
+    return f"; this machine has a load average of {load:.1f} on {cpus} CPUs" if load > cpus else ""
 
 
 def held_up(seen: Observation) -> bool:

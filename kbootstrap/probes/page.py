@@ -56,12 +56,13 @@ def html(report: Report) -> bytes:
     """The whole file."""
     seen, summary = report.seen, report.summary
     failures = _failures(report)
+    resolution = [("Resolution", f"{summary.resolution:.2f} s")] if summary.resolution else []
     page = Page(
         title=report.title,
         verdict=report.verdict,
         unnoticed=summary.unnoticed,
         started=f"{seen.started:%Y-%m-%d %H:%M:%S} UTC",
-        facts=report.facts,
+        facts=(*report.facts, *resolution),
         problems=summary.problems,
         proofs=tuple(proofs(summary)),
         remarks=summary.remarks,

@@ -1,4 +1,4 @@
-"""The prober: sends every probe's requests on a fixed grid of times and writes down how each fared."""
+"""The prober: sends every probe's requests on a grid of times and writes down how each fared."""
 
 import asyncio
 import itertools
@@ -6,12 +6,14 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, TextIO
 
 from kbootstrap.probes.census import ready_replicas
 from kbootstrap.probes.exchange import Kept, Outcome, Way, ask_anew, way_to
-from kbootstrap.probes.samples import census_line, cut_line, sample_line, seen_line
+from kbootstrap.probes.samples import census_line, cut_line, limit_line, sample_line, seen_line
 from kbootstrap.probes.spec import Census, Probe, Spec
+from kbootstrap.probes.throttle import BUSY_SECONDS, OVERDUE_SECONDS, Throttle, next_slot
 from kbootstrap.probes.watch import Watching
 
 FLUSH_SECONDS = 0.5
@@ -39,10 +41,15 @@ class Prober:
     file: TextIO
     late: float = 0.0
     unsent: int = 0
+    throttle: Throttle = field(init=False)
+    _recorded_limit: float = 0.0
     _stop: asyncio.Event = field(default_factory=asyncio.Event)
     _flying: set[asyncio.Task[None]] = field(default_factory=set)
     _kept: list[Kept] = field(default_factory=list)
     _broken: BaseException | None = None
+
+    def __post_init__(self) -> None:
+        self.throttle = Throttle(self.spec.limit)
 
     def stop(self) -> None:
         """No more requests; those under way are waited for."""
@@ -55,12 +62,12 @@ class Prober:
         grids = [
             asyncio.create_task(
                 # Side by side, not all at the same moment.
-                self._grid(start + number / len(probes) / probe.rate, probe.interval, self._probing(number, probe))
+                self._grid(start, number / len(probes), partial(self._interval, probe), self._probing(number, probe))
             )
             for number, probe in enumerate(probes)
         ]
         if (census := self.spec.census) is not None:
-            grids.append(asyncio.create_task(self._grid(start, lambda _: census.interval, self._counting(census))))
+            grids.append(asyncio.create_task(self._grid(start, 0.0, lambda _: census.interval, self._counting(census))))
         grids.append(asyncio.create_task(self._flush()))
         watching = asyncio.create_task(self._watching())
         await self._stop.wait()
@@ -74,7 +81,16 @@ class Prober:
         if self._broken is not None:
             raise self._broken
 
-    async def _grid(self, due: float, interval: Callable[[int], float], act: Act) -> None:
+    def _interval(self, probe: Probe, serial: int) -> float:
+        """Seconds until the probe's next request. Records each change of the limit: it decides the resolution."""
+        now = time.monotonic()
+        if (limit := self.throttle.rate(now)) != self._recorded_limit:
+            self._recorded_limit = limit
+            self.file.write(limit_line(now, limit))
+        return probe.interval(serial, limit)
+
+    async def _grid(self, start: float, phase: float, interval: Callable[[int], float], act: Act) -> None:
+        due = start + phase * interval(0)
         for serial in itertools.count():
             await asyncio.sleep(due - time.monotonic())
             late = time.monotonic() - due
@@ -86,7 +102,7 @@ class Prober:
             task = asyncio.create_task(act(serial))
             self._flying.add(task)
             task.add_done_callback(self._landed)
-            due += interval(serial)
+            due = start + next_slot(due - start, interval(serial), phase)
 
     def _landed(self, task: asyncio.Task[None]) -> None:
         """A request that cannot be accounted for ends the run: none may be lost in silence."""
@@ -100,10 +116,18 @@ class Prober:
 
         async def act(serial: int) -> None:
             began = time.monotonic()
+            overdue = asyncio.get_running_loop().call_later(OVERDUE_SECONDS, self._back_off)
             outcome = await ask(serial, began + self.spec.patience)
-            self.file.write(sample_line(number, serial, began, time.monotonic() - began, outcome))
+            overdue.cancel()
+            seconds = time.monotonic() - began
+            if seconds > BUSY_SECONDS:
+                self._back_off()
+            self.file.write(sample_line(number, serial, began, seconds, outcome))
 
         return act
+
+    def _back_off(self) -> None:
+        self.throttle.back_off(time.monotonic())
 
     def _asking(self, probe: Probe) -> Ask:
         ways = [way_to(probe, target, self.tls, self.spec.credentials.server_name) for target in probe.targets]

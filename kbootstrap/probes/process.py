@@ -4,8 +4,9 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from multiprocessing.connection import wait
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -48,7 +49,7 @@ def probing(spec: Spec, recording: Recording, folder: Path | None = None) -> Ite
         )
         try:
             _start(process, replace(spec, samples=str(file)), complaints)
-            recording.begin(file)
+            recording.begin(file, spec.limit, partial(_send_limit, process))
             try:
                 yield
             finally:
@@ -70,6 +71,12 @@ def _start(process: subprocess.Popen[bytes], spec: Spec, complaints: IO[bytes]) 
     readable = wait([process.stdout.fileno()], START_SECONDS)  # select() fails beside a thousand open connections
     if not (readable and process.stdout.readline()):
         raise CommandFailed("the prober did not start", command=" ".join(COMMAND), output=_last_words(complaints))
+
+
+def _send_limit(process: subprocess.Popen[bytes], limit: float) -> None:
+    assert process.stdin is not None  # noqa: S101 - it is a pipe
+    with suppress(BrokenPipeError):  # the prober has died, which its account will report
+        process.stdin.write(f"{limit}\n".encode())
 
 
 def _end(process: subprocess.Popen[bytes], patience: float, complaints: IO[bytes]) -> Account:

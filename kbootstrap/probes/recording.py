@@ -2,6 +2,7 @@
 
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -9,6 +10,7 @@ from pathlib import Path
 from kbootstrap.events import Event, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.probes.ledger import Verdict
 from kbootstrap.probes.samples import Samples, read_samples
+from kbootstrap.probes.throttle import LEAST_RATE
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +79,8 @@ class Recording:
     """What the readings back have shown; set when they are done."""
     account: Account = Account()
     unclear: str = ""
+    limit: float = LEAST_RATE
+    """Requests a second that each probe may send while it does not back off."""
     file: Path | None = None
     started: datetime = field(default_factory=lambda: datetime.now(UTC))
     began: float = field(default_factory=time.monotonic)
@@ -85,6 +89,7 @@ class Recording:
     _marks: list[Mark] = field(default_factory=list)
     _samples: Samples | None = None
     _ended: float | None = None
+    _send_limit: Callable[[float], None] | None = None
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def watch(self, emit: Sink) -> Sink:
@@ -110,9 +115,16 @@ class Recording:
         with self.file.open(encoding="utf-8") as lines:
             return read_samples(self.probes, lines)
 
-    def begin(self, file: Path) -> None:
-        """The prober has begun, and writes to `file`."""
+    def begin(self, file: Path, limit: float, send_limit: Callable[[float], None]) -> None:
+        """The prober has started with this `limit`, and writes to `file`."""
         self.file, self.started, self.began = file, datetime.now(UTC), time.monotonic()
+        self.limit, self._send_limit = limit, send_limit
+
+    def set_limit(self, limit: float) -> None:
+        """Let each probe send up to `limit` requests a second from now on."""
+        self.limit = limit
+        if self._send_limit is not None:
+            self._send_limit(limit)
 
     def stop(self) -> None:
         """No more requests are sent from now on; the last are still waited for."""

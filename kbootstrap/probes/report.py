@@ -54,6 +54,7 @@ def as_json(report: Report) -> str:
         "unnoticed": summary.unnoticed,
         "problems": summary.problems,
         "remarks": summary.remarks,
+        "resolution": summary.resolution,
         "probes": [_probe(probe, seen) for probe in summary.probes],
         "ledgers": [{**asdict(verdict), "good": verdict.good} for verdict in summary.ledgers],
         "replicas": summary.replicas and asdict(summary.replicas),
@@ -119,9 +120,16 @@ def _lines(report: Report) -> Iterator[str]:
     yield from (f"[green]{escape(line)}[/]" for line in proofs(report.summary))
     yield from (f"[red]✗ {escape(problem)}[/]" for problem in report.summary.problems)
     yield from (f"[yellow]{escape(remark)}[/]" for remark in report.summary.remarks)
+    if report.summary.resolution is not None:
+        yield f"[dim]{resolution_words(report.summary.resolution)}[/]"
     for probe in report.summary.probes:
         for reason, count, first in reasons(probe)[:SHOWN]:
             yield f"  {escape(probe.name)} at {first - report.seen.began:+.2f} s: {escape(reason)} ({count:,} times)"
+
+
+def resolution_words(seconds: float) -> str:
+    """The resolution of a measurement, in words."""
+    return f"resolution {seconds:.2f} s"
 
 
 def proofs(summary: Summary) -> Iterator[str]:

@@ -1,11 +1,12 @@
 """Samples as the prober writes them, a line of JSON each, and as they are kept in memory.
 
 A request is `[probe, serial, began, seconds]`, and, unless it was simply good, `, error, moved, maybe]` (see
-`exchange.Outcome`); a look at the replicas is `["ready", at, count]`. Times are seconds of CLOCK_MONOTONIC, which all
-processes of a machine share.
+`exchange.Outcome`); a look at the replicas is `["ready", at, count]`, a change of the rate limit `["limit", at, rate]`.
+Times are seconds of CLOCK_MONOTONIC, which all processes of a machine share.
 """
 
 import json
+import math
 from array import array
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from kbootstrap.probes.exchange import Outcome
 CENSUS = "ready"
 SEEN = "seen"
 CUT = "cut"
+LIMIT = "limit"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +69,13 @@ class Samples:
     """When the watch has told of each object."""
     cuts: list[tuple[float, str]] = field(default_factory=list)
     """When the watch broke, and why."""
+    limits: list[tuple[float, float]] = field(default_factory=list)
+    """When the rate limit changed, and to how many requests a second. Empty in the files of older releases."""
+
+    def lowest_limit(self, since: float) -> float:
+        """The lowest rate limit that applied at or after a moment; infinite if none is recorded."""
+        before = [limit for at, limit in self.limits if at <= since]
+        return min((*before[-1:], *(limit for at, limit in self.limits if at > since)), default=math.inf)
 
 
 def sample_line(probe: int, serial: int, began: float, seconds: float, outcome: Outcome) -> str:
@@ -92,6 +101,11 @@ def cut_line(at: float, reason: str) -> str:
     return f'["{CUT}",{at:.6f},{json.dumps(reason)}]\n'
 
 
+def limit_line(at: float, limit: float) -> str:
+    """The rate limit has changed."""
+    return f'["{LIMIT}",{at:.6f},{limit}]\n'
+
+
 def read_samples(names: Iterable[str], lines: Iterable[str]) -> Samples:
     """The samples of probes of these names; a last line that is not whole yet is left out."""
     samples = Samples([Track(name) for name in names])
@@ -105,6 +119,8 @@ def read_samples(names: Iterable[str], lines: Iterable[str]) -> Samples:
             samples.seen.setdefault(values[1], values[0])
         elif kind == CUT:
             samples.cuts.append((values[0], values[1]))
+        elif kind == LIMIT:
+            samples.limits.append((values[0], values[1]))
         else:
             _add(samples.tracks[kind], *values)
     return samples
@@ -125,6 +141,8 @@ def sample_lines(samples: Samples) -> Iterator[str]:
         yield seen_line(at, name)
     for at, reason in samples.cuts:
         yield cut_line(at, reason)
+    for at, limit in samples.limits:
+        yield limit_line(at, limit)
 
 
 def _add(

@@ -6,7 +6,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Self
 
 RATE = 50.0
-"""Requests of a probe per second: a gap of 20 ms is seen."""
+"""Requests of a probe per second, at most: a gap of 20 ms is seen."""
 
 PATIENCE = 5.0
 """Seconds after which a request without an answer has failed: longer than any outage that a drill allows."""
@@ -48,7 +48,7 @@ class Credentials:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """One kind of request, sent `rate` times a second, to its targets in turn.
+    """One kind of request, sent up to `rate` times a second, to its targets in turn.
 
     With `kept` on as many connections in turn that are kept open (for each target), else each on a new one. With a
     `body` it is a POST; `{name}` in the body stands for a name that no other request has (see `object_name`), and
@@ -69,9 +69,9 @@ class Probe:
     credentials: Credentials | None = None
     strict: bool = True
 
-    def interval(self, serial: int) -> float:
-        """Seconds from a request to the next."""
-        return (THINNED if self.body and serial >= self.many else 1) / self.rate
+    def interval(self, serial: int, limit: float) -> float:
+        """Seconds from a request to the next, at no more than `limit` requests a second."""
+        return 1 / min(limit, self.rate / (THINNED if self.body and serial >= self.many else 1))
 
     def content(self, serial: int) -> bytes:
         """The body of request number `serial`; empty for a GET."""
@@ -109,7 +109,10 @@ class Watch:
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """A whole run. `samples` is the file that they are written to; `patience` is in seconds."""
+    """A whole run. `samples` is the file that they are written to; `patience` is in seconds.
+
+    `limit` caps the requests a second of each probe until the prober is sent another limit.
+    """
 
     samples: str
     credentials: Credentials
@@ -117,6 +120,7 @@ class Spec:
     census: Census | None = None
     watch: Watch | None = None
     patience: float = PATIENCE
+    limit: float = RATE
 
     def to_json(self) -> str:
         """One line."""
@@ -133,6 +137,7 @@ class Spec:
             census=census and Census(Target(**census["target"]), census["path"], census["interval"]),
             watch=watch and Watch(Target(**watch["target"]), watch["path"], watch["patience"]),
             patience=value["patience"],
+            limit=value["limit"],
         )
 
 

@@ -86,6 +86,8 @@ class Summary:
     """What a user has felt, and what keeps us from saying that nobody felt anything, in words."""
     remarks: tuple[str, ...]
     """What else the reader should know of the measurement."""
+    resolution: float | None
+    """Seconds; see `resolution`."""
 
     @property
     def requests(self) -> int:
@@ -123,6 +125,7 @@ def summarize(seen: Observation) -> Summary:
             *_replica_problems(replicas, seen.replicas_wanted),
         ),
         remarks=(*_account_remarks(seen.account), *_replica_remarks(replicas)),
+        resolution=resolution(seen.samples, min((span.began for span in seen.spans), default=seen.began)),
     )
 
 
@@ -135,6 +138,15 @@ def interval(samples: Samples) -> float | None:
     """Seconds between two requests of the probe that sent most: what it did, which is what it was told or less."""
     track = max(samples.tracks, key=lambda track: track.requests, default=None)
     return round(spacing(track.began), 3) if track and len(track.began) > 1 else None
+
+
+def resolution(samples: Samples, since: float) -> float | None:
+    """Seconds between two requests of the least frequent probe after a moment, backoffs included.
+
+    An outage is measured to within this time, and a shorter one may be missed. None if nothing was sent.
+    """
+    gaps = [spacing([at for at in track.began if at >= since]) for track in samples.tracks]
+    return round(max(*gaps, 1 / samples.lowest_limit(since)), 3) if any(gaps) else None
 
 
 def spacing(began: Sequence[float]) -> float:

@@ -109,7 +109,8 @@ def _felt_by(track: Track, limit: Limit, course: Course) -> Measured:
     if failed and failed[-1].began > max(track.began, default=0.0) and ended - failed[-1].began > NO_END_SECONDS:
         return Measured(limit, None, f"{_told(track, failed)}; it did not end")
     longest = max((one.seconds for one in failed), default=0.0)
-    silent = silence(track, course.fault, ended) if limit.seconds else 0.0
+    lowest = course.seen.samples.lowest_limit(course.fault)
+    silent = silence(track, course.fault, ended, lowest) if limit.seconds else 0.0
     said = _told(track, failed) if failed else f"{track.name}: none failed"
     return Measured(limit, max(longest, silent), said)
 
@@ -129,18 +130,19 @@ def _told(track: Track, felt: Sequence[Outage]) -> str:
     return f"{track.name}: {failed} requests failed; first: {reasons[0]}"
 
 
-def silence(track: Track, since: float, until: float) -> float:
+def silence(track: Track, since: float, until: float, lowest_rate: float = math.inf) -> float:
     """The longest time for which somebody waited for a good answer after a moment.
 
     That is the time from one good answer to the next, without what of it passed before the next request was due: that
-    a probe is sent ten times a second is no outage of 0.1 s. Where requests were due and not sent, it counts.
+    a probe is sent ten times a second is no outage of 0.1 s, nor is a backoff to `lowest_rate`. Where requests were due
+    and not sent, it counts.
     """
     good = [began + seconds for began, seconds in zip(track.began, track.seconds, strict=True)]
     bad = [(failure.began + failure.seconds, failure.began) for failure in track.failures]
     asked = sorted((*zip(good, track.began, strict=True), *bad))
     ended, began = [end for end, _ in asked], [begin for _, begin in asked]
     pending = list(accumulate(reversed(began), min))[::-1]
-    gap = spacing(began)
+    gap = max(spacing(began), 1 / lowest_rate)
     last = max([until, *good])
     moments = [since, *sorted(at for at in good if at > since), last]
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from kbootstrap.drills.reports.words import allowed, duration, found, ledger_sentence, lost, tally
+from kbootstrap.drills.reports.words import allowed, duration, found, lost, summary
 from kbootstrap.drills.results.result import DrillResult, Kind, Measured, Verdict
 from kbootstrap.drills.results.result import Moment as Told
 from kbootstrap.drills.results.value import since_began
@@ -135,7 +135,7 @@ def html(results: Sequence[DrillResult]) -> bytes:
         title=f"{single.title} · {cluster}" if single else f"Failover drills · {cluster}",
         subtitle=f"{min(result.began for result in results):%Y-%m-%d %H:%M:%S} UTC · {_minutes(seconds)} · {runs}",
         good=all(result.verdict is Verdict.PASSED for result in results),
-        verdict="; ".join(filter(None, (tally(results), ledger_sentence(results)))),
+        verdict=summary(results),
         setting=tuple(shared.items()),
         parts=tuple(_part(since_began(result), number, shared) for number, result in enumerate(results)),
     )
@@ -165,6 +165,7 @@ def _part(result: DrillResult, number: int, shared: dict[str, str]) -> Part:
     facts = (
         ("hurt", ", ".join(result.hosts)),
         ("steady again after", duration(result.recovery) if result.recovery is not None else ""),
+        ("resolution", duration(result.resolution) if result.resolution else ""),
         ("took", duration(result.seconds)),
     )
     return Part(

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from rich.console import Group, RenderableType
 from rich.markup import escape
 
-from kbootstrap.drills.reports.words import allowed, duration, found, ledger_sentence, tally
+from kbootstrap.drills.reports.words import allowed, duration, found, summary
 from kbootstrap.drills.results.result import DrillResult, Measured, Verdict
 from kbootstrap.table import Column, Table
 
@@ -52,5 +52,4 @@ def _reasons(results: Sequence[DrillResult]) -> Iterator[str]:
 
 def _sum(results: Sequence[DrillResult]) -> str:
     passed = all(result.verdict is Verdict.PASSED for result in results)
-    sentence = "; ".join(filter(None, (tally(results), ledger_sentence(results))))
-    return f"[bold {'green' if passed else 'red'}]{escape(sentence)}[/]"
+    return f"[bold {'green' if passed else 'red'}]{escape(summary(results))}[/]"

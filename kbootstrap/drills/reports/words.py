@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from kbootstrap.drills.results.result import DrillResult, Limit, Measured, Verdict
+from kbootstrap.probes.report import resolution_words
 
 EXACT_SECONDS = 10.0
 """From here on tenths of a second say enough."""
@@ -46,6 +47,13 @@ def tally(results: Sequence[DrillResult]) -> str:
         return str(results[0].verdict)
     counts = {verdict: sum(result.verdict is verdict for result in results) for verdict in Verdict}
     return ", ".join(f"{count} {verdict}" for verdict, count in counts.items() if count) or "no drill was run"
+
+
+def summary(results: Sequence[DrillResult]) -> str:
+    """The verdicts, the writes and the coarsest resolution, in one line."""
+    coarsest = max((result.resolution or 0.0 for result in results), default=0.0)
+    parts = (tally(results), ledger_sentence(results), resolution_words(coarsest) if coarsest else "")
+    return "; ".join(filter(None, parts))
 
 
 def ledger_sentence(results: Sequence[DrillResult]) -> str:

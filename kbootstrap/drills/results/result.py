@@ -112,6 +112,8 @@ class DrillResult:
     series: str = ""
     interval: float | None = None
     """Seconds between two requests of a probe; None where it is not known (see `probes.summary.interval`)."""
+    resolution: float | None = None
+    """Seconds to within which outages were measured; None where it is not known (see `probes.summary.resolution`)."""
     felt: float | None = None
     """The longest outage in seconds that requests of the API felt, whether there is a limit for it or not."""
     excused: int = 0

@@ -69,6 +69,7 @@ class KeptResult(BaseModel):
     seen: KeptObservation | None
     series: str = ""
     interval: float | None = None
+    resolution: float | None = None
     felt: float | None = None
     excused: int = 0
     possible: bool = True
@@ -124,6 +125,7 @@ def _since(seen: Observation, zero: float) -> Observation:
             [(at - zero, count) for at, count in seen.samples.census],
             {name: at - zero for name, at in seen.samples.seen.items()},
             [(at - zero, reason) for at, reason in seen.samples.cuts],
+            [(at - zero, limit) for at, limit in seen.samples.limits],
         ),
     )
 

@@ -31,11 +31,12 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import (
     BASELINE_PATIENCE,
     BASELINE_SECONDS,
-    LEAST_RATE,
     Jitter,
+    local_load,
     too_busy,
     wait_until_quick,
 )
+from kbootstrap.probes.recording import Recording
 from kbootstrap.workflows.history import DRILL
 from kbootstrap.workflows.hosts.access import reached
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
@@ -50,7 +51,7 @@ class Order:
 
     allowed: str | None = None
     rate: float | None = None
-    """Requests per second of each probe; None: as the inventory says. A worker never sends more than it says."""
+    """The most requests per second of each probe; None: as the inventory says, which also caps a worker's."""
     identity: Path | None = None
     """The private key of backups, for drills that restore one."""
 
@@ -110,22 +111,9 @@ def _ground(story: Story, order: Order, emit: Sink) -> Iterator[tuple[Ground, Si
 
 
 def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResult:
-    """With as many requests as the hosts bear: half as many each time that answers are slow before anything is done."""
-    rate = order.rate or ground.cluster.settings.drills.probe_rates.control
-    remarks = story.remarks
-    while isinstance(found := _measured(ground, story, rate, emit), Jitter):
-        if order.rate is not None or rate / 2 < LEAST_RATE:
-            story.problems.append(too_busy(found, rate))
-            return story.result(Verdict.NOT_MEASURED)
-        said = f"the hosts are too busy for {rate:g} requests a second of each probe: {rate / 2:g} were sent"
-        story.remarks = [*remarks, said]
-        rate /= 2
-    return found
-
-
-def _measured(ground: Ground, story: Story, rate: float, emit: Sink) -> DrillResult | Jitter:
-    """The slowest probe, and nothing is done, where answers are slow before that."""
+    """Start the probes, take a baseline, make the fault and judge it. Hosts that are too busy are left alone."""
     cluster, drill = ground.cluster, story.drill
+    rate = order.rate or cluster.settings.drills.probe_rates.control
     awaits = drill.awaits(cluster)
 
     @cache
@@ -151,12 +139,15 @@ def _measured(ground: Ground, story: Story, rate: float, emit: Sink) -> DrillRes
         with probed(cluster, ground.connections, emit, settings) as recording:
             ground.recording = recording
             _look_again(ground, drill, fault())
-            failed = wait_until_calm(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE)
-            if failed:
-                raise Refused("requests fail before anything is done", failed)
-            slowest = wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE)
-            if slowest is not None:
-                return slowest
+            if slowest := _baseline(recording):
+                story.problems.append(too_busy(slowest))
+                return story.result(Verdict.NOT_MEASURED)
+            story.notes.append(f"each probe sent up to {recording.limit:g} requests a second")
+            if order.rate is not None and recording.limit < order.rate:
+                story.remarks.append(
+                    f"--probe-rate {order.rate:g} is more than the cluster, or the route to it, sustains:"
+                    f" {recording.limit:g} was used"
+                )
             if recording.place:
                 story.notes.append(recording.place)
             ground.chronicle.note(Kind.STEADY, f"no request failed for {BASELINE_SECONDS:.0f} s")
@@ -171,10 +162,29 @@ def _measured(ground: Ground, story: Story, rate: float, emit: Sink) -> DrillRes
         return judged(story)
 
 
+def _baseline(recording: Recording) -> Jitter | None:
+    """Wait for good and quick responses; return the slowest probe if they stay slow. Raises Refused if they fail."""
+    if failed := wait_until_calm(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE):
+        rate = min(recording.limit, recording.samples().lowest_limit(time.monotonic()))
+        raise Refused(
+            f"requests fail before anything is done, at {rate:g} a second of each probe{local_load()}",
+            failed,
+            hint="timeouts mean overloaded hosts or lost packets; for other errors, run `kbootstrap verify`",
+        )
+    return wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE)
+
+
 def _look_again(ground: Ground, drill: Drill, decided: Fault) -> None:
     """To bring the probes took a while. Who leads or holds the VIP now is whom the fault is for. Raises Refused."""
-    seen = look(ground.cluster, ground.connections, GENTLE)
-    require_steady(seen.troubles)
+    deadline = time.monotonic() + GRACE_SECONDS * ground.scale
+    seen = wait_until_steady(lambda: look(ground.cluster, ground.connections, GENTLE), deadline)
+    if seen.troubles:
+        raise Refused(
+            f"the cluster was healthy until the probes started, and is degraded now{local_load()}",
+            seen.troubles,
+            hint="if `kbootstrap status` is healthy again, the hosts have no capacity to spare: stop other work on"
+            " them, or try --probe-rate 2",
+        )
     ground.status, ground.holders = seen.status, frozenset(seen.status.vip_holders)
     now = drill.prepare(ground)
     if now.hosts != decided.hosts:

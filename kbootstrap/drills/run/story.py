@@ -14,6 +14,7 @@ from kbootstrap.errors import HostsFailed, KbootstrapError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import BASELINE_SECONDS, HELD_UP, Jitter, held_up, jitter
 from kbootstrap.probes.recording import Observation
+from kbootstrap.probes.summary import resolution
 
 
 @dataclass(slots=True)
@@ -88,7 +89,12 @@ def judged(story: Story) -> DrillResult:
     worst = Verdict.NOT_MEASURED if unclear else Verdict.FAILED if story.problems else Verdict.PASSED
     story.verdict = Verdict.CUT_SHORT if story.cut else worst
     result = story.result(story.verdict, measured, before)
-    return replace(result, felt=longest_outage(course), excused=excused(seen, story.kept_until))
+    return replace(
+        result,
+        resolution=resolution(seen.samples, course.fault),
+        felt=longest_outage(course),
+        excused=excused(seen, story.kept_until),
+    )
 
 
 def _may_be_ours(exceeded: Sequence[Measured], late: float) -> bool:

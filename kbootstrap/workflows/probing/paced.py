@@ -10,7 +10,6 @@ from kbootstrap.probes.pace import (
     BASELINE_PATIENCE,
     BASELINE_SECONDS,
     HELD_UP,
-    LEAST_RATE,
     held_up,
     too_busy,
     wait_until_quick,
@@ -20,25 +19,24 @@ from kbootstrap.probes.spec import RATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 
+TOKEN_RATE = 1.0
+"""Requests a second of each probe on hosts that are too busy to be measured: the work needs what capacity is left."""
+
 
 @contextmanager
 def paced(
     cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, rate: float | None
 ) -> Iterator[Recording]:
-    """Like `probed`, at this `rate`; without one, half as often each time that answers are slow before the work.
+    """Like `probed`, at no more than `rate`, and with a baseline before the work.
 
-    Where they stay slow, or requests could not be sent, the recording says why failures tell nothing.
+    Where responses stay slow, or requests could not be sent, the recording says why failures prove nothing.
     """
-    often = rate or RATE
-    while True:
-        with probed(cluster, connections, emit, ProbeSettings(rate=often)) as recording:
-            time.sleep(BASELINE_SECONDS)
-            slowest = wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE)
-            if slowest is None or rate is not None or often / 2 < LEAST_RATE:
-                recording.unclear = too_busy(slowest, often) if slowest else ""
-                yield recording
-                break
-        often /= 2
-        emit(Note(f"the hosts are too busy for so many requests: {often:g} a second of each probe are sent"))
+    with probed(cluster, connections, emit, ProbeSettings(rate=rate or RATE)) as recording:
+        time.sleep(BASELINE_SECONDS)
+        if slowest := wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE):
+            recording.unclear = too_busy(slowest)
+            recording.set_limit(TOKEN_RATE)
+            emit(Note(f"the hosts are busy: each probe sends only {TOKEN_RATE:g} request a second"))
+        yield recording
     if not recording.unclear and held_up(recording.observation()):
         recording.unclear = HELD_UP

@@ -22,9 +22,11 @@ from kbootstrap.probes.application import HOST, PREFIX, Application, Stage, stag
 from kbootstrap.probes.application import NAME as APPLICATION
 from kbootstrap.probes.application import PATH as APPLICATION_PATH
 from kbootstrap.probes.ledger import Verdict, ledger
+from kbootstrap.probes.pace import ramp_up
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import KEPT, PATIENCE, RATE, Census, Credentials, Probe, Spec, Watch
+from kbootstrap.probes.throttle import LEAST_RATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.probing import applications, etcd_writes
@@ -56,7 +58,8 @@ Reader = Callable[[Stage], Iterable[str]]
 class ProbeSettings:
     """How is probed; the defaults suit an upgrade.
 
-    `rate` is in requests per second and probe, `patience` in seconds. The application is asked for at all nodes in
+    `rate` is the most requests per second of each probe: they start low, and rise to it if the cluster sustains it.
+    `patience` is in seconds. The application is asked for at all nodes in
     turn, or at the `entry` "endpoint": where users are led around a host that goes down, as by the VIP. `samples` is a
     folder that keeps every sample; `through` names the host for tunnels, where they are needed (else a worker).
     With `watch`, one long watch tells of every write. With `etcd`, keys are put straight into etcd as well. With a
@@ -117,7 +120,8 @@ def probed(
         stack.callback(_sweep, routes, hurt, stage, recording, emit)
         stack.callback(_read_back, recording, _api_reader(api), settings.readers, stage)
         stack.enter_context(probing(spec, recording, settings.samples))
-        emit(Note(_announcement(spec)))
+        ramp_up(recording, settings.rate)
+        emit(Note(_announcement(spec, recording.limit)))
         yield recording
 
 
@@ -157,6 +161,7 @@ def _spec(place: Place, credentials: Credentials, stage: Stage, settings: ProbeS
         census=Census(place.endpoint, stage.pods),
         watch=Watch(place.endpoint, stage.objects) if settings.watch else None,
         patience=settings.patience,
+        limit=min(settings.rate, LEAST_RATE),
     )
 
 
@@ -215,8 +220,8 @@ def _sweep(routes: Routes, hurt: Collection[str], stage: Stage, recording: Recor
         sweep(members, stage, recording.samples().tracks, emit)
 
 
-def _announcement(spec: Spec) -> str:
-    probes = ", ".join(f"{probe.name} {probe.rate:g}/s" for probe in spec.probes)
+def _announcement(spec: Spec, limit: float) -> str:
+    probes = ", ".join(f"{probe.name} {min(probe.rate, limit):g}/s" for probe in spec.probes)
     return f"probing through {spec.probes[0].targets[0].host}: {probes}"
 
 

@@ -30,6 +30,7 @@ def test_it_is_read_as_it_was_written(recorded: DrillResult) -> None:
     newer = {
         "series": "",
         "interval": 0.1,
+        "resolution": None,
         "possible": True,
         "felt": None,
         "excused": 0,

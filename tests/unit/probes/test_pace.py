@@ -1,9 +1,12 @@
 """How busy hosts are before anything is done to them."""
 
 import time
+from collections.abc import Callable
+
+import pytest
 
 from kbootstrap.probes import pace
-from kbootstrap.probes.pace import Jitter, jitter, slow, wait_until_quick
+from kbootstrap.probes.pace import Jitter, jitter, ramp_up, slow, too_busy, typical_latency, wait_until_quick
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples, Track
 from tests.unit.drills.stage import track
@@ -43,6 +46,70 @@ def test_the_jitter_is_of_the_time_before_the_fault() -> None:
     assert found.longest == 0.01
     assert jitter([track("api-new", [5.0])], 0.0, 4.0) == ()
     assert jitter([track("api-new", [1.0])], 2.0, 4.0) == ()
+
+
+def ramped(monkeypatch: pytest.MonkeyPatch, latency: Callable[[float], float], ceiling: float = 50) -> list[float]:
+    """The limits that are set, in order, for a cluster whose response time depends on the rate."""
+    limits: list[float] = []
+    recording = Recording(("api-new",), _send_limit=limits.append)
+
+    def samples(_: Recording) -> Samples:
+        found = track("api-new", [time.monotonic()] * 10, seconds=latency(recording.limit))
+        return Samples([found], limits=[(0.0, recording.limit)])
+
+    monkeypatch.setattr(Recording, "samples", samples)
+    monkeypatch.setattr(pace, "STEP_SECONDS", 0.0)
+    ramp_up(recording, ceiling)
+    return limits
+
+
+@pytest.mark.parametrize(
+    ("capacity", "ceiling", "limits"),
+    [
+        (1000, 50, [5, 10, 20, 40, 50]),
+        (1000, 15, [5, 10, 15]),
+        (1000, 5, []),
+        (70, 50, [5, 10, 20, 40, 10]),
+        (30, 1000, [5, 10, 20, 5]),
+        (12, 50, [5, 10, 5]),
+    ],
+)
+def test_the_rate_rises_until_requests_queue_and_leaves_headroom(
+    monkeypatch: pytest.MonkeyPatch, capacity: float, ceiling: float, limits: list[float]
+) -> None:
+    assert ramped(monkeypatch, lambda rate: 0.01 / (1 - rate / capacity), ceiling) == limits
+    assert max(limits, default=0) < capacity
+
+
+def test_a_distant_cluster_is_not_taken_for_a_busy_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert ramped(monkeypatch, lambda _: 0.15)[-1] == 50
+
+
+def test_the_rate_never_rises_on_a_slow_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pace, "SETTLE_SECONDS", 0.05)
+    assert set(ramped(monkeypatch, lambda _: 0.4)) == {5}
+
+
+def test_a_slow_start_is_waited_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    slow_steps = iter([0.4, 0.4])
+    assert ramped(monkeypatch, lambda _: next(slow_steps, 0.01), 10) == [5, 5, 5, 10]
+
+
+def test_a_rate_with_failures_a_backoff_or_no_responses_is_not_sustained() -> None:
+    good = track("api-new", [1.0, 2.0])
+    assert typical_latency(Samples([good], limits=[(0, 20)]), 0, 20) == 0.01
+    for samples in (
+        Samples([good, track("write-new", [1.0], [2.0])]),
+        Samples([good], limits=[(0, 20), (1.5, 5)]),
+        Samples([track("api-new", [])]),
+    ):
+        assert typical_latency(samples, 0, 20) == float("inf")
+
+
+@pytest.mark.parametrize("load", [0.1, 999.0])
+def test_an_overloaded_control_machine_is_named(monkeypatch: pytest.MonkeyPatch, load: float) -> None:
+    monkeypatch.setattr("os.getloadavg", lambda: (load, 0, 0))
+    assert ("load average of 999.0" in too_busy(Jitter("api-new", 0.1, 0.4, 1.0))) == (load > 1)
 
 
 def test_one_slow_answer_of_a_hundred_is_no_slow_cluster() -> None:

@@ -94,6 +94,14 @@ def test_the_time_until_the_next_request_is_due_is_no_outage() -> None:
     assert silence(slow, FAULT, 5.5) == pytest.approx(0.5)
 
 
+def test_a_backoff_is_no_outage() -> None:
+    times = [number / 50 for number in range(400)] + [8 + number / 5 for number in range(10)]
+    seen = observation(track("api-new", times), ended=9.81)
+    assert measured(outage("reads", 1, *READS), seen).seconds == pytest.approx(0.18)
+    seen.samples.limits += [(0.0, 50.0), (8.0, 5.0)]
+    assert measured(outage("reads", 1, *READS), seen).seconds == pytest.approx(0.01)
+
+
 def test_one_failed_request_is_too_many_where_none_may_fail() -> None:
     assert not measured(unfelt(*READS), observation(with_gap(4.2, 4.21))).within
 

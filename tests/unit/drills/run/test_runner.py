@@ -21,7 +21,7 @@ from kbootstrap.drills.run.steady import Steadiness
 from kbootstrap.errors import KbootstrapError, Locked, Unreachable
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.drills import Drills
+from kbootstrap.model.drills import Drills, ProbeRates
 from kbootstrap.probes import ledger
 from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Recording
@@ -90,7 +90,7 @@ class World:
     ) -> Iterator[Recording]:
         self.probed, self.spared, self.entry = True, settings.hurt(), settings.entry
         self.rates.append(settings.rate)
-        recording = Recording(())
+        recording = Recording((), limit=max(5, min(settings.rate, self.bears)))
         recording._samples = Samples([track("api-new", [0.0]), track("write-new", self.written)], cuts=self.cuts)
         yield recording
         recording.ledgers = (ledger.Verdict("the API", 10, 0, 0, self.lost),)
@@ -99,7 +99,7 @@ class World:
         return self.failed
 
     def quick(self, *_: object) -> Jitter | None:
-        return None if self.rates[-1] <= self.bears else Jitter("api-new", 0.1, 0.4, 1.0)
+        return None if self.bears >= 5 else Jitter("api-new", 0.1, 0.4, 1.0)
 
     def done(self, word: str) -> list[str]:
         """The hosts to which something was done."""
@@ -275,7 +275,8 @@ def test_requests_fail_before_anything_is_done(world: World) -> None:
     world.failed = ["api-new: 3 requests failed; first: refused"]
     result = run()
     assert result.verdict is Verdict.REFUSED
-    assert result.problems[1:] == ("api-new: 3 requests failed; first: refused",)
+    assert result.problems[0].startswith("requests fail before anything is done, at 50 a second")
+    assert result.problems[1] == "api-new: 3 requests failed; first: refused"
     assert not world.done("systemd-run")
 
 
@@ -309,6 +310,7 @@ def test_a_cluster_that_is_degraded_when_the_probes_are_there_is_not_hurt(world:
     world.troubles = [(), ("w1: the node is not Ready",)]
     result = run()
     assert (result.verdict, result.problems[1]) == (Verdict.REFUSED, "w1: the node is not Ready")
+    assert result.problems[0].startswith("the cluster was healthy until the probes started")
     assert not world.done("systemd-run")
 
 
@@ -342,11 +344,19 @@ def test_what_a_killed_drill_has_left_is_undone_first_and_told(monkeypatch: pyte
     assert len([line for line in host.commands if HEAL.fullmatch(line)]) == 1
 
 
-def test_busy_hosts_get_as_many_requests_as_they_bear(world: World) -> None:
-    world.bears = 13
+def test_the_rate_that_was_used_is_reported(world: World) -> None:
+    world.bears = 10
     result = run()
-    assert (result.verdict, world.rates) == (Verdict.PASSED, [50, 25, 12.5])
-    assert "12.5 were sent" in result.remarks[0]
+    assert (result.verdict, world.rates, result.remarks) == (Verdict.PASSED, [50], ())
+    assert "each probe sent up to 10 requests a second" in result.notes
+
+
+def test_the_inventory_and_the_flag_set_the_highest_rate(world: World) -> None:
+    drills = Drills(production=False, probe_rates=ProbeRates(control=10, worker=3))
+    cluster = replace(CLUSTER, settings=CLUSTER.settings.model_copy(update={"drills": drills}))
+    run(cluster=cluster)
+    run(cluster=cluster, order=Order(rate=30))
+    assert world.rates == [10, 30]
 
 
 @pytest.mark.parametrize("rate", [None, 40.0])
@@ -355,7 +365,6 @@ def test_hosts_that_are_too_busy_are_left_alone(world: World, rate: float | None
     result = run(order=Order(rate=rate))
     assert result.verdict is Verdict.NOT_MEASURED
     assert "too busy to measure" in result.problems[0]
-    assert world.rates == ([40] if rate else [50, 25, 12.5, 6.25])
     assert world.done(STRIKE) == []
 
 
@@ -364,6 +373,6 @@ def test_busy_hosts_take_nothing_from_what_was_said_before(world: World, monkeyp
     monkeypatch.setattr(runner, "left_behind", lambda _connections: {"cp1": mark})
     monkeypatch.setattr(runner, "heal", lambda _connections: None)
     world.bears = 25
-    remarks = run().remarks
+    remarks = run(order=Order(rate=40)).remarks
     assert "disk-full" in remarks[0]
-    assert "25 were sent" in remarks[1]
+    assert "25 was used" in remarks[1]

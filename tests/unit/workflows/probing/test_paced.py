@@ -31,7 +31,7 @@ class Hosts:
         self, _cluster: object, _connections: object, _emit: object, settings: ProbeSettings
     ) -> Iterator[Recording]:
         self.rates.append(settings.rate)
-        recording = Recording(())
+        recording = Recording((), limit=settings.rate)
         recording._samples = Samples([track("api-new", [0.0] * 100)])
         yield recording
         recording.account = Account(unsent=self.unsent)
@@ -43,25 +43,21 @@ class Hosts:
         """Why failures would tell nothing."""
         with paced(TOPOLOGIES["vip"], {}, self.events.append, rate) as recording:
             self.events.append(Note("the work"))
+            self.rates.append(recording.limit)
         return recording.observation().unclear
 
 
-@pytest.mark.parametrize(("bear", "rates"), [(50, [50]), (13, [50, 25, 12.5])])
-def test_the_rate_that_hosts_bear_is_found_before_the_work(
-    bear: float, rates: list[float], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    hosts = Hosts(monkeypatch, bear)
-    assert (hosts.upgrade(), hosts.rates) == ("", rates)
-    assert [event.text for event in hosts.events if isinstance(event, Note)][len(rates) - 1 :] == ["the work"]
+@pytest.mark.parametrize(("rate", "ceiling"), [(None, 50), (15, 15)])
+def test_quick_hosts_are_measured(rate: float | None, ceiling: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = Hosts(monkeypatch, 50)
+    assert (hosts.upgrade(rate), hosts.rates) == ("", [ceiling, ceiling])
+    assert hosts.events == [Note("the work")]
 
 
-@pytest.mark.parametrize(("rate", "rates"), [(None, [50, 25, 12.5, 6.25]), (40.0, [40])])
-def test_on_hosts_that_are_too_busy_the_work_is_done_and_not_measured(
-    rate: float | None, rates: list[float], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_busy_hosts_get_the_work_and_hardly_any_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, 1)
-    assert "too busy to measure" in hosts.upgrade(rate)
-    assert hosts.rates == rates
+    assert "too busy to measure" in hosts.upgrade()
+    assert hosts.rates == [50, 1]
     assert hosts.events[-1] == Note("the work")
 
 

@@ -96,6 +96,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         played = PlayedCluster(web.target.port)
         api.react = played
         monkeypatch.setattr(probing, "supplied", no_image)
+        monkeypatch.setattr(probing, "ramp_up", Recording.set_limit)
         monkeypatch.setattr(routes, "KUBELET_PORT", web.target.port)
         monkeypatch.setattr(routes, "tunnels_apart", at_once)
         yield World(replace(cluster(settings), hosts=tuple(hosts.values())), played, api, web, connections)
@@ -123,7 +124,7 @@ def test_nothing_happens_and_nobody_notices(world: World) -> None:
     recording = run(world)
     found = summarize(recording.observation())
     assert found.problems == ()
-    assert {probe.name: probe.requests > 5 for probe in found.probes} == dict.fromkeys(
+    assert {probe.name: probe.requests > 2 for probe in found.probes} == dict.fromkeys(
         ("api-new", "api-kept", "write-new", "write-kept", "application"), True
     )
     (verdict,) = found.ledgers
@@ -136,6 +137,13 @@ def test_nothing_happens_and_nobody_notices(world: World) -> None:
     assert [event.text for event in world.told] == [  # type: ignore[union-attr]
         "probing through 127.0.0.1: api-new 20/s, api-kept 20/s, write-new 10/s, write-kept 20/s, application 20/s"
     ]
+
+
+def test_probes_start_at_the_lowest_rate(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    ceilings: list[float] = []
+    monkeypatch.setattr(probing, "ramp_up", lambda _recording, ceiling: ceilings.append(ceiling))
+    recording = run(world, ProbeSettings())
+    assert (ceilings, [limit for _, limit in recording.samples().limits]) == ([50], [5])
 
 
 def test_the_application_is_asked_for_through_each_ingress_controller(world: World) -> None:

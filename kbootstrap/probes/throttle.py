@@ -1,0 +1,41 @@
+"""The prober's rate limit: set by the caller, and lowered while the cluster responds slowly. Pure."""
+
+import math
+from dataclasses import dataclass
+
+LEAST_RATE = 5.0
+"""Requests a second of each probe at the start and during a backoff: fewer cannot resolve half a second."""
+
+BUSY_SECONDS = 0.25
+"""A response that takes longer is slow: half of the shortest outage that a budget allows."""
+
+OVERDUE_SECONDS = 2 * BUSY_SECONDS
+"""A request that is still unanswered starts a backoff only now, so that short outages keep the full resolution."""
+
+BACKOFF_SECONDS = 5.0
+"""How long the rate stays low after the last slow response."""
+
+
+@dataclass(slots=True)
+class Throttle:
+    """No probe sends more than `limit` requests a second."""
+
+    limit: float
+    _low_until: float = -math.inf
+
+    def back_off(self, now: float) -> None:
+        """Lower the rate: requests that pile up in an outage would all hit the cluster just as it recovers."""
+        self._low_until = now + BACKOFF_SECONDS
+
+    def rate(self, now: float) -> float:
+        """The limit that applies now."""
+        return min(self.limit, LEAST_RATE) if now < self._low_until else self.limit
+
+
+def next_slot(after: float, interval: float, phase: float) -> float:
+    """The first time after `after` on a grid of `interval` seconds that is shifted by `phase` intervals.
+
+    Probes with different phases stay spread out when the interval changes.
+    """
+    rounding = 1e-6
+    return (math.floor(after / interval - phase + rounding) + 1 + phase) * interval

@@ -1,0 +1,89 @@
+"""The prober follows its rate limit, and backs off while the server is slow."""
+
+import time
+from collections.abc import Callable
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from kbootstrap.probes.process import probing
+from kbootstrap.probes.recording import Recording
+from kbootstrap.probes.samples import Samples, read_samples, sample_lines
+from kbootstrap.probes.spec import Probe, Spec
+from kbootstrap.probes.summary import resolution, spacing
+from kbootstrap.probes.throttle import BACKOFF_SECONDS, LEAST_RATE, Throttle, next_slot
+from tests.unit.drills.stage import track
+from tests.unit.probes.server import Reaction, Server, answer, serving
+
+
+def test_a_backoff_lasts_from_the_last_slow_response() -> None:
+    throttle = Throttle(50)
+    assert throttle.rate(0) == 50
+    throttle.back_off(10)
+    throttle.back_off(12)
+    assert [throttle.rate(at + BACKOFF_SECONDS) for at in (11, 12)] == [LEAST_RATE, 50]
+
+
+def test_a_backoff_never_raises_the_rate() -> None:
+    throttle = Throttle(2)
+    throttle.back_off(0)
+    assert throttle.rate(1) == 2
+
+
+def test_probes_stay_spread_out_when_the_interval_changes() -> None:
+    slots = [next_slot(1 + phase * 0.02, 0.2, phase) for phase in (0.25, 0.5, 0.75)]
+    assert slots == pytest.approx([1.05, 1.1, 1.15])
+
+
+def test_no_slot_is_skipped_or_repeated() -> None:
+    slots = [0.3 / 15]
+    for _ in range(100_000):
+        slots.append(next_slot(slots[-1], 1 / 15, 0.3))
+    assert {round((later - earlier) * 15, 6) for earlier, later in pairwise(slots)} == {1}
+
+
+def test_the_resolution_is_that_of_the_least_frequent_probe_or_of_a_backoff() -> None:
+    tracks = [track(name, [number / rate for number in range(20 * rate)]) for name, rate in (("a", 50), ("b", 10))]
+    assert resolution(Samples(tracks), 8.0) == 0.1
+    assert resolution(Samples(tracks, limits=[(0, 5), (2, 50)]), 8.0) == 0.1
+    assert resolution(Samples(tracks, limits=[(0, 5), (2, 50), (9, 5), (14, 50)]), 8.0) == 0.2
+    assert resolution(Samples([]), 8.0) is None
+
+
+def test_limits_are_stored_with_the_samples() -> None:
+    samples = Samples([], limits=[(0.5, 5.0), (2.5, 10.0)])
+    assert read_samples((), sample_lines(samples)) == samples
+
+
+def spec(server: Server, limit: float) -> Spec:
+    return Spec("", server.credentials, (Probe("get", (server.target,), "/", secure=False),), patience=2.0, limit=limit)
+
+
+def wait_for(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+@pytest.mark.slow
+def test_the_prober_follows_a_new_limit(tmp_path: Path) -> None:
+    recording = Recording(("get",))
+    with serving(tmp_path, plain=True) as server, probing(spec(server, 2), recording):
+        wait_for(lambda: len(server.asked) >= 2)
+        recording.set_limit(5)
+        wait_for(lambda: len(server.asked) >= 12)
+    samples = recording.samples()
+    assert [limit for _, limit in samples.limits] == [2, 5]
+    assert spacing(samples.tracks[0].began) == pytest.approx(0.2, abs=0.08)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reaction", [Reaction(answer(), after=0.3), Reaction(after=3)], ids=["slow", "hanging"])
+def test_requests_do_not_pile_up_on_a_slow_server(tmp_path: Path, reaction: Reaction) -> None:
+    recording = Recording(("get",))
+    with serving(tmp_path, lambda _: reaction, plain=True) as server, probing(spec(server, 50), recording):
+        time.sleep(3)
+    assert [limit for _, limit in recording.samples().limits] == [50, LEAST_RATE]
+    assert len(server.asked) < 75  # 150 without a backoff
