@@ -34,7 +34,7 @@ Allowed = Annotated[
 Rate = Annotated[
     float | None,
     typer.Option(
-        "--probe-rate", min=1, max=1000, help="Requests a second of each probe. Default: as the inventory says."
+        "--probe-rate", min=1, max=1000, help="Maximum requests a second of each probe. Default: from the inventory."
     ),
 ]
 

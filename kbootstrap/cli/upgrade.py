@@ -55,7 +55,7 @@ def upgrade(
         bool, typer.Option("--probes/--no-probes", help="Watch every moment what clients see of it.")
     ] = True,
     probe_rate: Annotated[
-        float | None, typer.Option("--probe-rate", min=1, max=1000, help="Requests a second of each probe.")
+        float | None, typer.Option("--probe-rate", min=1, max=1000, help="Maximum requests a second of each probe.")
     ] = None,
     verify: Annotated[bool, typer.Option("--verify/--no-verify", help="Verify hosts and cluster at the end.")] = True,
     report: Annotated[
