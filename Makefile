@@ -11,7 +11,8 @@ INVENTORY := inventories/lab.yml
 # End-to-end tests run what a fresh `pip install .` gives, outside of this checkout.
 INSTALLED := $(HOME)/.cache/kbootstrap/installed$(subst /,-,$(CURDIR))
 # Where Python may not keep what it compiles, every command compiles all of it again, for two seconds.
-E2E := env --unset=PYTHONPATH --unset=PYTHONDONTWRITEBYTECODE KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap
+SUITES := env --unset=PYTHONPATH --unset=PYTHONDONTWRITEBYTECODE KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap \
+  $(BIN)/python -m tests.run_suites
 # More processes than CPUs, because many tests wait.
 UNIT := $(BIN)/pytest --numprocesses=4 --ignore=tests/unit/contracts tests/unit tests/golden
 FETCH := $(KBOOTSTRAP) artifacts fetch --kubernetes
@@ -58,8 +59,9 @@ quick: $(VENV)/.installed ## Lint, types, layers, golden and pure unit tests; wi
 	@$(MAKE) --jobs=2 check unit UNIT='$(UNIT) -m "not slow"'
 
 test: test-packages $(VENV)/.installed ## All of that, all unit and contract tests, and one cluster's lifecycle (as root)
-	@$(MAKE) --jobs=3 check unit binaries
-	@$(MAKE) contracts test-lifecycle
+	@$(MAKE) --jobs=4 check unit binaries installed
+	@$(MAKE) contracts
+	@$(SUITES) lifecycle
 
 check: $(VENV)/.installed ## Lint, types, layers
 	@$(BIN)/ruff check .
@@ -73,16 +75,16 @@ unit: $(VENV)/.installed ## All unit and golden tests
 binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH) $(KUBERNETES)  # what runs beside it comes first
 	@chrt --idle 0 $(FETCH) $(NEWER)
-	@chrt --idle 0 $(FETCH) $(KUBERNETES) traefik helm crane
+	@chrt --idle 0 $(FETCH) $(KUBERNETES) helm crane
 
 contracts: test-packages binaries ## What kbootstrap relies on in other programs, tried with them
 	@$(BIN)/pytest --numprocesses=auto tests/unit/contracts
 
 suites: $(VENV)/.installed ## List the end-to-end suites
-	@$(BIN)/python -m tests.run_suites
+	@$(SUITES)
 
 test-%: installed ## One end-to-end suite (as root); test-long runs them all, for many hours
-	@$(E2E) $(BIN)/python -m tests.run_suites $*
+	@$(SUITES) $*
 
 bench: lab-packages $(VENV)/.installed ## Speed, as ratios to the same work done by other means; writes docs/benchmarks.md
 	@$(BIN)/python benchmarks/run.py --page

@@ -98,7 +98,7 @@ SUITES = {
     "ingress": Suite(
         "Traefik serves while its pods move and during an upgrade",
         14,
-        "traefik",
+        "traefik_binary traefik",
         versions=(NEWER,),
         artifacts=(*ADDON_IMAGES, "kube-router"),
     ),
