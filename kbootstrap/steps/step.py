@@ -7,6 +7,7 @@ anything, one round trip makes many changes, and tests need no host.
 
 import base64
 import hashlib
+import re
 import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -16,10 +17,15 @@ from pathlib import PurePosixPath
 from typing import Any, Protocol
 
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.pki.paths import PKI
 
 Paths = AbstractSet[PurePosixPath]
 
 MASKED = "(secret, not shown)"
+
+REPLACED = ".replaced"
+"""The directory, beside a file with key material, that holds its earlier versions."""
+_KEY_MATERIAL = re.compile(rb"PRIVATE KEY-----|client-key-data|EncryptionConfig")
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +91,10 @@ def quote(value: object) -> str:
 
 
 def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group: str) -> str:
-    """Shell that puts a file in place atomically: never half written, never readable too widely."""
+    """Shell that puts a file in place atomically: never half written, never readable too widely.
+
+    A file with key material is never overwritten without a copy.
+    """
     encoded = base64.encodebytes(content).decode()
     temporary = quote(path.with_name(f".{path.name}.kbootstrap"))
     return (
@@ -93,5 +102,24 @@ def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group
         f"base64 -d >{temporary} <<'END_OF_FILE'\n{encoded}END_OF_FILE\n"
         f"chown {quote(f'{owner}:{group}')} {temporary}\n"
         f"chmod {mode:04o} {temporary}\n"
+        f"{_keep_copy(path, temporary) if has_key_material(path, content) else ''}"
         f"mv -fT {temporary} {quote(path)}"
+    )
+
+
+def has_key_material(path: PurePosixPath, content: bytes) -> bool:
+    """Whether a file has keys or is part of the PKI. Judged by the new content, since the old one may be damaged."""
+    return path.is_relative_to(PKI) or _KEY_MATERIAL.search(content) is not None
+
+
+def _keep_copy(path: PurePosixPath, new: str) -> str:
+    """Shell that copies what is at `path` to REPLACED, for root only, unless it is empty or the same as `new`."""
+    file, directory = quote(path), quote(path.parent / REPLACED)
+    return (
+        f"if [ -s {file} ] && ! cmp -s {file} {new}; then\n"
+        f"  mkdir -p {directory}\n"
+        f"  copy=$(mktemp {directory}/{quote(path.name)}.$(date -u +%Y%m%dT%H%M%SZ).XXXX)\n"
+        f'  cat {file} >"$copy"\n'
+        f'  sync "$copy" {directory} {new}\n'
+        "fi\n"
     )
