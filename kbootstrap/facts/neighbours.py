@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 
-from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Single
 
 PROBE_SECONDS = 0.1
@@ -25,7 +24,7 @@ class Neighbour(Single[str | None]):
 
     @property
     def command(self) -> str:
-        probe = f"{CURL} --output /dev/null --connect-timeout {PROBE_SECONDS} http://{self.address}:{DISCARD_PORT}/"
+        probe = f"bash -c 'echo >/dev/udp/{self.address}/{DISCARD_PORT}'; sleep {PROBE_SECONDS}"
         return (
             f'if [ ! -e {self.unless} ] && [ -z "$(ip -4 -o address show to {self.address})" ]; then\n'
             # What the kernel remembers may be who had the address a minute ago.

@@ -1,12 +1,10 @@
 """Whether other hosts can be reached from a host: their ports, and packets of full size."""
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from typing import Literal
 
-from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Single, scaled
 
 CONNECT_SECONDS = 2
@@ -17,9 +15,28 @@ AT_ONCE = 64
 Reach = Literal["open", "closed", "blocked"]
 """closed: the host says that nobody listens, so packets do get there. blocked: no answer, or a refusal to forward."""
 
-_REFUSED = "Connection refused"
-_CONNECTED = re.compile(r"Connected to (?P<address>[\d.]+) \([\d.]+\) port (?P<port>\d+)")
-_FAILED = re.compile(r"connect to (?P<address>[\d.]+) port (?P<port>\d+).* failed: (?P<reason>.*)")
+# Perl is part of every Debian and Ubuntu (perl-base), curl is not. Arguments: SECONDS AT_ONCE ADDRESS:PORT...
+_CONNECT = """\
+use Socket; use IO::Handle; use IO::Select; use Errno qw(ECONNREFUSED EINPROGRESS);
+my ($seconds, $at_once, @peers) = @ARGV;
+sub report { print "$_[0] ", $_[1] == 0 ? "open" : $_[1] == ECONNREFUSED ? "closed" : "blocked", "\\n" }
+while (my @batch = splice(@peers, 0, $at_once)) {
+  my ($pending, $left) = (IO::Select->new, $seconds);
+  for my $peer (@batch) {
+    my ($address, $port) = split /:/, $peer;
+    socket(my $socket, PF_INET, SOCK_STREAM, 0) or exit 1;
+    $socket->blocking(0);
+    if (connect($socket, pack_sockaddr_in($port, inet_aton($address)))) { report($peer, 0) }
+    elsif ($! == EINPROGRESS) { $pending->add([$socket, $peer]) }
+    else { report($peer, $! + 0) }
+  }
+  while ($pending->count && $left > 0) {
+    my @ready = $pending->can_write(0.1) or $left -= 0.1;
+    report($_->[1], unpack("i", getsockopt($_->[0], SOL_SOCKET, SO_ERROR))) for @ready;
+    $pending->remove(@ready);
+  }
+}
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +45,9 @@ class PeerPort:
 
     address: IPv4Address
     port: int
+
+    def __str__(self) -> str:
+        return f"{self.address}:{self.port}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,28 +60,14 @@ class PeerPorts(Single[Mapping[PeerPort, Reach]]):
 
     @property
     def command(self) -> str:
-        if not self.peers:
-            return ":"
-        urls = " ".join(f"http://{peer.address}:{peer.port}/" for peer in self.peers)
-        return (
-            f"{CURL} --verbose --parallel --parallel-immediate --parallel-max {AT_ONCE}"
-            f" --connect-timeout {scaled(CONNECT_SECONDS)} --max-time {scaled(CONNECT_SECONDS + 1)} {urls}"
-            " 2>&1 >/dev/null |"
-            " grep -aoE '(Connected|connect) to [0-9.]+.* port [0-9]+.*'"
-        )
+        return f"perl -e '{_CONNECT}' {scaled(CONNECT_SECONDS)} {AT_ONCE} {' '.join(map(str, self.peers))}"
 
     def value(self, output: bytes) -> Mapping[PeerPort, Reach]:
-        found: dict[PeerPort, Reach] = dict.fromkeys(self.peers, "blocked")
-        for line in output.decode(errors="replace").splitlines():
-            if match := _CONNECTED.match(line):
-                found[_peer(match)] = "open"
-            elif (match := _FAILED.match(line)) and match["reason"].startswith(_REFUSED):
-                found[_peer(match)] = "closed"
-        return {peer: found[peer] for peer in self.peers}
-
-
-def _peer(match: re.Match[str]) -> PeerPort:
-    return PeerPort(IPv4Address(match["address"]), int(match["port"]))
+        lines = set(output.decode(errors="replace").splitlines())
+        return {
+            peer: "open" if f"{peer} open" in lines else "closed" if f"{peer} closed" in lines else "blocked"
+            for peer in self.peers
+        }
 
 
 IP_AND_ICMP_HEADERS = 28

@@ -24,22 +24,20 @@ CLOSED = PeerPort(IPv4Address("198.18.7.13"), 6443)
 REFUSED = PeerPort(IPv4Address("198.18.7.21"), 10250)
 SILENT = PeerPort(IPv4Address("198.18.7.22"), 10250)
 
-CURL_7_88 = b"""\
-Connected to 198.18.7.12 (198.18.7.12) port 2380 (#1)
-connect to 198.18.7.13 port 6443 failed: Connection refused
-connect to 198.18.7.21 port 10250 failed: No route to host
-"""
-CURL_8_14 = b"""\
-Connected to 198.18.7.12 (198.18.7.12) port 2380
-connect to 198.18.7.13 port 6443 from 198.18.7.11 port 51502 failed: Connection refused
-connect to 198.18.7.21 port 10250 from 198.18.7.11 port 40312 failed: No route to host
-"""
 
-
-@pytest.mark.parametrize("output", [CURL_7_88, CURL_8_14])
-def test_a_refusal_by_the_host_itself_proves_that_it_is_reached(output: bytes) -> None:
+def test_a_refusal_by_the_host_itself_proves_that_it_is_reached() -> None:
+    output = f"{OPEN} open\n{CLOSED} closed\n{REFUSED} blocked\n".encode()
     found = PeerPorts((OPEN, CLOSED, REFUSED, SILENT)).value(output)
     assert found == {OPEN: "open", CLOSED: "closed", REFUSED: "blocked", SILENT: "blocked"}
+
+
+@pytest.mark.slow
+def test_a_port_that_drops_connections_is_blocked() -> None:
+    """A listener with a full backlog drops handshakes, as a firewall does."""
+    with socket.create_server(("127.0.0.1", 0), backlog=0) as full, socket.create_connection(full.getsockname()):
+        silent = PeerPort(IPv4Address("127.0.0.1"), full.getsockname()[1])
+        fact = PeerPorts((silent,))
+        assert read_here(fact)[fact] == {silent: "blocked"}
 
 
 def test_ports_here() -> None:
