@@ -1,13 +1,15 @@
-"""Which VRRP routers a host hears, and which virtual IP it is to hold itself.
+"""VRRP: the routers that a host hears, the virtual IP that it is configured for, and the state of its keepalived.
 
 A router id is a name: two routers that have the same take each other's address.
 """
 
+import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 
-from kbootstrap.facts.fact import Single
+from kbootstrap.facts.fact import Single, scaled
 
 LISTEN_SECONDS = 3
 """Routers speak once a second unless told otherwise (RFC 5798), and ours four times."""
@@ -70,3 +72,45 @@ class VirtualAddress(Single[IPv4Address | None]):
     def value(self, output: bytes) -> IPv4Address | None:
         text = output.decode().strip()
         return IPv4Address(text) if text else None
+
+
+@dataclass(frozen=True, slots=True)
+class VrrpStatus:
+    """What a running keepalived reports about itself."""
+
+    states: Mapping[str, str]
+    """MASTER, BACKUP, FAULT or INIT, by the name of the VRRP instance."""
+    failing_scripts: tuple[str, ...]
+    """Names of the tracked scripts that fail. In FAULT without any, the interface is down or keepalived is stuck."""
+
+
+@dataclass(frozen=True, slots=True)
+class VrrpStates(Single[VrrpStatus | None]):
+    """The status of the keepalived in `unit`; None when it does not run or does not respond within two seconds.
+
+    On SIGUSR1 keepalived dumps its state into its /tmp, which is private to the unit (keepalived(8), "Signals").
+    """
+
+    waits = True
+
+    unit: str
+
+    @property
+    def command(self) -> str:
+        return f"""\
+eval "$(systemctl show --property=ActiveState,MainPID {self.unit})"
+[ "$ActiveState" = active ] && [ "$MainPID" -gt 0 ] || exit 0
+dump=/proc/$MainPID/root/tmp/keepalived.data
+rm -f "$dump" && kill -USR1 "$MainPID" || exit 0
+tries=$(( {scaled(2)} * 50 ))
+until grep -qF '< Interfaces >' "$dump"; do  # the section after those that are read
+  [ $((tries -= 1)) -gt 0 ] || exit 0
+  sleep 0.02
+done
+grep -E '^ VRRP (Instance|Script) = |^   (State|Status) = ' "$dump\""""
+
+    def value(self, output: bytes) -> VrrpStatus | None:
+        text = output.decode(errors="replace")
+        states = dict(re.findall(r"VRRP Instance = (\S+)\n +State = (\w+)", text))
+        failing = re.findall(r"VRRP Script = (\S+)\n +Status = BAD", text)
+        return VrrpStatus(states, tuple(failing)) if states else None
