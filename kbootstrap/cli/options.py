@@ -48,6 +48,10 @@ AllPairs = Annotated[
 Wide = Annotated[bool, typer.Option("--wide", help="Show all columns, also where they do not fit.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
 Unasked = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command never asks.")]
+NoPrompt = Annotated[bool, typer.Option("--yes", "-y", help="Never prompt. This does not confirm a loss of data.")]
+AllowDataLoss = Annotated[
+    bool, typer.Option("--allow-data-loss", help="Also make the changes that `plan` lists as losing data.")
+]
 
 DEFAULT_INVENTORY = Path("inventory.yml")
 STANDARD = Path("-")

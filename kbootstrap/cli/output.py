@@ -1,11 +1,15 @@
 """Where commands print: text of others stays text there, and no line is cut."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import IO
+from typing import IO, TYPE_CHECKING
 
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
+
+if TYPE_CHECKING:
+    from rich.live import Live
 
 QUIET = ContextVar("QUIET", default=False)
 """Whether only errors and the result are wanted."""
@@ -29,6 +33,18 @@ class Output(Console):
         )
         if width is None and not self.file.isatty():
             self.width = UNLIMITED
+        self.live: Live | None = None
+        """The progress display on this terminal."""
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """Takes the progress display off the terminal for a while: it would overwrite a prompt."""
+        if self.live is None or not self.live.is_started:
+            yield
+            return
+        self.live.stop()
+        yield
+        self.live.start()
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
         """As the console does, without what hosts and users may have slipped in; without colours no style at all."""

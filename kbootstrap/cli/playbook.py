@@ -9,6 +9,7 @@ import typer
 from kbootstrap.cli import options
 from kbootstrap.cli.commands import CHANGES_PENDING, CHANGING_HOSTS, add
 from kbootstrap.cli.console import watching
+from kbootstrap.cli.losses import confirmation
 from kbootstrap.cli.option_groups import with_fields
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.supply import Supply
@@ -49,7 +50,8 @@ def run(
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
-    yes: options.Unasked = False,
+    allow_data_loss: options.AllowDataLoss = False,
+    yes: options.NoPrompt = False,
     json_: options.Json = False,
 ) -> None:
     """Runs the playbook."""
@@ -61,8 +63,9 @@ def run(
     cluster = supply.of(options.load(inventory))
     playbook = load_playbook(file, cluster)
     console = Output()
+    confirm = confirmation(console, allowed=allow_data_loss, interactive=not (yes or json_))
     with timed(console, f"playbook run {file} on {cluster.name}", json_lines=json_, verbose=verbose) as (emit, timings):
         goal = workflow.Goal(playbook, file.absolute().parent, tuple(limit or ()))
         allowed = Losses(force, delete_emptydir_data)
-        done = workflow.converge(cluster, goal, emit, command=f"playbook run {file}", allowed=allowed)
+        done = workflow.converge(cluster, goal, emit, command=f"playbook run {file}", allowed=allowed, confirm=confirm)
     show_outcome(done, timings, time.monotonic() - started, console, json_=json_)

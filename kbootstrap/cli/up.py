@@ -11,6 +11,7 @@ from rich.markup import escape
 from kbootstrap.cli import options
 from kbootstrap.cli.commands import CHANGES_PENDING, CHANGING_HOSTS, add
 from kbootstrap.cli.console import watching
+from kbootstrap.cli.losses import confirmation, show_losses
 from kbootstrap.cli.option_groups import with_fields
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.supply import Supply
@@ -62,7 +63,8 @@ def up(
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
-    yes: options.Unasked = False,
+    allow_data_loss: options.AllowDataLoss = False,
+    yes: options.NoPrompt = False,
     json_: options.Json = False,
 ) -> None:
     """Makes the hosts what the inventory says.
@@ -77,10 +79,11 @@ def up(
     cluster = supply.of(options.load(inventory))
     only = workflow.load_saved(saved_plan) if saved_plan else None
     console = Output()
+    confirm = confirmation(console, allowed=allow_data_loss, interactive=not (yes or json_))
     with timed(console, f"up {cluster.name}", json_lines=json_, verbose=verbose) as (emit, timings):
         goal = workflow.Goal(builtin("up"), limit=tuple(limit or ()))
         allowed = Losses(force, delete_emptydir_data)
-        done = workflow.converge(cluster, goal, emit, only=only, command="up", allowed=allowed)
+        done = workflow.converge(cluster, goal, emit, only=only, command="up", allowed=allowed, confirm=confirm)
     show_outcome(done, timings, time.monotonic() - started, console, json_=json_)
     if not json_ and not limit:
         console.print(f"Cluster [bold]{escape(cluster.name)}[/] is ready.")
@@ -89,12 +92,16 @@ def up(
 def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, *, json_: bool) -> None:
     """Prints what a run did and where its time went."""
     if json_:
-        typer.echo(json.dumps({"event": "Finished", "changes": done.changes, "seconds": round(seconds, 2)}))
-    elif done.changes:
+        finished = {"event": "Finished", "changes": done.changes, "seconds": round(seconds, 2)}
+        typer.echo(json.dumps({**finished, "losses": done.losses, "withheld": done.withheld}))
+        return
+    if done.changes:
         Output(aside=True).print(timings.table())
         console.print(f"{counted(done.changes, 'change')} in {seconds:.1f} s.")
     else:
-        console.print(f"Nothing to change ({seconds:.1f} s).")
+        console.print(f"{'Nothing changed' if done.withheld else 'Nothing to change'} ({seconds:.1f} s).")
+    show_losses("Done, as confirmed:", done.losses, console)
+    show_losses("Not done, because it loses data; `kbootstrap up --allow-data-loss` confirms:", done.withheld, console)
 
 
 def amount(plan: Plan) -> str:
@@ -109,13 +116,14 @@ def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
         if task.changes:
             console.print(f"[bold]{escape(task.host)}[/] [dim]{task.phase}[/]")
         for change in task.changes:
-            console.print(f"  ~ {escape(change.title)}")
+            console.print(f"  {'!' if change.losses else '~'} {escape(change.title)}")
             for line in change.diff.splitlines() if diffs else ():
                 console.print(f"      {line}", style=DIFF_STYLES.get(line[:1]), markup=False)
     console.print(f"[bold]{amount(plan)}.[/]")
     if any(task.serving for task in plan.tasks if task.changes):
         restarts = [f"{escape(title)} on {', '.join(hosts)}" for title, hosts in plan.restarts.items()]
         console.print(f"One host after another: {'; '.join(restarts)}." if restarts else "No running service restarts.")
+    show_losses("Loses data; done only when confirmed at the prompt or by --allow-data-loss:", plan.losses, console)
 
 
 def plan_value(plan: Plan) -> dict[str, object]:
@@ -123,12 +131,16 @@ def plan_value(plan: Plan) -> dict[str, object]:
     return {
         "changes": plan.changes,
         "fingerprint": plan.fingerprint,
+        "losses": list(plan.losses),
         "restarts": {title: list(hosts) for title, hosts in plan.restarts.items()},
         "tasks": [
             {
                 "phase": task.phase,
                 "host": task.host,
-                "changes": [{"title": change.title, "diff": change.diff} for change in task.changes],
+                "changes": [
+                    {"title": change.title, "diff": change.diff, "losses": list(change.losses)}
+                    for change in task.changes
+                ],
             }
             for task in plan.tasks
             if task.changes

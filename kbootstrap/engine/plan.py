@@ -12,7 +12,7 @@ from typing import Any
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.grouping import grouped
-from kbootstrap.steps.step import Change, Serving, Step
+from kbootstrap.steps.step import Change, Inquiring, Serving, Step
 
 HostSteps = Mapping[str, Sequence[Step]]
 """The steps of one host, by phase, in the playbook's order."""
@@ -42,10 +42,17 @@ class Plan:
 
     playbook: Playbook
     tasks: tuple[Task, ...]
+    withheld: tuple[str, ...] = ()
+    """The losses of changes that were taken out of the plan, because they were not confirmed."""
 
     @property
     def changes(self) -> int:
         return sum(len(task.changes) for task in self.tasks)
+
+    @property
+    def losses(self) -> tuple[str, ...]:
+        """What the changes destroy that cannot be recreated."""
+        return tuple(dict.fromkeys(loss for task in self.tasks for change in task.changes for loss in change.losses))
 
     @property
     def restarts(self) -> Mapping[str, tuple[str, ...]]:
@@ -108,6 +115,12 @@ def needs(steps: HostSteps) -> list[Fact[Any]]:
     return [fact for phase in steps.values() for step in phase for fact in step.needs()]
 
 
+def follow_ups(steps: HostSteps, seen: Facts) -> list[Fact[Any]]:
+    """The facts that the steps still need, given those that were read."""
+    inquiring = (step for phase in steps.values() for step in phase if isinstance(step, Inquiring))
+    return [fact for step in inquiring for fact in step.follow_up(seen)]
+
+
 def make_plan(
     playbook: Playbook,
     steps: Mapping[str, HostSteps],
@@ -139,6 +152,15 @@ def _without_idle_preludes(playbook: Playbook, tasks: tuple[Task, ...]) -> tuple
     if any(task.changes for task in tasks if task.phase not in ahead):
         return tasks
     return tuple(replace(task, changes=()) if task.phase in ahead else task for task in tasks)
+
+
+def without_losses(plan: Plan) -> Plan:
+    """The plan with each change that loses data replaced by its part that does not."""
+    tasks = (
+        replace(task, changes=tuple(filter(None, (one.otherwise if one.losses else one for one in task.changes))))
+        for task in plan.tasks
+    )
+    return Plan(plan.playbook, _without_idle_preludes(plan.playbook, tuple(tasks)), plan.losses)
 
 
 def reordered(plan: Plan, last: Mapping[str, Collection[str]]) -> Plan:

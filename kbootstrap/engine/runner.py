@@ -180,6 +180,8 @@ class Runner:
             if number is not None:
                 made.append(number)
                 self.emit(ChangeMade(task.phase, task.host, task.changes[number].title))
+                for loss in task.changes[number].losses:
+                    self.emit(Note(f"done, as confirmed: {loss}", task.host, "warning"))
             elif note := told(line, script.marker):
                 self.emit(Note(note, task.host))
 

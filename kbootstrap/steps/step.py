@@ -52,6 +52,15 @@ class Change:
     """Whether the script makes the host boot anew, soon after it has ended."""
     seconds: int = 0
     """That it may wait for others, beyond what changes usually take."""
+    losses: tuple[str, ...] = ()
+    """What it destroys that cannot be recreated, each as a phrase: "delete Namespace shop with everything in it".
+
+    Such a change is made only if the user confirms it.
+    """
+    otherwise: "Change | None" = None
+    """What is done instead if its losses are not confirmed: the part of it that loses nothing."""
+    required: bool = False
+    """Whether the rest of the plan depends on its losses: if they are not confirmed, the run is refused."""
 
 
 class Step(Protocol):
@@ -74,6 +83,16 @@ class Serving(ABC):
     @abstractmethod
     def serves(self, seen: Facts) -> bool:
         """Whether what it is about runs already."""
+
+
+class Inquiring(ABC):
+    """A step that may need further facts, depending on those that were read."""
+
+    __slots__ = ()
+
+    @abstractmethod
+    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
+        """The facts that `diff` needs beyond `seen`. Called again when they have been read, until there are none."""
 
 
 def fingerprint(*parts: object) -> str:

@@ -14,9 +14,10 @@ from kbootstrap.engine.lock import Owner, locked
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.runner import Runner
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.events import Sink
+from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.converge.losses import ALLOW_DATA_LOSS, Confirm, confirm_losses, decline
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.obstacles import NO_LOSSES, Losses
 from kbootstrap.workflows.guards.scene import Scene
@@ -35,6 +36,8 @@ class Run:
     """Guards that the user has turned off."""
     allowed: Losses = NO_LOSSES
     """What drains may delete for good."""
+    confirm: Confirm = decline
+    """Decides on the changes that lose data."""
 
 
 @contextmanager
@@ -44,8 +47,12 @@ def exclusive(cluster: Cluster, connections: Mapping[str, Connection], owner: Ow
         yield Run(owner, sink)
 
 
-def execute(cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, run: Run) -> None:
-    """Makes all changes of the survey's plan and waits for its checks."""
+def execute(cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, run: Run) -> Plan:
+    """Makes the changes of the survey's plan and waits for its checks. Returns the plan as it was executed.
+
+    Changes that lose data are left out unless they are confirmed. Raises PreflightFailed if the rest depends on them.
+    """
+    survey = replace(survey, plan=confirm_losses(survey.plan, run.confirm))
     addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
     settings = cluster.settings.artifacts
     hosts = tuple(host for host in cluster.hosts if host.name in survey.sites)
@@ -63,6 +70,9 @@ def execute(cluster: Cluster, connections: Mapping[str, Connection], survey: Sur
             scale=cluster.settings.timeouts.scale,
             stop=run.stop,
         ).run()
+    for loss in survey.plan.withheld:
+        run.emit(Note(f"not done without `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
+    return survey.plan
 
 
 def _checks(scope: Scope, plan: Plan, task: Task) -> Sequence[Check]:

@@ -20,6 +20,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import exclusive, execute
 from kbootstrap.workflows.converge.former import tell_former
+from kbootstrap.workflows.converge.losses import Confirm, decline
 from kbootstrap.workflows.converge.newcomers import LOOK as MEMBERSHIP
 from kbootstrap.workflows.converge.newcomers import newcomers
 from kbootstrap.workflows.converge.node_ports import warn_of_node_ports
@@ -118,12 +119,13 @@ def converge(
     before: Before = lambda cluster, _connections, _owner: cluster,
     refused: Refused = lambda _connections, _owner: None,
     allowed: Losses = NO_LOSSES,
+    confirm: Confirm = decline,
 ) -> Plan:
     """Brings the hosts to what the playbook and the inventory say, and passes the playbook's checks.
 
     `command` is what the journal and the lock will say. With `only`, executes exactly that plan or refuses. Drains
-    delete for good only what is `allowed`. Raises Locked while somebody else changes the cluster, and PreflightFailed
-    before anything is changed.
+    delete for good only what is `allowed`, and changes that lose data are made only if `confirm` agrees. Raises Locked
+    while somebody else changes the cluster, and PreflightFailed before anything is changed.
     """
     owner = new_owner(command)
     with connected(cluster, goal.limit) as connections, exclusive(cluster, connections, owner, emit) as run:
@@ -138,9 +140,8 @@ def converge(
         except PreflightFailed:
             refused(concerned, owner)
             raise
-        run.allowed = allowed
-        execute(cluster, connections, survey, run)
-        return survey.plan
+        run.allowed, run.confirm = allowed, confirm
+        return execute(cluster, connections, survey, run)
 
 
 @contextmanager

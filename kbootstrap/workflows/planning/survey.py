@@ -12,7 +12,7 @@ from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.node.flannel import range_of
 from kbootstrap.components.site import Site
-from kbootstrap.engine.plan import HostSteps, Plan, host_steps, make_plan, needs
+from kbootstrap.engine.plan import HostSteps, Plan, follow_ups, host_steps, make_plan, needs
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import selected
 from kbootstrap.events import Sink
@@ -130,13 +130,16 @@ def make_survey(
     sites = {name: common.site(cluster.host(name), facts[name]) for name in connections}
     steps: dict[str, HostSteps] = {}
     made = ((name, steps.setdefault(name, _steps(playbook, folder, site, more))) for name, site in sites.items())
-    seen = as_they_come(made, lambda name, own: _second_look(connections[name], facts[name], needs(own)))
+    seen = as_they_come(made, lambda name, own: _second_look(connections[name], facts[name], own))
     return Survey(sites, leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections), supplies)
 
 
-def _second_look(connection: Connection, first: Facts, needed: Sequence[Fact[Any]]) -> Facts:
+def _second_look(connection: Connection, first: Facts, steps: HostSteps) -> Facts:
     known = Facts({fact: first[fact] for fact in ASKED_ONCE if fact in first})
-    return known.merged(read(connection, [fact for fact in needed if fact not in known]))
+    seen = known.merged(read(connection, [fact for fact in needs(steps) if fact not in known]))
+    while more := follow_ups(steps, seen):
+        seen = seen.merged(read(connection, more))
+    return seen
 
 
 def _charts(

@@ -104,13 +104,13 @@ def upgrade(cluster: Cluster, order: Order, emit: Sink) -> Upgraded:
         owner = replace(owner, command=rollout.route.command)
         without = frozenset() if order.drain else DRAINING
         if not (order.probes and rollout.plan.changes):
-            execute(target, connections, survey, Run(owner, sink, without=without, allowed=order.allowed))
-            return Upgraded(owner.run, rollout)
+            done = execute(target, connections, survey, Run(owner, sink, without=without, allowed=order.allowed))
+            return Upgraded(owner.run, replace(rollout, plan=done))
         failure: KbootstrapError | None = None
         with paced(target, connections, sink, order.rate) as recording:
             try:
                 watched = Run(owner, recording.watch(sink), without=without, allowed=order.allowed)
-                execute(target, connections, survey, watched)
+                rollout = replace(rollout, plan=execute(target, connections, survey, watched))
             except KbootstrapError as error:
                 failure = error
         return Upgraded(owner.run, rollout, recording.observation(), failure)

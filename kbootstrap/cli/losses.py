@@ -1,0 +1,29 @@
+"""The list of changes that lose data, and the prompt that confirms them."""
+
+import sys
+from collections.abc import Callable, Sequence
+
+import typer
+
+from kbootstrap.cli.output import Output
+
+
+def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
+    """Prints the losses under a heading; nothing if there are none."""
+    if losses:
+        console.print(heading, style="bold red", markup=False)
+    for loss in losses:
+        console.print(f"  ! {loss}", markup=False)
+
+
+def confirmation(console: Output, *, allowed: bool, interactive: bool) -> Callable[[Sequence[str]], bool]:
+    """Returns what confirms losses: the flag, or else a prompt if the command is `interactive` and on a terminal."""
+
+    def confirm(losses: Sequence[str]) -> bool:
+        if allowed or not (interactive and sys.stdin and sys.stdin.isatty() and console.file.isatty()):
+            return allowed
+        with console.paused():
+            show_losses("These changes lose data and cannot be undone:", losses, console)
+            return typer.confirm("Make them?")
+
+    return confirm

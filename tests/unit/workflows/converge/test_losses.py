@@ -1,0 +1,102 @@
+"""Changes that lose data: listed apart, and made only when confirmed."""
+
+import io
+import json
+import re
+from dataclasses import replace
+from pathlib import Path
+from typing import cast
+
+import pytest
+
+from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.cli.losses import confirmation
+from kbootstrap.cli.output import Output
+from kbootstrap.cli.timing import Timings
+from kbootstrap.cli.up import plan_value, show_outcome, show_plan
+from kbootstrap.components.site import Site
+from kbootstrap.engine.lock import new_owner
+from kbootstrap.engine.plan import Plan, Task, without_losses
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.errors import PreflightFailed
+from kbootstrap.events import Event, Note
+from kbootstrap.steps.step import Change
+from kbootstrap.workflows.converge.apply import Run, execute
+from kbootstrap.workflows.planning.supplies import Supplies
+from kbootstrap.workflows.planning.survey import Survey
+from tests.golden.sites import TOPOLOGIES
+from tests.local_host import LocalConnection
+
+LOSS = "delete Namespace [shop] with everything in it"
+
+
+def plan_in(directory: Path, *, required: bool = False) -> Plan:
+    changes = (
+        Change("prune", f"touch {directory}/lost", "a", losses=(LOSS,), required=required),
+        Change("apply", f"touch {directory}/rest", "b"),
+    )
+    return Plan(Playbook(name="some", phases=(Phase(phase="addons"),)), (Task("addons", "cp1", changes),))
+
+
+def executed(plan: Plan, *, confirmed: bool = False) -> tuple[Plan, list[str]]:
+    """The plan as it was executed, and the notes of the run."""
+    host = LocalConnection("cp1")
+    host.expect(re.compile("mkdir -p /var/log/kbootstrap .*", re.DOTALL))
+    survey = Survey(cast(dict[str, Site], {"cp1": None}), plan, Supplies(cast(ReleaseSet, None), {}, {}, {}))
+    events: list[Event] = []
+    run = Run(new_owner("up"), events.append)
+    done = execute(TOPOLOGIES["vip"], {"cp1": host}, survey, replace(run, confirm=bool) if confirmed else run)
+    return done, [event.text for event in events if isinstance(event, Note)]
+
+
+def test_an_unconfirmed_loss_is_left_out_and_the_rest_is_done(tmp_path: Path) -> None:
+    done, notes = executed(plan_in(tmp_path))
+    assert [file.name for file in tmp_path.iterdir()] == ["rest"]
+    assert (done.changes, done.losses, done.withheld) == (1, (), (LOSS,))
+    assert notes == [f"not done without `kbootstrap up --allow-data-loss`: {LOSS}"]
+
+
+def test_a_confirmed_loss_is_made_and_named(tmp_path: Path) -> None:
+    done, notes = executed(plan_in(tmp_path, required=True), confirmed=True)
+    assert sorted(file.name for file in tmp_path.iterdir()) == ["lost", "rest"]
+    assert (done.losses, done.withheld, notes) == ((LOSS,), (), [f"done, as confirmed: {LOSS}"])
+
+
+def test_a_plan_that_depends_on_an_unconfirmed_loss_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(PreflightFailed) as caught:
+        executed(plan_in(tmp_path, required=True))
+    assert [problem.message for problem in caught.value.problems] == [LOSS]
+    assert not list(tmp_path.iterdir())
+
+
+def test_losses_are_listed_apart(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    plan = plan_in(tmp_path)
+    assert plan_value(plan)["losses"] == [LOSS]
+    show_plan(plan, Output(), diffs=False)
+    assert capsys.readouterr().out.endswith(f"--allow-data-loss:\n  ! {LOSS}\n")
+    show_outcome(without_losses(plan), Timings(), 1, Output(), json_=False)
+    assert capsys.readouterr().out.endswith(f"--allow-data-loss` confirms:\n  ! {LOSS}\n")
+    show_outcome(without_losses(plan), Timings(), 1, Output(), json_=True)
+    assert json.loads(capsys.readouterr().out)["withheld"] == [LOSS]
+
+
+class Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+@pytest.mark.parametrize(
+    ("stdin", "interactive", "allowed", "confirmed"),
+    [
+        (Terminal("y\n"), True, False, True),
+        (Terminal("\n"), True, False, False),
+        (Terminal("y\n"), False, False, False),  # --yes, --json
+        (io.StringIO("y\n"), True, False, False),  # `yes | kbootstrap up`
+        (io.StringIO(), False, True, True),
+    ],
+)
+def test_only_the_flag_or_an_answer_on_a_terminal_confirms(
+    monkeypatch: pytest.MonkeyPatch, stdin: io.StringIO, interactive: bool, allowed: bool, confirmed: bool
+) -> None:
+    monkeypatch.setattr("sys.stdin", stdin)
+    assert confirmation(Output(Terminal()), allowed=allowed, interactive=interactive)([LOSS]) is confirmed
