@@ -51,7 +51,7 @@ phases:
     checks: [apiserver-ready]
     gates: [etcd-in-step]
 
-  - phase: token-issuer         # of a new domain, when every apiserver accepts its tokens
+  - phase: token-issuer         # of a new domain, and a new encryption key: when every apiserver accepts them
     hosts: control-plane
     components: [token-issuer]
     after_all: [apiservers]

@@ -18,7 +18,7 @@ from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.model.addons import enforce_policies
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
-from kbootstrap.steps.step import Step
+from kbootstrap.steps.step import REPLACED, Step
 from kbootstrap.steps.unit import Retired
 
 CONTROL_PLANE_UNITS = (kube_apiserver.UNIT, kube_controller_manager.UNIT, kube_scheduler.UNIT)
@@ -105,6 +105,7 @@ _RETIRED: Mapping[str, tuple[PurePosixPath, ...]] = MappingProxyType(
             paths.FRONT_PROXY_CA_KEY,
             paths.SERVICE_ACCOUNT_PRIVATE,
             paths.ENCRYPTION_CONFIG,
+            *(directory / REPLACED for directory in (paths.KUBERNETES, paths.PKI, paths.ETCD_CA_KEY.parent)),
         ),
     }
 )

@@ -3,11 +3,13 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts, Single
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.paths import ABSENT, PathState
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki
 from kbootstrap.pki.recover import PKI_PATHS, Survey, recover_pki
 
@@ -23,6 +25,11 @@ REMAINS = (
     "/etc/kubernetes/pki/etcd/peer.crt",
 )
 """Shell patterns of what only a host that has been part of a cluster has: all of it is made after the PKI."""
+
+RELOAD_FLAG = "encryption-provider-config-automatic-reload"
+"""With it an apiserver follows the file, and the copy from its start is outdated."""
+
+_CONTROL_PLANE_FILES = (*PKI_PATHS, paths.RUNNING_ENCRYPTION_CONFIG)
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,8 +48,17 @@ class ClusterRemains(Single[tuple[str, ...]]):
 
 def pki_facts(host: Host) -> tuple[Fact[Any], ...]:
     """What `gather_pki` must have of a host."""
-    files = [PathState(path) for path in PKI_PATHS] if host.is_control_plane else []
-    return (*files, ClusterRemains())
+    files = _CONTROL_PLANE_FILES if host.is_control_plane else (paths.ENCRYPTION_CONFIG,)
+    return (*map(PathState, files), ClusterRemains())
+
+
+def key_files(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, dict[PurePosixPath, bytes]]:
+    """The key files of the control-plane hosts that were read, by host and path."""
+    return {
+        host.name: {path: seen[host.name].get(PathState(path), ABSENT).content for path in _CONTROL_PLANE_FILES}
+        for host in cluster.control_planes
+        if host.name in seen
+    }
 
 
 def gather_pki(cluster: Cluster, seen: Mapping[str, Facts], now: datetime) -> Pki | None:
@@ -52,15 +68,21 @@ def gather_pki(cluster: Cluster, seen: Mapping[str, Facts], now: datetime) -> Pk
     A control-plane or etcd host that is not in `seen` counts as one that may have what the others lack. Raises
     PkiUnusable, naming hosts and files, when hosts disagree or something is missing that a cluster may need.
     """
+    files = key_files(cluster, seen)
+    if RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args:
+        for own in files.values():
+            del own[paths.RUNNING_ENCRYPTION_CONFIG]
     survey = Survey(
-        files={
-            host.name: {path: seen[host.name][PathState(path)].content for path in PKI_PATHS}
-            for host in cluster.control_planes
-            if host.name in seen
-        },
+        files=files,
         remains={name: found for name, facts in seen.items() if (found := facts[ClusterRemains()])},
         unread=tuple(
             host.name for host in cluster.hosts if (host.is_control_plane or host.is_etcd) and host.name not in seen
         ),
+        unread_apiservers=tuple(host.name for host in cluster.control_planes if host.name not in seen),
+        former={
+            name: facts.get(PathState(paths.ENCRYPTION_CONFIG), ABSENT).content
+            for name, facts in seen.items()
+            if name not in files
+        },
     )
     return recover_pki(survey, cluster.name, now, cluster.settings.certificates.authority_days)

@@ -1,6 +1,13 @@
 """What signs certificates, and what a cluster's whole key material is."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+
+from cryptography import x509
+
+from kbootstrap.pki.encryption import Encryption
+from kbootstrap.pki.keys import public_of, public_pem
+from kbootstrap.pki.pem import certificates
 
 
 @dataclass(frozen=True, slots=True)
@@ -8,8 +15,17 @@ class Authority:
     """A certificate authority: its certificate and private key, PEM."""
 
     certificate: bytes
-    """Where there are several, the first signs and the others are trusted too."""
+    """May be a bundle: all its certificates are trusted, and the one that belongs to the key signs."""
     key: bytes = field(repr=False)
+
+    @property
+    def signer(self) -> x509.Certificate:
+        """The key's certificate; of several, the one that expires last. Raises ValueError if there is none."""
+        public = public_of(self.key)
+        own = [found for found in certificates(self.certificate) if public_pem(found.public_key()) == public]
+        if not own:
+            raise ValueError("the key belongs to none of the certificates")
+        return max(own, key=lambda found: found.not_valid_after_utc)
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +47,6 @@ class Pki:
     etcd: Authority
     front_proxy: Authority
     service_account: KeyPair
-    encryption_key: str = field(repr=False)
-    """32 random bytes, base64, for secretbox."""
-    older_encryption_keys: tuple[str, ...] = field(default=(), repr=False)
-    """Keys that only read: what was stored before the key was changed may still need them."""
+    encryption: Encryption
+    loaded_encryption: Mapping[str, Encryption | None] = field(default_factory=dict, compare=False)
+    """What each host's apiserver runs with, or would start with; None for a host that could not be reached."""

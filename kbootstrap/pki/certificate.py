@@ -6,13 +6,12 @@ from datetime import datetime, timedelta
 from ipaddress import IPv4Address, IPv6Address
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.issue import CLOCK_SKEW
 from kbootstrap.pki.keys import public_of, public_pem
-from kbootstrap.pki.pem import certificates, first_certificate
+from kbootstrap.pki.pem import certificates, first_certificate, is_signed_by
 from kbootstrap.pki.spec import CertificateSpec
 
 LONGEST_RENEWAL_SHARE = 2 / 3
@@ -45,8 +44,8 @@ def inspect_all(pem: bytes) -> tuple[CertificateFacts, ...]:
 
 
 def issued_by(pem: bytes, authority: Authority) -> bool:
-    """Whether the authority signed the first certificate in `pem`; raises ValueError when there is none."""
-    return _issued_by(first_certificate(pem), authority)
+    """Whether a CA of the bundle signed the first certificate in `pem`; raises ValueError when there is none."""
+    return is_signed_by(first_certificate(pem), certificates(authority.certificate))
 
 
 def is_due(said: CertificateFacts, now: datetime, renew_before: timedelta) -> bool:
@@ -84,10 +83,11 @@ def defects(
         said = _facts(parsed)
     except ValueError:
         return ("the certificate cannot be read",)
+    signer = authority.signer
     return (
-        *(_lifetime_defects(said, authority, now, renew_before) or _age_defects(said, since)),
+        *(_lifetime_defects(said, signer, now, renew_before) or _age_defects(said, since)),
         *_spec_defects(said.spec, spec),
-        *([] if _issued_by(parsed, authority) else ["it was issued by another authority"]),
+        *([] if is_signed_by(parsed, [signer]) else ["it was issued by another authority"]),
         *_key_defects(parsed, key),
     )
 
@@ -131,23 +131,15 @@ def _usages(certificate: x509.Certificate) -> tuple[x509.ObjectIdentifier, ...]:
         return ()
 
 
-def _issued_by(certificate: x509.Certificate, authority: Authority) -> bool:
-    try:
-        certificate.verify_directly_issued_by(first_certificate(authority.certificate))
-    except (ValueError, TypeError, InvalidSignature):
-        return False
-    return True
-
-
 def _lifetime_defects(
-    said: CertificateFacts, authority: Authority, now: datetime, renew_before: timedelta
+    said: CertificateFacts, signer: x509.Certificate, now: datetime, renew_before: timedelta
 ) -> list[str]:
     if said.not_before > now:
         return [f"it is not valid before {said.not_before:%Y-%m-%d %H:%M} UTC"]
     left = said.not_after - now
     if left <= timedelta(0):
         return [f"it expired on {said.not_after:%Y-%m-%d}"]
-    if said.not_after >= first_certificate(authority.certificate).not_valid_after_utc:
+    if said.not_after >= signer.not_valid_after_utc:
         return []  # a new one would not last longer
     if is_due(said, now, renew_before):
         return [f"it has {days_left(said.not_after, now)} days left"]

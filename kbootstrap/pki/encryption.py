@@ -1,53 +1,190 @@
-"""The EncryptionConfiguration: the keys of encryption at rest, written and read back."""
+"""The EncryptionConfiguration of kube-apiserver, parsed and rendered.
 
+Parsing rejects what the apiserver rejects (k8s.io/apiserver, validation_encryption.go), so that a file that would keep
+it from starting is never copied to other hosts. No error quotes the file.
+"""
+
+import base64
 import hashlib
 import json
+import secrets
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import date
+from itertools import groupby
 from typing import Any
 
 import yaml
 
-from kbootstrap.pki.authority import Pki
+from kbootstrap.errors import PkiUnusable
+from kbootstrap.pki import paths
+
+SECRETS = "secrets"
+_ALL = "*.*"
+_HEADER = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
+_OLD_HEADER = {"apiVersion": "v1", "kind": "EncryptionConfig"}
+_KEY_BYTES = {"secretbox": (32,), "aescbc": (16, 24, 32), "aesgcm": (16, 24, 32)}
+_KMS_FIELDS = {"apiVersion", "name", "cachesize", "endpoint", "timeout"}
 
 
-def encryption_config(pki: Pki, *, encrypt: bool = True) -> bytes:
-    """The file for `--encryption-provider-config`: the first key writes, the others still read.
+@dataclass(frozen=True, slots=True)
+class Provider:
+    """One key, one KMS plugin, or `identity` (no encryption). Stored values begin with the kind and the name."""
 
-    With `encrypt` off, Secrets are written plain, and the keys stay for what was stored before. So the file is the
-    same place for the keys either way, and encryption can be turned on and off.
-    """
-    keys = [{"name": key_name(secret), "secret": secret} for secret in (pki.encryption_key, *pki.older_encryption_keys)]
-    providers: list[dict[str, Any]] = [{"secretbox": {"keys": keys}}, {"identity": {}}]
-    config = {
-        "apiVersion": "apiserver.config.k8s.io/v1",
-        "kind": "EncryptionConfiguration",
-        "resources": [{"resources": ["secrets"], "providers": providers if encrypt else providers[::-1]}],
-    }
-    return (json.dumps(config, indent=2) + "\n").encode()
+    kind: str
+    name: str = ""
+    secret: str = field(default="", repr=False)
+    kms: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name}".strip()
 
 
-def key_name(secret: str) -> str:
-    """A key's name: what is stored begins with it, so it must stay the same when keys come and go."""
-    return f"key-{hashlib.sha256(secret.encode()).hexdigest()[:8]}"
+IDENTITY = Provider("identity")
+Providers = tuple[Provider, ...]
+"""The first one encrypts; all decrypt."""
 
 
-def encryption_keys(content: bytes) -> tuple[str, ...]:
-    """The keys in an EncryptionConfiguration, the one that writes first.
+@dataclass(frozen=True, slots=True)
+class Encryption:
+    """The providers of each resource or wildcard. `source` is the file it was parsed from, comments included."""
 
-    Raises ValueError for a file that `encryption_config` cannot have written: to write it anew would make what is
-    stored unreadable.
-    """
+    rules: Mapping[str, Providers]
+    source: bytes = field(default=b"", repr=False, compare=False)
+
+    def providers(self, resource: str) -> Providers:
+        """The providers that the apiserver uses for a resource, wildcards considered."""
+        patterns = (resource, f"*.{resource.partition('.')[2]}", _ALL)
+        return next((self.rules[pattern] for pattern in patterns if pattern in self.rules), (IDENTITY,))
+
+    def updated(self, rules: Mapping[str, Providers]) -> "Encryption":
+        """This configuration with other providers for some resources; itself if that changes nothing."""
+        changed = {name: providers for name, providers in rules.items() if providers != self.providers(name)}
+        return Encryption({**self.rules, **changed}) if changed else self
+
+    def switched(self, *, encrypt: bool) -> "Encryption":
+        """With encryption of Secrets on or off. The keys stay either way, for what is stored already."""
+        now = self.providers(SECRETS)
+        if (now[0] != IDENTITY) == encrypt:
+            return self
+        keys = tuple(provider for provider in now if provider != IDENTITY)
+        return self.updated({SECRETS: (*keys, IDENTITY) if encrypt else (IDENTITY, *keys)})
+
+    @property
+    def content(self) -> bytes:
+        """The file for `--encryption-provider-config`. Raises PkiUnusable if the apiserver would reject it."""
+        return self.source or _render(self.rules)
+
+    @property
+    def summary(self) -> str:
+        """Which key encrypts and which only decrypt, by name."""
+        return "\n".join(
+            f"{resource}: written with {writer}" + (f"; also read: {', '.join(map(str, others))}" if others else "")
+            for resource, (writer, *others) in self.rules.items()
+        )
+
+
+def secretbox(secret: str) -> Provider:
+    """A secretbox key (base64), named after its digest so that two keys never share a name."""
+    return Provider("secretbox", f"key-{hashlib.sha256(secret.encode()).hexdigest()[:8]}", secret)
+
+
+def ensure_key(config: Encryption | None = None) -> Encryption:
+    """The configuration, with a new key for Secrets if it has none."""
+    config = config or Encryption({})
+    if any(provider != IDENTITY for provider in config.providers(SECRETS)):
+        return config
+    key = secretbox(base64.b64encode(secrets.token_bytes(_KEY_BYTES["secretbox"][0])).decode())
+    return config.updated({SECRETS: (key, IDENTITY)})
+
+
+def parse_encryption(content: bytes) -> Encryption:
+    """Raises ValueError for a file that the apiserver would not start with."""
     try:
-        config = yaml.safe_load(content)
-        providers = [item for resource in config["resources"] for item in resource["providers"]]
-        kinds = {kind for provider in providers for kind in provider}
-        keys = [key for provider in providers for key in (provider.get("secretbox") or {}).get("keys", ())]
-        named = [(str(key["name"]), str(key["secret"])) for key in keys]
-    except (yaml.YAMLError, KeyError, TypeError, AttributeError):
-        raise ValueError("it is no EncryptionConfiguration") from None  # the cause may quote a secret
-    if kinds - {"secretbox", "identity"}:
-        raise ValueError(f"it uses {', '.join(sorted(kinds - {'secretbox', 'identity'}))}")
-    if not named:
-        raise ValueError("it has no key")
-    if any(name != key_name(secret) for name, secret in named):
-        raise ValueError("its keys have names that kbootstrap does not give")
-    return tuple(secret for _, secret in named)
+        document = json.loads(content) if _is_json(content) else yaml.safe_load(content)
+        entries = document.pop("resources")
+        if document not in (_HEADER, _OLD_HEADER) or not entries:
+            raise KeyError("kind")
+        rules: dict[str, Providers] = {}
+        for entry in entries:
+            _add_rule(rules, **entry)
+    except (yaml.YAMLError, RecursionError, LookupError, TypeError, AttributeError):
+        raise ValueError("it is not a valid EncryptionConfiguration") from None
+    return Encryption(rules, content)
+
+
+def _is_json(content: bytes) -> bool:
+    """PyYAML rejects JSON that is indented with tabs."""
+    try:
+        json.loads(content)
+    except ValueError:
+        return False
+    return True
+
+
+def _add_rule(rules: dict[str, Providers], resources: list[str], providers: list[dict[str, Any]]) -> None:
+    found = tuple(provider for entry in providers for provider in _providers(entry))
+    if not (found and resources and isinstance(resources, list)):
+        raise KeyError("resources")
+    for resource in resources:
+        if resource != resource.lower() or resource == "*":
+            raise ValueError("a resource name is not valid")
+        if _ALL in rules or f"*.{resource.partition('.')[2]}" in rules:
+            raise ValueError("a resource is masked by an earlier wildcard")
+        rules[resource] = tuple(dict.fromkeys((*rules.get(resource, ()), *found)))
+
+
+def _providers(entry: Mapping[str, Any]) -> Iterator[Provider]:
+    given = [(kind, settings) for kind, settings in entry.items() if settings is not None]
+    if len(given) != 1:
+        raise KeyError("providers")
+    kind, settings = given[0]
+    if kind == IDENTITY.kind and settings == {}:
+        yield IDENTITY
+    elif kind == "kms" and settings.keys() <= _KMS_FIELDS and settings["endpoint"].startswith("unix:"):
+        yield Provider(kind, _name(settings["name"]), kms=settings)
+    elif settings.keys() == {"keys"} and settings["keys"]:
+        yield from (_key(kind, **key) for key in settings["keys"])
+    else:
+        raise KeyError("providers")
+
+
+def _name(name: object) -> str:
+    if not (name and isinstance(name, str | date)):  # to the apiserver, an unquoted date is a string
+        raise ValueError("a key's name is empty or not a string")
+    return str(name)
+
+
+def _key(kind: str, name: object, secret: str) -> Provider:
+    secret = secret.replace("\n", "").replace("\r", "")
+    try:
+        size = len(base64.b64decode(secret, validate=True))
+    except ValueError:
+        raise ValueError("a key is not base64") from None
+    if size not in _KEY_BYTES[kind]:
+        raise ValueError(f"a key of {kind} has {size} bytes")
+    return Provider(kind, _name(name), secret)
+
+
+def _render(rules: Mapping[str, Providers]) -> bytes:
+    """Wildcards come last: they mask what follows them."""
+    groups: dict[tuple[int, Providers], list[str]] = {}
+    for resource in sorted(rules, key=lambda name: name.count("*")):
+        groups.setdefault((resource.count("*"), rules[resource]), []).append(resource)
+    plugins = [provider.name for _, providers in groups for provider in providers if provider.kind == "kms"]
+    if len(plugins) != len(set(plugins)):
+        raise PkiUnusable(
+            f"{paths.ENCRYPTION_CONFIG} cannot be updated: a KMS provider would be in two entries of `resources`",
+            hint="edit the file by hand so that it is the same on all control-plane hosts and agrees with"
+            " kube_apiserver.encryption, restart their apiservers, and run this command again",
+        )
+    entries = [{"resources": names, "providers": list(_entries(providers))} for (_, providers), names in groups.items()]
+    return (json.dumps({**_HEADER, "resources": entries}, indent=2, default=str) + "\n").encode()
+
+
+def _entries(providers: Providers) -> Iterator[dict[str, Any]]:
+    for kind, same in groupby(providers, key=lambda provider: provider.kind):
+        if kind in _KEY_BYTES:
+            yield {kind: {"keys": [{"name": key.name, "secret": key.secret} for key in same]}}
+        else:
+            yield from ({kind: dict(provider.kms)} for provider in same)

@@ -5,7 +5,6 @@ from pathlib import PurePosixPath
 
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki
-from kbootstrap.pki.encryption import encryption_config
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,7 +16,7 @@ class PkiFile:
     secret: bool
 
 
-def pki_files(pki: Pki, *, encrypt: bool = True) -> tuple[PkiFile, ...]:
+def pki_files(pki: Pki) -> tuple[PkiFile, ...]:
     """All files, in the order to write them in: each private key before what is public of it.
 
     So a run that dies half-way leaves nothing public whose private half is lost, and `recover_pki` can complete it.
@@ -31,5 +30,5 @@ def pki_files(pki: Pki, *, encrypt: bool = True) -> tuple[PkiFile, ...]:
         PkiFile(paths.FRONT_PROXY_CA_CERTIFICATE, pki.front_proxy.certificate, secret=False),
         PkiFile(paths.SERVICE_ACCOUNT_PRIVATE, pki.service_account.private, secret=True),
         PkiFile(paths.SERVICE_ACCOUNT_PUBLIC, pki.service_account.public, secret=False),
-        PkiFile(paths.ENCRYPTION_CONFIG, encryption_config(pki, encrypt=encrypt), secret=True),
+        PkiFile(paths.ENCRYPTION_CONFIG, pki.encryption.content, secret=True),
     )

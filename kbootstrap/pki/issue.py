@@ -10,7 +10,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from kbootstrap.errors import InvalidInput, PkiUnusable
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.keys import load_private, new_key, private_pem
-from kbootstrap.pki.pem import PEM, first_certificate
+from kbootstrap.pki.pem import PEM
 from kbootstrap.pki.spec import CertificateSpec
 
 CLOCK_SKEW = timedelta(minutes=5)
@@ -36,9 +36,15 @@ def issue(authority: Authority, spec: CertificateSpec, now: datetime, days: floa
     """A certificate that says what `spec` says, and its new private key, both PEM.
 
     It never outlives the authority. Raises InvalidInput for names that a certificate cannot carry, PkiUnusable
-    when the authority has expired.
+    when the authority has expired or is damaged.
     """
-    signer = first_certificate(authority.certificate)
+    try:
+        signer = authority.signer
+    except ValueError as error:
+        raise PkiUnusable(
+            f"a CA's certificate or key on the host is damaged: {error}",
+            hint="`kbootstrap up` repairs it from the other control-plane hosts",
+        ) from error
     end = min(now + timedelta(days=days), signer.not_valid_after_utc)
     if end <= now:
         raise PkiUnusable(

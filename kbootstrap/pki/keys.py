@@ -4,6 +4,7 @@ All of Kubernetes and etcd take them, service-account tokens included (kube-apis
 costs microseconds where RSA costs tenths of a second.
 """
 
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
@@ -35,6 +36,8 @@ def load_private(pem: bytes) -> SigningKey:
         key = serialization.load_pem_private_key(pem, password=None)
     except TypeError as error:
         raise ValueError("the key is encrypted") from error
+    except UnsupportedAlgorithm as error:
+        raise ValueError("the key is neither ECDSA nor RSA") from error
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
         raise ValueError("the key is neither ECDSA nor RSA")
     return key

@@ -1,9 +1,11 @@
 """Certificates as text."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding
 
 PEM = Encoding.PEM
@@ -14,7 +16,12 @@ _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICAT
 def certificates(content: bytes) -> Iterator[x509.Certificate]:
     """Every certificate in `content`, in order, whatever stands between them; raises ValueError at a broken one."""
     for block in _CERTIFICATE.findall(content):
-        yield x509.load_pem_x509_certificate(block)
+        try:
+            certificate = x509.load_pem_x509_certificate(block)
+            certificate.public_key()  # parsed lazily
+        except (x509.InvalidVersion, UnsupportedAlgorithm) as error:
+            raise ValueError(str(error)) from error
+        yield certificate
 
 
 def first_certificate(content: bytes) -> x509.Certificate:
@@ -22,3 +29,12 @@ def first_certificate(content: bytes) -> x509.Certificate:
     for certificate in certificates(content):
         return certificate
     raise ValueError("no certificate")
+
+
+def is_signed_by(certificate: x509.Certificate, issuers: Iterable[x509.Certificate]) -> bool:
+    """Whether one of `issuers` signed the certificate."""
+    for issuer in issuers:
+        with suppress(ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+            certificate.verify_directly_issued_by(issuer)
+            return True
+    return False

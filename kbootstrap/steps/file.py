@@ -8,7 +8,7 @@ from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.paths import PathStat, PathState
-from kbootstrap.steps.step import MASKED, Change, Paths, fingerprint, quote, write_file
+from kbootstrap.steps.step import MASKED, REPLACED, Change, Paths, fingerprint, has_key_material, quote, write_file
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,33 +21,40 @@ class File:
     owner: str = "root"
     group: str = "root"
     secret: bool = False
+    summary: str = ""
+    """What a plan shows when a secret file is updated."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.path),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         now = seen[PathState(self.path)]
-        if (now.kind, now.content) == ("file", self.content) and self._permissions() == _permissions(now):
+        same = (now.kind, now.content) == ("file", self.content) and self.path not in touched
+        if same and self._permissions() == _permissions(now):
             return None
         return Change(
             title=f"{'update' if now.exists else 'write'} {self.path}",
             script=_clear(now, self.path) + write_file(self.path, self.content, self.mode, self.owner, self.group),
             fingerprint=fingerprint("file", self.path, MASKED if self.secret else self.content, *self._permissions()),
-            diff=self._shown(now),
+            diff=self._shown(now, same=same),
             # Permissions alone are no reason to restart who has read the file.
-            paths=frozenset() if (now.kind, now.content) == ("file", self.content) else frozenset({self.path}),
+            paths=frozenset() if same else frozenset({self.path}),
         )
 
     def _permissions(self) -> tuple[int, str, str]:
         return (self.mode, self.owner, self.group)
 
-    def _shown(self, now: PathStat) -> str:
+    def _shown(self, now: PathStat, *, same: bool) -> str:
         lines = []
         if now.exists and _permissions(now) != self._permissions():
             lines.append(f"{_permission_text(*_permissions(now))} -> {_permission_text(*self._permissions())}")
-        if now.content != self.content:
-            lines.append(MASKED if self.secret else unified_diff(now.content, self.content, self.path))
-        return "\n".join(lines)
+        if same:
+            return "\n".join(lines)
+        masked = self.summary if now.exists and self.summary else MASKED
+        lines.append(masked if self.secret else unified_diff(now.content, self.content, self.path))
+        if now.content and has_key_material(self.path, self.content):
+            lines.append(f"the previous content is kept in {self.path.parent / REPLACED}")
+        return "\n".join(filter(None, lines))
 
 
 def unified_diff(old: bytes, new: bytes, path: PurePosixPath) -> str:
@@ -126,7 +133,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Absent:
-    """A file, or an empty folder, that must not be there."""
+    """A file, or an empty folder, that must not be there. The earlier versions of a file with keys go with it."""
 
     path: PurePosixPath
 
@@ -137,10 +144,10 @@ class Absent:
         now = seen[PathState(self.path)]
         if not now.exists:
             return None
-        command = "rmdir" if now.kind == "directory" else "rm -f"
+        path, copies = quote(self.path), quote(self.path.parent / REPLACED / self.path.name)
         return Change(
             title=f"remove {self.path}",
-            script=f"{command} {quote(self.path)}",
+            script=f"rmdir {path}" if now.kind == "directory" else f"rm -f {copies}.[0-9]*Z.* {path}",
             fingerprint=fingerprint("absent", self.path),
             paths=frozenset({self.path}),
         )

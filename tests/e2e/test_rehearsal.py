@@ -11,7 +11,8 @@ import pytest
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.versions import Version
-from kbootstrap.pki.create import create_encryption_key, create_pki
+from kbootstrap.pki.create import create_pki
+from kbootstrap.pki.encryption import ensure_key
 from kbootstrap.workflows.archives.faults import BackupDamaged, BackupUnusable, Unproven, WrongKey
 from kbootstrap.workflows.rehearsal.rehearse import Order, Rehearsal, rehearse
 from tests.e2e.observe import showing
@@ -105,7 +106,7 @@ def test_keys_that_the_members_of_the_cluster_did_not_have(maker: Maker) -> None
 
 
 def test_an_encryption_configuration_with_another_key(maker: Maker) -> None:
-    broken = replace(maker, pki=replace(maker.pki, encryption_key=create_encryption_key()))
+    broken = replace(maker, pki=replace(maker.pki, encryption=ensure_key()))
     broken.make()
     unproven(broken, Unproven, "cannot read the Secrets with these keys")
 

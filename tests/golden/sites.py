@@ -25,6 +25,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.model.way_out import way_out
 from kbootstrap.pki.authority import Pki
 from kbootstrap.pki.create import KUBERNETES_CA, create_pki
+from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, secretbox
 from kbootstrap.pki.issue import create_authority
 from kbootstrap.pki.keys import private_pem
 from kbootstrap.steps.step import Step
@@ -243,7 +244,7 @@ def pki() -> Pki:
     return replace(
         create_pki("demo", NOW, 3650),
         kubernetes=create_authority(KUBERNETES_CA, "demo", NOW, 3650, key),
-        encryption_key=base64.b64encode(bytes(32)).decode(),
+        encryption=Encryption({SECRETS: (secretbox(base64.b64encode(bytes(32)).decode()), IDENTITY)}),
     )
 
 

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from kbootstrap.components.binaries import APISERVER
 from kbootstrap.components.certificates import certificate
 from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.control_plane.authorities import final_encryption
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.components.reporting import USER as REPORTER
 from kbootstrap.components.service import CONFINED, CRITICAL_POD_OOM_SCORE, Service, flags, unit_path
@@ -73,12 +74,13 @@ def kube_apiserver(site: Site) -> list[Step]:
 
 
 def token_issuer(site: Site) -> list[Step]:
-    """Signs tokens for the cluster's new domain, which all apiservers accept by now; nothing where it is the old one.
+    """A second restart for what all other apiservers must know first: to sign tokens for a new domain, or to encrypt
+    with a new key. Nothing where neither has changed.
 
     Healthy when `kubectl create token default` gives a token whose issuer (`iss`) has the domain.
     """
-    now = issuers(site.cluster)
-    return [] if _issuers_until_known(site) == now else _service(site, now)
+    now, encryption = issuers(site.cluster), final_encryption(site)
+    return [*encryption, *_service(site, now)] if encryption or _issuers_until_known(site) != now else []
 
 
 def issuers(cluster: Cluster) -> tuple[str, ...]:
@@ -168,10 +170,16 @@ def _service(site: Site, accepted: tuple[str, ...]) -> list[Step]:
         type="notify",
         after=(etcd.UNIT,),
         environment=settings.kube_apiserver.environment,
+        before_start=(f"-/usr/bin/install -m 600 {paths.ENCRYPTION_CONFIG} {paths.RUNNING_ENCRYPTION_CONFIG}",),
         start_seconds=START_SECONDS,
         stop_seconds=settings.kube_apiserver.shutdown_delay_seconds + STOP_MARGIN_SECONDS,
         oom_score=CRITICAL_POD_OOM_SCORE,
-        options={"ReadWritePaths": f"-{AUDIT_LOG.parent}", **LOG_LIMIT, **CONFINED},
+        options={
+            "ReadWritePaths": f"-{AUDIT_LOG.parent}",
+            "RuntimeDirectory": paths.RUNNING_ENCRYPTION_CONFIG.parent.name,
+            **LOG_LIMIT,
+            **CONFINED,
+        },
     )
     audited = () if settings.kube_apiserver.audit_log_days == 0 else (AUDIT_POLICY,)
     inputs = (

@@ -12,8 +12,9 @@ from kbootstrap.components.site import Site
 from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
 from kbootstrap.facts.flags import UnitFlags
 from kbootstrap.pki import paths
+from kbootstrap.pki.pem import PEM, certificates
 from kbootstrap.render.renderer import render
-from kbootstrap.steps.file import File
+from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 
@@ -67,13 +68,21 @@ def kube_controller_manager(site: Site) -> list[Step]:
         paths.FRONT_PROXY_CA_CERTIFICATE,
         paths.SERVICE_ACCOUNT_PRIVATE,
     )
+    bundled = _has_bundle(site)
     return [
         CONTROLLER_MANAGER.use(site),
+        *([File(paths.CA_SIGNER, site.pki.kubernetes.signer.public_bytes(PEM))] if bundled else []),
         kubeconfig(site, KUBECONFIG, nearest_api(site), USER),
         File(RELEASE, release_script(KUBECTL.program(), KUBECONFIG), 0o755),
         service.file(UNIT),
         Unit(UNIT, inputs),
+        *([] if bundled else [Absent(paths.CA_SIGNER)]),
     ]
+
+
+def _has_bundle(site: Site) -> bool:
+    """Whether ca.crt has several certificates. The controller-manager exits unless its signing file has exactly one."""
+    return len(list(certificates(site.pki.kubernetes.certificate))) > 1
 
 
 def release_script(kubectl: PurePosixPath, config: PurePosixPath) -> bytes:
@@ -100,7 +109,7 @@ def _arguments(site: Site) -> tuple[str, ...]:
             "client-ca-file": paths.CA_CERTIFICATE,
             "root-ca-file": paths.CA_CERTIFICATE,
             "requestheader-client-ca-file": paths.FRONT_PROXY_CA_CERTIFICATE,
-            "cluster-signing-cert-file": paths.CA_CERTIFICATE,
+            "cluster-signing-cert-file": paths.CA_SIGNER if _has_bundle(site) else paths.CA_CERTIFICATE,
             "cluster-signing-key-file": paths.CA_KEY,
             "service-account-private-key-file": paths.SERVICE_ACCOUNT_PRIVATE,
             "tls-min-version": TLS_MIN_VERSION,

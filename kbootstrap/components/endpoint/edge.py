@@ -18,7 +18,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
-from kbootstrap.steps.step import Step
+from kbootstrap.steps.step import REPLACED, Step
 from kbootstrap.steps.unit import Unit, UnitAbsent
 
 UNIT = "kube-edge-nginx.service"
@@ -208,9 +208,9 @@ def _log() -> Step:
 
 
 def _no_others(paths: tuple[PurePosixPath, ...]) -> Step:
-    """Keys of applications that are gone do not stay behind."""
-    kept = "".join(f" ! -path {path}" for path in paths)
-    found = f"find {FOLDER} -type f \\( -name '*.crt' -o -name '*.key' \\){kept}"
+    """Keys of applications that are gone do not stay behind, nor do their earlier versions."""
+    kept = "".join(f" ! -name {path.name} ! -name '{path.name}.[0-9]*Z.*'" for path in paths)
+    found = f"find {FOLDER} -type f \\( -name '*.crt' -o -name '*.key' -o -path '*/{REPLACED}/*' \\){kept}"
     unless = f'[ ! -d {FOLDER} ] || [ -z "$({found})" ]'
     return Command("remove certificates that no application has", f"{found} -delete", unless=unless)
 

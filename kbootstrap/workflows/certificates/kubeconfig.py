@@ -70,6 +70,8 @@ def _authority(cluster: Cluster) -> Authority:
 def _authority_on(connection: Connection) -> Authority | None:
     certificate, key = PathState(paths.CA_CERTIFICATE), PathState(paths.CA_KEY)
     seen = read(connection, (certificate, key))
-    if not (seen[certificate].content and seen[key].content):
+    authority = Authority(seen[certificate].content, seen[key].content)
+    try:
+        return authority if authority.signer else None
+    except ValueError:  # missing or damaged here; another host may have it
         return None
-    return Authority(seen[certificate].content, seen[key].content)

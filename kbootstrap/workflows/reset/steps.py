@@ -34,7 +34,7 @@ from kbootstrap.steps.apt import PATIENTLY
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.package import INSTALLED
-from kbootstrap.steps.step import Step, quote
+from kbootstrap.steps.step import REPLACED, Step, quote
 
 MARKS = PurePosixPath("/var/lib/kbootstrap")
 KEPT = PurePosixPath("/var/backups/kbootstrap")
@@ -239,6 +239,7 @@ def _volumes(cluster: Cluster, removal: Removal) -> list[Step]:
 
 def _put_aside(kept: PurePosixPath) -> Step:
     sources = f"{etcd.DATA / 'member'} {host_files.IMAGES} {paths.PKI} {paths.ENCRYPTION_CONFIG} {BACKUPS}"
+    sources += f" {paths.KUBERNETES / REPLACED}"
     return _unless_found(
         f"put etcd's data, the keys and the backups aside, in {kept}",
         f"umask 077; mkdir -p {kept}\nfor path in {sources}; do [ ! -e $path ] || mv $path {kept}/; done\nsync {kept}",

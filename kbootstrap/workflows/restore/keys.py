@@ -7,12 +7,12 @@ from pathlib import PurePosixPath
 
 from kbootstrap.errors import PkiUnusable
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.pki import key_files
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki
-from kbootstrap.pki.encryption import encryption_keys
 from kbootstrap.pki.recover import PKI_PATHS, Survey, recover_pki
+from kbootstrap.pki.rotation import add_readers, parse_valid
 from kbootstrap.workflows.archives.backup_keys import BACKUP, backup_pki, require_complete
 from kbootstrap.workflows.archives.faults import BackupIncomplete
 
@@ -27,20 +27,16 @@ def restored_keys(
     hosts. Raises PkiUnusable when they belong to another cluster, BackupIncomplete when some are nowhere, BackupDamaged
     when the backup's own do not fit together.
     """
-    files = {
-        host.name: {path: seen[host.name][PathState(path)].content for path in PKI_PATHS}
-        for host in cluster.control_planes
-        if host.name in seen
-    }
-    if kept.keys() >= set(PKI_PATHS):
-        backup_pki(kept, cluster.name)
+    files = key_files(cluster, seen)
     there = {path for found in files.values() for path, content in found.items() if content.strip()}
     require_complete(there | kept.keys(), "what the backup and the hosts have together")
-    on_hosts = any(_encryption_keys(found) for found in files.values())
+    on_hosts = parse_valid({host: found[paths.ENCRYPTION_CONFIG] for host, found in files.items()})
     of_backup = {path: content for path, content in kept.items() if path != paths.ENCRYPTION_CONFIG or not on_hosts}
     try:
         found = recover_pki(Survey({**files, BACKUP: of_backup}), cluster.name, now, 1)
     except PkiUnusable as error:
+        if kept.keys() >= set(PKI_PATHS):
+            backup_pki(kept, cluster.name)
         raise PkiUnusable(
             "the keys on the hosts are not those of the backup; nothing was changed",
             error.problems,
@@ -49,14 +45,7 @@ def restored_keys(
         ) from error
     if found is None:
         raise BackupIncomplete("there are no keys, neither in the backup nor on the hosts")
-    readable = {found.encryption_key, *found.older_encryption_keys}
-    missing = [key for key in _encryption_keys(kept) if key not in readable]
-    return replace(found, older_encryption_keys=(*found.older_encryption_keys, *missing))
-
-
-def _encryption_keys(files: Mapping[PurePosixPath, bytes]) -> tuple[str, ...]:
-    """Those that can be read; none where there is no such file."""
-    try:
-        return encryption_keys(files.get(paths.ENCRYPTION_CONFIG, b""))
-    except ValueError:
-        return ()
+    encryption = found.encryption
+    for older in parse_valid({BACKUP: kept.get(paths.ENCRYPTION_CONFIG, b"")}).values():
+        encryption = add_readers(encryption, older)
+    return replace(found, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again

@@ -1,55 +1,99 @@
-import base64
+"""The EncryptionConfiguration: what is accepted, and that it is written back without loss."""
+
 import json
-from dataclasses import replace
-from datetime import UTC, datetime
 
 import pytest
-import yaml
 
-from kbootstrap.pki.create import create_encryption_key, create_pki
-from kbootstrap.pki.encryption import encryption_config, encryption_keys
+from kbootstrap.errors import PkiUnusable
+from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, ensure_key, parse_encryption
 
-PKI = create_pki("demo", datetime(2026, 8, 1, tzinfo=UTC), 3650)
+KEY = "c2VjcmV0IGlzIHNlY3VyZSwgb3IgaXMgaXQ/Pz8/Pz8="
+HEAD = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n"
+BY_HAND = f"""{HEAD}\
+  - resources: [events]  # not worth it
+    providers: [identity: {{}}]
+  - resources: [secrets, configmaps]
+    providers:
+      - kms: {{apiVersion: v2, name: vault, endpoint: "unix:///run/kms.sock", timeout: 3s}}
+      - aescbc:
+          keys:
+            - {{name: 2026-01-01, secret: {KEY}}}
+            - name: key1
+              secret: |
+                {KEY}
+      - aesgcm: {{keys: [{{name: gcm, secret: {KEY}}}]}}
+      - identity: {{}}
+  - resources: ["*.*"]
+    providers: [secretbox: {{keys: [{{name: rest, secret: {KEY}}}]}}]
+""".encode()
+
+
+def with_providers(providers: str) -> bytes:
+    return f"{HEAD}- {{resources: [secrets], providers: {providers}}}".encode()
 
 
 def test_the_first_provider_writes() -> None:
-    (on,) = yaml.safe_load(encryption_config(PKI))["resources"]
-    (off,) = yaml.safe_load(encryption_config(PKI, encrypt=False))["resources"]
+    config = ensure_key()
+    (on,) = json.loads(config.content)["resources"]
+    (off,) = json.loads(config.switched(encrypt=False).content)["resources"]
     assert on["resources"] == ["secrets"]
     assert [next(iter(provider)) for provider in on["providers"]] == ["secretbox", "identity"]
     assert off["providers"] == on["providers"][::-1]
-    assert len(base64.b64decode(on["providers"][0]["secretbox"]["keys"][0]["secret"])) == 32
+    assert config.switched(encrypt=False).switched(encrypt=True).content == config.content
 
 
-def test_a_key_keeps_its_name_when_another_takes_over() -> None:
-    """What is stored begins with the name of its key."""
-    rotated = replace(PKI, encryption_key=create_encryption_key(), older_encryption_keys=(PKI.encryption_key,))
-    before = yaml.safe_load(encryption_config(PKI))["resources"][0]["providers"][0]["secretbox"]["keys"]
-    after = yaml.safe_load(encryption_config(rotated))["resources"][0]["providers"][0]["secretbox"]["keys"]
-    assert after[1:] == before
-    assert after[0]["name"] != after[1]["name"]
-    assert encryption_keys(encryption_config(rotated)) == (rotated.encryption_key, PKI.encryption_key)
+def test_any_name_and_provider_is_kept_as_written() -> None:
+    config = parse_encryption(BY_HAND)
+    assert ensure_key(config).switched(encrypt=True).content == BY_HAND
+    assert parse_encryption(Encryption(config.rules).content) == config
+    assert "secrets: written with kms vault; also read: aescbc 2026-01-01, aescbc key1, aesgcm gcm" in config.summary
+    assert KEY not in config.summary + repr(config)
+
+
+def test_wildcards_apply_to_resources_without_an_entry() -> None:
+    config = parse_encryption(BY_HAND)
+    assert config.providers("events") == (IDENTITY,)
+    assert config.providers("deployments.apps")[0].name == "rest"
+    added = config.updated({"pods": (IDENTITY,)})
+    assert parse_encryption(added.content).providers("pods") == (IDENTITY,)
+
+
+def test_a_kms_provider_is_never_written_twice() -> None:
+    with pytest.raises(PkiUnusable, match="KMS provider would be in two"):
+        _ = parse_encryption(BY_HAND).switched(encrypt=False).content
+
+
+def test_a_file_without_a_key_gets_one() -> None:
+    config = ensure_key(parse_encryption(with_providers("[identity: {}]")))
+    assert [provider.kind for provider in config.providers(SECRETS)] == ["secretbox", "identity"]
+
+
+def test_json_with_tabs() -> None:
+    config = ensure_key()
+    assert parse_encryption(json.dumps(json.loads(config.content), indent="\t").encode()) == config
 
 
 @pytest.mark.parametrize(
-    ("content", "reason"),
+    "content",
     [
-        (b"", "no EncryptionConfiguration"),
-        (b"[1, 2", "no EncryptionConfiguration"),
-        (b"resources: [{providers: [{secretbox: {keys: [{}]}}]}]", "no EncryptionConfiguration"),
-        (b"resources: [{providers: [{identity: {}}]}]", "it has no key"),
-        (b"resources: [{providers: [{aescbc: {keys: []}}]}]", "it uses aescbc"),
-        (b"resources: [{providers: [{secretbox: {keys: [{name: key1, secret: c2VjcmV0}]}}]}]", "names"),
+        b"",
+        b"[1, 2",
+        b"\xff\0",
+        HEAD.encode(),
+        BY_HAND.replace(b"kind: Enc", b"kind: enc"),
+        BY_HAND.replace(b"[events]", b'["*."]'),
+        BY_HAND.replace(b"[events]", b"events"),
+        BY_HAND.replace(b"aesgcm", b"aesgmc"),
+        BY_HAND.replace(b"name: gcm", b"name: 1"),
+        BY_HAND.replace(b"name: gcm", b"nmae: gcm"),
+        BY_HAND.replace(b"Pz8=", b"Pz8"),
+        BY_HAND.replace(b"c2Vj", b""),
+        with_providers("[]"),
+        with_providers("[aescbc: {keys: []}]"),
+        with_providers(f"[{{identity: {{}}, secretbox: {{keys: [{{name: a, secret: {KEY}}}]}}}}]"),
     ],
 )
-def test_what_was_not_written_here_is_refused(content: bytes, reason: str) -> None:
-    with pytest.raises(ValueError, match=reason):
-        encryption_keys(content)
-
-
-def test_the_error_quotes_no_secret() -> None:
-    config = json.loads(encryption_config(PKI))
-    config["resources"][0]["providers"][0]["secretbox"]["keys"][0]["name"] = "mine"
-    with pytest.raises(ValueError, match="names") as raised:
-        encryption_keys(json.dumps(config).encode())
-    assert PKI.encryption_key not in str(raised.value)
+def test_what_the_apiserver_rejects_is_damaged(content: bytes) -> None:
+    with pytest.raises(ValueError, match=r"valid|key|wildcard") as raised:
+        parse_encryption(content)
+    assert KEY[4:20] not in str(raised.value)

@@ -116,7 +116,7 @@ def test_impossible_names_are_input_errors(spec: CertificateSpec) -> None:
 
 def test_secrets_do_not_show() -> None:
     assert b"PRIVATE KEY" not in repr(PKI).encode()
-    assert PKI.encryption_key not in repr(PKI)
+    assert PKI.encryption.providers("secrets")[0].secret not in repr(PKI)
 
 
 def test_fifty_certificates_are_quick() -> None:

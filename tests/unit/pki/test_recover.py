@@ -1,4 +1,6 @@
+import random
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 
@@ -11,7 +13,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
-from kbootstrap.pki.identity import identity, public_half
+from kbootstrap.pki.identity import public_keys
 from kbootstrap.pki.keys import public_of
 from kbootstrap.pki.recover import PAIRS, PKI_PATHS, Survey, recover_pki
 
@@ -34,13 +36,13 @@ def recover(files: Mapping[str, Mapping[PurePosixPath, bytes]], now: datetime = 
 
 
 def agrees(pki: Pki, files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> bool:
-    own = {file.path: identity(file.path, file.content) for file in pki_files(pki)}
-    return all(own[path] == identity(path, content) for has in files.values() for path, content in has.items())
+    own = {file.path: file.content for file in pki_files(pki)}
+    return all(own[path] == content for has in files.values() for path, content in has.items())
 
 
 def is_whole(pki: Pki) -> bool:
     own = {file.path: file.content for file in pki_files(pki)}
-    return all(public_half(own[public]) == public_of(own[private]) for public, private in PAIRS)
+    return all(public_of(own[private]) in public_keys(own[public]) for public, private in PAIRS)
 
 
 def test_the_paths_are_the_same() -> None:
@@ -101,16 +103,31 @@ def test_nothing_is_made_for_a_cluster_that_may_exist(written: dict[str, set[Pur
         assert raised.value.hint or all(problem.hint for problem in raised.value.problems)
 
 
-@given(st.sampled_from(ORDER))
-def test_one_foreign_file_is_refused(path: PurePosixPath) -> None:
+@pytest.mark.parametrize(("public", "private"), PAIRS)
+def test_a_foreign_pair_is_refused_and_half_of_one_is_repaired(public: PurePosixPath, private: PurePosixPath) -> None:
+    for path in (public, private):
+        assert recover({"cp1": {**WRITTEN, path: FOREIGN[path]}, "cp2": WRITTEN}) == PKI
+    foreign = {**WRITTEN, public: FOREIGN[public], private: FOREIGN[private]}
     with pytest.raises(PkiUnusable) as raised:
-        recover({"cp1": WRITTEN, "cp2": WRITTEN, "cp3": {**WRITTEN, path: FOREIGN[path]}})
-    (problem,) = raised.value.problems
-    assert problem.file == str(path)
-    assert "cp1, cp2: " in problem.message
-    assert "cp3: " in problem.message
-    assert problem.hint
-    assert "PRIVATE" not in problem.message
+        recover({"cp1": WRITTEN, "cp2": WRITTEN, "cp3": foreign})
+    assert [problem.file for problem in raised.value.problems] == [str(public), str(private)]
+    for problem in raised.value.problems:
+        assert "cp1, cp2: " in problem.message
+        assert "cp3: " in problem.message
+        assert problem.hint
+        assert "PRIVATE" not in problem.message
+
+
+@pytest.mark.filterwarnings("ignore")
+@pytest.mark.parametrize("path", ORDER, ids=str)
+def test_one_changed_byte_on_one_host_is_repaired(path: PurePosixPath) -> None:
+    dice, content = random.Random(1), WRITTEN[path]
+    for at in dice.sample(range(len(content)), 60):
+        garbled = content[:at] + bytes([dice.choice(b"Az09+/ \0\xff")]) + content[at + 1 :]
+        found = recover({"cp1": {**WRITTEN, path: garbled}, "cp2": WRITTEN, "cp3": WRITTEN})
+        assert found is not None
+        assert found.encryption.providers("secrets")[0] == PKI.encryption.providers("secrets")[0]
+        assert replace(found, encryption=PKI.encryption) == PKI
 
 
 @pytest.mark.parametrize(("public", "private"), PAIRS)
@@ -123,7 +140,7 @@ def test_a_key_of_another_certificate_is_refused(public: PurePosixPath, private:
 def test_every_problem_is_told_at_once() -> None:
     with pytest.raises(PkiUnusable) as raised:
         recover({"cp1": WRITTEN, "cp2": FOREIGN})
-    assert {problem.file for problem in raised.value.problems} == {str(path) for path in ORDER}
+    assert {problem.file for problem in raised.value.problems} == {str(path) for pair in PAIRS for path in pair}
 
 
 @pytest.mark.parametrize("path", ORDER)
@@ -134,17 +151,32 @@ def test_damaged_copies_give_way_and_empty_ones_do_not_count(path: PurePosixPath
         recover({"cp1": {**WRITTEN, path: b"junk"}})
 
 
-def test_older_encryption_keys_come_back() -> None:
-    rotated = Pki(
-        PKI.kubernetes, PKI.etcd, PKI.front_proxy, PKI.service_account, OTHER.encryption_key, (PKI.encryption_key,)
-    )
-    files = {file.path: file.content for file in pki_files(rotated)}
-    assert recover({"cp1": files}) == rotated
-
-
 def test_turning_encryption_off_keeps_the_key() -> None:
-    plain = {file.path: file.content for file in pki_files(PKI, encrypt=False)}
-    assert recover({"cp1": plain, "cp2": WRITTEN}) == PKI
+    plain = {**WRITTEN, paths.ENCRYPTION_CONFIG: PKI.encryption.switched(encrypt=False).content}
+    found = recover({"cp1": plain, "cp2": WRITTEN})
+    assert found is not None
+    assert found.encryption.switched(encrypt=True) == PKI.encryption
+
+
+def test_the_keys_of_a_running_apiserver_repair_the_only_file() -> None:
+    running = {paths.RUNNING_ENCRYPTION_CONFIG: PKI.encryption.content}
+    assert recover({"cp1": {**WRITTEN, **running, paths.ENCRYPTION_CONFIG: b"junk"}}) == PKI
+
+
+def test_a_key_of_a_host_that_leaves_the_control_plane_stays() -> None:
+    found = recover_pki(Survey({"cp1": WRITTEN}, former={"w1": OTHER.encryption.content}), "demo", NOW, 1)
+    assert found is not None
+    own, other = (pki.encryption.providers("secrets")[0] for pki in (PKI, OTHER))
+    assert found.encryption.providers("secrets")[:2] == (own, other)
+
+
+@pytest.mark.parametrize(("public", "private"), PAIRS)
+def test_a_bundle_is_accepted_in_any_order(public: PurePosixPath, private: PurePosixPath) -> None:
+    for key in (WRITTEN[private], FOREIGN[private]):
+        files = {**WRITTEN, public: WRITTEN[public] + FOREIGN[public], private: key}
+        found = recover({"cp1": files, "cp2": files, "cp3": {**files, public: files[public][:-60]}})
+        assert found is not None
+        assert agrees(found, {"cp1": files})
 
 
 def test_no_host_and_no_file() -> None:

@@ -1,12 +1,15 @@
 """Files, folders and links: what steps say is what the shell does."""
 
+import subprocess
 from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
 import pytest
 
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.paths import PathStat, PathState
 from kbootstrap.steps.file import Absent, Directory, File, Link
-from kbootstrap.steps.step import MASKED, Step
+from kbootstrap.steps.step import MASKED, REPLACED, Step
 from tests.local_host import GROUP, USER, due, make
 
 SECRET = "correct horse battery staple"
@@ -104,3 +107,48 @@ def test_what_must_be_absent_goes(tmp_path: Path) -> None:
     make(Absent(at(path)))
     assert not path.exists()
     assert list(tmp_path.iterdir()) == []
+
+
+KEY_FILES = (b"-----BEGIN EC PRIVATE KEY-----\n", b"  client-key-data: eA==\n", b"kind: EncryptionConfiguration\n")
+
+
+@pytest.mark.parametrize("content", KEY_FILES)
+def test_every_overwritten_version_of_a_key_file_is_kept_for_its_owner_only(tmp_path: Path, content: bytes) -> None:
+    path = tmp_path / "it's a key"
+    path.write_bytes(b"garbled")
+    change = due(file(path, content, secret=True))
+    assert change is not None
+    assert f"kept in {tmp_path}/.replaced" in change.diff
+    make(file(path, content))
+    make(file(path, content, 0o600))
+    make(file(path, content * 2))
+    copies = list((tmp_path / REPLACED).iterdir())
+    assert sorted(copy.read_bytes() for copy in copies) == sorted([b"garbled", content])
+    assert {place.stat().st_mode & 0o077 for place in (*copies, tmp_path / REPLACED)} == {0}
+    make(Absent(at(path)))
+    assert list((tmp_path / REPLACED).iterdir()) == []
+
+
+def test_a_key_file_stays_if_its_copy_fails(tmp_path: Path) -> None:
+    path = tmp_path / "key"
+    path.write_bytes(b"old")
+    (tmp_path / REPLACED).touch()
+    change = due(file(path, KEY_FILES[0]))
+    assert change is not None
+    assert subprocess.run(["sh", "-eu"], input=change.script.encode(), capture_output=True, check=False).returncode
+    assert path.read_bytes() == b"old"
+
+
+def test_other_files_get_no_copy(tmp_path: Path) -> None:
+    make(file(tmp_path / "conf"))
+    make(file(tmp_path / "conf", b"other"))
+    assert not (tmp_path / REPLACED).exists()
+
+
+def test_a_file_that_an_earlier_change_of_the_plan_writes_is_written_back() -> None:
+    step = file(Path("/some.conf"))
+    seen = Facts({PathState(step.path): PathStat("file", step.mode, USER, GROUP, step.content)})
+    assert step.diff(seen, frozenset()) is None
+    change = step.diff(seen, {step.path})
+    assert change is not None
+    assert change.paths == {step.path}

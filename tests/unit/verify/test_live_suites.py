@@ -96,7 +96,7 @@ class PlayedHost:
 
     name: str
     silent: str = "nothing"
-    stored: str = "k8s:enc:secretbox:v1:"
+    stored: str = "k8s:enc:"
     audited: str = "4"
     known: str = "found registry.example\n"
     """The names outside of the cluster that the host finds."""

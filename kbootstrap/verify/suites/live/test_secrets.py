@@ -8,7 +8,8 @@ from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.queries import etcdctl
 from kbootstrap.verify.stage import Stage
 
-ENCRYPTED = "k8s:enc:secretbox:v1:"
+ENCRYPTED = "k8s:enc:"
+"""How a stored value begins with any provider but `identity`."""
 
 
 def test_encryption_at_rest(stage: Stage, hosts: Everywhere, cluster: Cluster) -> None:

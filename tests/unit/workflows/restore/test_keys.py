@@ -10,7 +10,8 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.paths import ABSENT, PathStat, PathState
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki
-from kbootstrap.pki.create import create_encryption_key, create_pki
+from kbootstrap.pki.create import create_pki
+from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, Provider
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.workflows.archives.backup_keys import backup_pki
@@ -54,16 +55,38 @@ def test_what_hosts_lack_comes_from_the_backup() -> None:
     assert restored_keys(cluster(), hosts, files(OLD), MADE) == OLD
 
 
+OLD_KEY = OLD.encryption.providers(SECRETS)[0]
+OWN_KEY = Provider("aescbc", "key2", "A" * 43 + "=")
+
+
+def with_keys(*keys: Provider) -> Pki:
+    return replace(OLD, encryption=Encryption({SECRETS: (*keys, IDENTITY)}))
+
+
 def test_a_key_of_encryption_that_was_changed_goes_on_writing_and_that_of_the_backup_reads() -> None:
-    new = create_encryption_key()
-    changed = replace(OLD, encryption_key=new)
+    changed = with_keys(OWN_KEY)
     found = restored_keys(cluster(), on_hosts(changed, changed, changed), files(OLD), MADE)
-    assert found == replace(OLD, encryption_key=new, older_encryption_keys=(OLD.encryption_key,))
+    assert found == with_keys(OWN_KEY, OLD_KEY)
 
 
 def test_a_key_of_encryption_that_hosts_know_already_is_not_added_twice() -> None:
-    changed = replace(OLD, encryption_key=create_encryption_key(), older_encryption_keys=(OLD.encryption_key,))
+    changed = with_keys(OWN_KEY, OLD_KEY)
     assert restored_keys(cluster(), on_hosts(changed, changed, None), files(OLD), MADE) == changed
+
+
+def test_a_backup_with_a_key_of_any_name_and_provider_is_accepted() -> None:
+    changed = with_keys(OWN_KEY, OLD_KEY)
+    assert backup_pki(files(changed), "demo") == changed
+    assert restored_keys(cluster(), on_hosts(None, None, None), files(changed), MADE) == changed
+    assert restored_keys(cluster(), on_hosts(OLD, OLD, OLD), files(changed), MADE) == with_keys(OLD_KEY, OWN_KEY)
+
+
+@pytest.mark.parametrize("path", PKI_PATHS, ids=str)
+def test_a_file_that_is_damaged_in_the_backup_is_taken_from_the_hosts(path: PurePosixPath) -> None:
+    damaged = {**files(OLD), path: b"junk"}
+    assert restored_keys(cluster(), on_hosts(OLD, None, None), damaged, MADE) == OLD
+    with pytest.raises(BackupDamaged):
+        restored_keys(cluster(), on_hosts(None, None, None), damaged, MADE)
 
 
 def test_keys_of_another_cluster_are_not_replaced() -> None:

@@ -1,0 +1,83 @@
+"""How hosts with different EncryptionConfigurations converge.
+
+No key is dropped, and no apiserver starts to encrypt with a key before all others can decrypt with it.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers, parse_encryption
+
+
+def parse_valid(files: Mapping[str, bytes]) -> dict[str, Encryption]:
+    """The configurations by host, without those that are missing or damaged."""
+    found = {}
+    for host in sorted(files):
+        try:
+            found[host] = parse_encryption(files[host])
+        except ValueError:
+            continue
+    return found
+
+
+def merge(files: Sequence[Encryption], running: Sequence[Encryption] = ()) -> Encryption:
+    """One configuration with every key of `files`, and every key that a running apiserver encrypts with.
+
+    The order of keys is that of a file that has them all, since it is the one that was edited; else the majority's.
+    """
+    rules = {}
+    for resource in _resources((*files, *running)):
+        lists = [config.providers(resource) for config in files]
+        writers = [config.providers(resource)[0] for config in running]
+        keys = {provider for providers in lists for provider in providers} - {IDENTITY}
+        votes = Counter([*(providers[0] for providers in lists), *writers])
+        complete = [providers for providers in lists if keys.issubset(providers)]
+        leader = max(complete or lists, key=lambda providers: (votes[providers[0]], lists.count(providers)))
+        rules[resource] = _extended(leader, (*(provider for providers in lists for provider in providers), *writers))
+    sources = Counter(
+        config.source for config in files if all(config.providers(name) == rules[name] for name in rules)
+    ).most_common(1)
+    return parse_encryption(sources[0][0]) if sources and sources[0][0] else Encryption(rules)
+
+
+def add_readers(config: Encryption, other: Encryption) -> Encryption:
+    """`config`, able to decrypt whatever `other` can."""
+    resources = _resources((config, other))
+    rules = {name: _extended(config.providers(name), other.providers(name)) for name in resources}
+    return config if config.updated(rules) is config else Encryption(rules)
+
+
+def first_stage(wanted: Encryption, host: str, loaded: Mapping[str, Encryption | None]) -> Encryption:
+    """What the apiserver of `host` may be restarted with now: all keys, but a new one only to decrypt with until the
+    other apiservers have it.
+
+    `loaded` is what each apiserver runs with; None for a host that could not be reached.
+    """
+    others = [config for name, config in loaded.items() if name != host]
+    current = loaded.get(host) or next((config for config in others if config), None)
+    if current is None:
+        return wanted
+    rules = {}
+    for resource, providers in wanted.rules.items():
+        known = all(config and providers[0] in config.providers(resource) for config in others)
+        writer = providers[0] if known else current.providers(resource)[0]
+        rules[resource] = tuple(dict.fromkeys((writer, *providers)))
+    return wanted if rules == wanted.rules else Encryption(rules)
+
+
+def exclusive_keys(config: Encryption, others: Sequence[Encryption]) -> list[Provider]:
+    """The keys of `config` that none of the others has."""
+    elsewhere = {provider for other in others for providers in other.rules.values() for provider in providers}
+    own = dict.fromkeys(provider for providers in config.rules.values() for provider in providers)
+    return [provider for provider in own if provider not in elsewhere and provider != IDENTITY]
+
+
+def _resources(configs: Iterable[Encryption]) -> list[str]:
+    return list(dict.fromkeys(resource for config in configs for resource in config.rules))
+
+
+def _extended(providers: Providers, more: Iterable[Provider]) -> Providers:
+    """`providers` with the missing ones of `more`, before a final `identity`."""
+    missing = tuple(dict.fromkeys(provider for provider in more if provider not in providers))
+    at = len(providers) - (len(providers) > 1 and providers[-1] == IDENTITY)
+    return (*providers[:at], *missing, *providers[at:])
