@@ -43,12 +43,13 @@ test-packages:
 installed: test-packages $(VENV)/.installed
 	@scripts/make-installed $(INSTALLED) $(abspath $(BIN))/pip
 
-demo: lab-packages $(VENV)/.installed ## Five test hosts on this machine, a highly available cluster on them, verified
+demo: lab-packages $(VENV)/.installed ## Five test hosts on this machine, a highly available cluster on them, verified and drilled
 	@$(FETCH) $(KUBERNETES)
 	@$(KBOOTSTRAP) lab up
 	@$(KBOOTSTRAP) up -i $(INVENTORY)
 	@$(KBOOTSTRAP) status -i $(INVENTORY)
 	@$(KBOOTSTRAP) verify -i $(INVENTORY)
+	@$(KBOOTSTRAP) drill run etcd-leader-kill -i $(INVENTORY)
 	@echo "Look around: ssh -F $${XDG_CACHE_HOME:-~/.cache}/kbootstrap/lab/lab/ssh_config cp1 kubectl get pods -A"
 	@echo "make demo-down takes it all away."
 
