@@ -35,9 +35,9 @@ from kbootstrap.facts.proxies import ProxiedServers
 from kbootstrap.facts.resolver import Resolver
 from kbootstrap.facts.units import UnitState
 from kbootstrap.facts.versions import VersionsInUse
-from kbootstrap.workflows.converge.members import LISTED, STATUS
 from kbootstrap.workflows.converge.newcomers import IS_JOINING
 from kbootstrap.workflows.converge.releases import ETCD, VERSIONS
+from kbootstrap.workflows.hosts.etcd import INSTALLED, LISTED, STATUS
 from kbootstrap.workflows.planning.order import NAMED
 from kbootstrap.workflows.preflight.residents import STATIC_PODS
 
@@ -45,7 +45,7 @@ OTHER_PACKAGES = 300
 """Of a Debian without anything of ours."""
 GIB = 2**30
 
-_NO = frozenset((STATIC_PODS.command, IS_JOINING.command, IN_OTHER.command))
+_NO = frozenset((STATIC_PODS.command, IS_JOINING.command, INSTALLED.command, IN_OTHER.command))
 """Guards that fail on a good host; all others succeed."""
 
 _QUESTIONS = re.compile(r"\(:\n(.*?)\n\) 2>/dev/null </dev/null( \|)?", re.DOTALL)

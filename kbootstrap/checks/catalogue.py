@@ -20,9 +20,10 @@ RAFT_ENTRIES_BEHIND = 1000
 """How far apart members may be: they are asked one after another while clients write on, and a follower that is
 5000 behind (etcd's --experimental-snapshot-catch-up-entries) would need a whole snapshot."""
 
+_ALL_HEALTHY = f"{ETCDCTL} endpoint health --cluster"
 _IN_STEP = (
     'NF > 12 { seen++; learners += ($10 == "true"); if (!low || $13 < low) low = $13; if ($13 > high) high = $13 }'
-    " END { if (seen != members || learners || high - low > bound) {"
+    " END { if (seen < members || learners || high - low > bound) {"
     ' print seen + 0 " of " members " members, " learners + 0 " learners, " high - low " raft entries apart"'
     "; exit 1 } }"
 )
@@ -58,12 +59,34 @@ def etcd_healthy(scope: Scope) -> Check:
     )
 
 
+def etcd_serving(scope: Scope) -> Check:
+    """Like `etcd_healthy`, but passes while an alarm is active: for the restarts that precede disarming it."""
+    return replace(etcd_healthy(scope), name="etcd-serving", probe=_ignoring_alarms(f"{ETCDCTL} endpoint health"))
+
+
+def etcd_replicating(scope: Scope) -> Check:
+    """Like `etcd_in_step`, but passes while an alarm is active."""
+    return _in_step(scope, "etcd-replicating", _ignoring_alarms(_ALL_HEALTHY))
+
+
+def _ignoring_alarms(health: str) -> str:
+    """Wrap `etcdctl endpoint health`, which reports alarms only for members that have served a linearizable read."""
+    return (
+        f'{{ said=$({health} 2>&1) || {{ echo "$said"; echo "$said" | grep -q "Active Alarm" &&'
+        ' ! echo "$said" | grep " is unhealthy" | grep -qv "Active Alarm"; }; }'
+    )
+
+
 def etcd_in_step(scope: Scope) -> Check:
-    """All members are healthy voters, and none lags behind the others."""
+    """All members are healthy voters, and none lags behind. During a move there are more than the inventory has."""
+    return _in_step(scope, "etcd-in-step", _ALL_HEALTHY)
+
+
+def _in_step(scope: Scope, name: str, health: str) -> Check:
     members = len(scope.cluster.etcd_members)
     return Check(
-        "etcd-in-step",
-        f"{ETCDCTL} endpoint health --cluster && {ETCDCTL} endpoint status --cluster |"
+        name,
+        f"{health} && {ETCDCTL} endpoint status --cluster |"
         f" awk -F', ' '{_IN_STEP}' members={members} bound={RAFT_ENTRIES_BEHIND} -",
         deadline=60,
         hint="`kbootstrap status` shows every member; on the one that lags: journalctl -u etcd",
@@ -266,6 +289,8 @@ def not_running(pods: str) -> str:
 CHECKS: Mapping[str, Callable[[Scope], Check]] = {
     "etcd-healthy": etcd_healthy,
     "etcd-in-step": etcd_in_step,
+    "etcd-serving": etcd_serving,
+    "etcd-replicating": etcd_replicating,
     "apiserver-ready": apiserver_ready,
     "apiserver-well": apiserver_well,
     "controllers-healthy": controllers_healthy,

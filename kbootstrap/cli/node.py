@@ -141,6 +141,8 @@ class _Screen:
 
     def _show(self, cluster: "Cluster", case: "Case") -> None:
         addresses = {host.name: str(host.address) for host in cluster.hosts}
+        if (stacked := case.order.after_etcd_move(cluster)) is not cluster:
+            self.say(f"First, etcd moves to {escape(', '.join(host.name for host in stacked.etcd_members))}.")
         for name in case.order.names:
             where = addresses.get(name, "no host of the inventory")
             self.say(f"[bold]{escape(name)}[/] ({where}): {'; '.join(_steps(cluster, case, name))}.")

@@ -12,12 +12,14 @@ from kbootstrap.components.cluster.cordons import cordons
 from kbootstrap.components.cluster.node_labels import node_labels
 from kbootstrap.components.cluster.registrations import node_ranges, registrations
 from kbootstrap.components.cluster.service_ranges import service_ranges
+from kbootstrap.components.control_plane.alarms import disarmed_alarms
 from kbootstrap.components.control_plane.authorities import authorities
 from kbootstrap.components.control_plane.backup import backup
 from kbootstrap.components.control_plane.joining import member
 from kbootstrap.components.control_plane.kube_apiserver import kube_apiserver, token_issuer
 from kbootstrap.components.control_plane.kube_controller_manager import kube_controller_manager
 from kbootstrap.components.control_plane.kube_scheduler import kube_scheduler
+from kbootstrap.components.control_plane.leaving import failed_member, former_member
 from kbootstrap.components.control_plane.snapshot import snapshot
 from kbootstrap.components.endpoint.edge import edge
 from kbootstrap.components.endpoint.keepalived import keepalived
@@ -47,6 +49,9 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "authorities": authorities,
         "packages": packages,
         "etcd": member,
+        "etcd-alarms": disarmed_alarms,
+        "failed-etcd-member": failed_member,
+        "former-etcd-member": former_member,
         "snapshot": snapshot,
         "backup": backup,
         "control-plane-binaries": control_plane_binaries,

@@ -11,6 +11,7 @@ from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.manifests import Object
+from kbootstrap.model.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.model.way_out import WayOut
 from kbootstrap.pki.authority import Pki
 from kbootstrap.steps.step import Step
@@ -26,7 +27,8 @@ class Site:
     the inventory names (registries' authorities and passwords, applications' certificates and keys). `manifests` are
     people's own objects, by their name in the inventory, and `charts` what is due with releases of Helm. `limit` are
     the hosts that this run is about, None when it is about all. `joining` are those whose etcd members join others
-    that are there. `images` are for the cluster's own registry, where nodes cannot pull them from elsewhere.
+    that are there, `leaving` those that have lost the etcd role. `images` are for the cluster's own registry, where
+    nodes cannot pull them from elsewhere.
     """
 
     cluster: Cluster
@@ -43,6 +45,7 @@ class Site:
     way_out: WayOut | None = None
     limit: frozenset[str] | None = None
     joining: frozenset[str] = frozenset()
+    leaving: Leaving = NOBODY_LEAVING
     images: tuple[PublishedImage, ...] = ()
 
 

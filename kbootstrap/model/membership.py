@@ -36,6 +36,24 @@ class Member:
     leads: bool = False
     id: int = 0
 
+    @property
+    def serves(self) -> bool:
+        """Whether it is a healthy voter."""
+        return self.condition is Condition.WELL and not self.learner
+
+
+@dataclass(frozen=True, slots=True)
+class Leaving:
+    """The hosts that have lost the etcd role and still have a member, or remains of one."""
+
+    healthy: frozenset[str] = frozenset()
+    """Healthy voters. They leave after the new members have joined and the apiservers have switched."""
+    failed: frozenset[str] = frozenset()
+    """All others. They leave first, because etcd may accept no new member while one is down."""
+
+
+NOBODY_LEAVING = Leaving()
+
 
 class Act(StrEnum):
     """What can be done to the membership."""

@@ -139,8 +139,13 @@ def backup(site: Site) -> list[Step]:
     if not site.host.is_etcd:
         return []
     if not wanted.on:
-        return [*_no_schedule(), *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, RETENTION)), _no_program()]
+        return uninstalled()
     return [*_files(site, wanted), *_schedule(site, wanted)]
+
+
+def uninstalled() -> list[Step]:
+    """Remove the backup timer, script and configuration from a host. Its backups stay."""
+    return [*_no_schedule(), *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, RETENTION)), _no_program()]
 
 
 def _files(site: Site, wanted: Backup) -> list[Step]:

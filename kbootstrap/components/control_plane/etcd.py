@@ -187,6 +187,12 @@ def _checks(version: Version) -> dict[str, object]:
     return {f"experimental-{name}": value for name, value in found.items()}
 
 
+def quota_bytes(cluster: Cluster) -> int | None:
+    """The quota that members run with; None where `extra_args` overrides the setting."""
+    settings = cluster.settings.etcd
+    return None if "quota-backend-bytes" in settings.extra_args else settings.quota_bytes
+
+
 def client_url(member: Host) -> str:
     """Where clients find a member."""
     return f"https://{member.address}:{CLIENT_PORT}"

@@ -52,14 +52,22 @@ class Joining:
         return "".join(render(f"{name}.sh.j2", self).decode() for name in ("etcd/ours", *templates))
 
 
-def joining(cluster: Cluster, host: Host, together: frozenset[str] = frozenset()) -> Joining:
-    """The member of `host`; those of `together` are on their way in, too, and cannot let anybody in."""
-    others = (other for other in cluster.etcd_members if other != host and other.name not in together)
+def joining(
+    cluster: Cluster, host: Host, together: frozenset[str] = frozenset(), leaving: frozenset[str] = frozenset()
+) -> Joining:
+    """The member of `host`; those of `together` are on their way in, too, and cannot let anybody in.
+
+    `leaving` are hosts without the etcd role whose members can.
+    """
+    voters = (other for other in cluster.hosts if other.is_etcd or other.name in leaving)
+    others = (other for other in voters if other != host and other.name not in together)
     return Joining(
         host.name,
         etcd.peer_url(host),
         tuple(map(etcd.client_url, others)),
         write_file(etcd.INITIAL_CLUSTER, etcd.initial_cluster(cluster), 0o644, "root", "root"),
+        cluster.settings.timeouts.scaled(ADMITTED_SECONDS),
+        cluster.settings.timeouts.scaled(CAUGHT_UP_SECONDS),
     )
 
 
@@ -71,7 +79,7 @@ def member(site: Site) -> list[Step]:
     steps = [*minor_release(site), *etcd.etcd(site)]
     if site.host.name not in site.joining:
         return steps
-    own = joining(site.cluster, site.host, site.joining)
+    own = joining(site.cluster, site.host, site.joining, site.leaving.healthy)
     return [
         *(step for step in steps if not (isinstance(step, Unit) or _is_initial(step))),
         Command("join etcd as a learner", own.shell("etcd/admission"), unless=f"[ -d {etcd.DATA}/member ]"),

@@ -16,9 +16,12 @@ from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.membership import NOBODY_LEAVING
 from kbootstrap.model.versions import Version
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.converge.alarms import require_clearable_alarms
 from kbootstrap.workflows.converge.apply import exclusive, execute
+from kbootstrap.workflows.converge.etcd_move import leaving_members, require_no_move, require_same_cluster
 from kbootstrap.workflows.converge.former import tell_former
 from kbootstrap.workflows.converge.losses import Confirm, decline
 from kbootstrap.workflows.converge.newcomers import LOOK as MEMBERSHIP
@@ -170,7 +173,7 @@ def look_around(
     """
     hosts = {name: cluster.host(name) for name in connections}
     facts = {
-        name: (*preflight_facts(cluster, host), *settled_facts(cluster, host), VERSIONS, ETCD, *more(host))
+        name: (*preflight_facts(cluster, host), *settled_facts(cluster, host), VERSIONS, ETCD, *MEMBERSHIP, *more(host))
         for name, host in hosts.items()
     }
     looks = first_look(cluster, connections, facts)
@@ -190,11 +193,17 @@ def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal
     installs = {name for phase in goal.playbook.phases for name in phase.components}
     if "kubelet" in installs and not wanted.issuperset(host.name for host in cluster.control_planes):
         require_moved(cluster, seen)
+    joining, leaving = frozenset[str](), NOBODY_LEAVING
     if "etcd" in installs:
+        require_same_cluster(cluster, seen)
         require_own_members(cluster, seen, emit)
-    joining = newcomers(cluster, seen, wanted) if "etcd" in installs else frozenset()
+        require_clearable_alarms(cluster, connections, seen)
+        leaving = leaving_members(cluster, seen, wanted)
+        joining = newcomers(cluster, seen, wanted)
+    elif "kube-apiserver" in installs:
+        require_no_move(cluster, seen)
     changing = {name: connection for name, connection in connections.items() if name in wanted}
-    survey = make_survey(cluster, changing, looks, goal.playbook, goal.folder, emit, joining=joining)
+    survey = make_survey(cluster, changing, looks, goal.playbook, goal.folder, emit, joining=joining, leaving=leaving)
     require_quorum_meanwhile(cluster, seen, survey.plan)
     warn_of_node_ports(cluster, connections, seen, emit)
     require_informed_controllers(cluster, seen, survey.plan)
@@ -203,7 +212,7 @@ def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal
 
 def _belonging(host: Host) -> Sequence[Fact[Any]]:
     """What tells who belongs to the cluster."""
-    return (*(MEMBERSHIP if host.is_etcd else ()), *((NODES,) if host.is_control_plane else ()))
+    return (NODES,) if host.is_control_plane else ()
 
 
 def _require_same(kept: SavedPlan, current: SavedPlan) -> None:

@@ -3,41 +3,64 @@
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from kbootstrap.components.control_plane import etcd, joining
+from kbootstrap.components.control_plane import etcd, joining, kube_apiserver
 from kbootstrap.errors import PreflightFailed, Problem
-from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.fact import Fact, Facts, read
 from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.pki import ClusterRemains
+from kbootstrap.facts.units import STAMPS
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import Condition, Refusal, all_must_answer, next_change
+from kbootstrap.model.membership import Condition, Member, Refusal, all_must_answer, next_change
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.converge.members import HAS_DATA, STATUS, require_members, strangers
-from kbootstrap.workflows.converge.members import LOOK as MEMBERS
+from kbootstrap.pki import paths
+from kbootstrap.workflows.converge.members import strangers, way_back
+from kbootstrap.workflows.hosts.access import reached
+from kbootstrap.workflows.hosts.etcd import HAS_DATA, LISTED, STATUS, etcd_facts, members, require_members
+from kbootstrap.workflows.hosts.etcd import LOOK as MEMBERS
+from kbootstrap.workflows.hosts.parallel import on_all
 
 WAS_MEMBER = Guard(f"[ -e {etcd.MEMBER_MARKER} ]")
 """Its member has been part of a quorum, so that there is a cluster."""
 IS_JOINING = Guard(joining.UNDER_WAY)
+IN_USE = ClusterRemains(
+    (str(etcd.MEMBER_MARKER), f"{etcd.DATA}/*/member", str(STAMPS / kube_apiserver.UNIT), f"{paths.PKI}/kubelet*.crt")
+)
+"""Files that a host only gets once etcd has had a quorum. An interrupted first run may have left anything else."""
 
-LOOK: tuple[Fact[Any], ...] = (*MEMBERS, WAS_MEMBER, IS_JOINING)
-"""What has to be read of every etcd host before that is known."""
+LOOK: tuple[Fact[Any], ...] = (*MEMBERS, WAS_MEMBER, IS_JOINING, IN_USE)
+"""The facts to read from every host, whatever its roles."""
+
+NAMED_HOSTS = 5
+"""The most hosts that a refusal lists as evidence of a cluster."""
 
 
 def newcomers(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[str]) -> frozenset[str]:
-    """Those of the `wanted` hosts whose members join others that are there; `seen` has LOOK of every etcd host.
+    """Those of the `wanted` hosts whose members join others that are there; `seen` has LOOK of every connected host.
 
-    None in a new cluster, which begins with all members at once. Raises PreflightFailed where a member has lost its
-    data: with an empty log under its old identity it could help to elect a leader that lacks acknowledged writes.
+    None in a new cluster, which begins with all members at once. Raises PreflightFailed where that would replace a
+    cluster, and where a member has lost its data: with an empty log under its old identity it could help to elect a
+    leader that lacks acknowledged writes.
     """
-    hosts = [host.name for host in cluster.etcd_members if host.name in seen]
-    on_their_way = {name for name in hosts if name in wanted and seen[name][IS_JOINING]}
-    bare = {name for name in hosts if name in wanted and not seen[name][HAS_DATA]}
-    if not bare or not any(seen[name][HAS_DATA] and seen[name][WAS_MEMBER] for name in hosts):
+    hosts = [host.name for host in cluster.etcd_members if host.name in seen and host.name in wanted]
+    on_their_way = {name for name in hosts if seen[name][IS_JOINING]}
+    bare = {name for name in hosts if not seen[name][HAS_DATA]}
+    _require_listed(members(cluster, seen), {*hosts} - bare)
+    if not bare:
         return frozenset(on_their_way)
-    told = {name: seen[name] for name in hosts}
-    there = require_members(cluster, told)
+    told = etcd_facts(cluster, seen)
+    if not any(facts[HAS_DATA] and (facts[WAS_MEMBER] or facts[LISTED]) for facts in told.values()):
+        _require_no_cluster(cluster, seen, bare)
+        return frozenset(on_their_way)
+    members_now = require_members(cluster, seen)
+    # Failed members on hosts without the etcd role are removed before anybody joins.
+    former = {host.name for host in cluster.hosts if not host.is_etcd}
+    there = [member for member in members_now if member.serves or member.host not in former]
     lost = [member.host for member in there if member.condition is Condition.LOST]
     if lost:
         raise _lost(lost)
-    new = bare - {member.host for member in there if not member.learner}
+    # A founding member that has never started can only bootstrap with the list of members that the others had.
+    is_founding = {member.host for member in members_now} == {host.name for host in cluster.etcd_members}
+    new = bare - {member.host for member in there if not member.learner and is_founding}
     if new:
         versions = [Version.parse(status.version) for facts in told.values() if (status := facts[STATUS])]
         change = next_change(
@@ -46,6 +69,43 @@ def newcomers(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[st
         if isinstance(change, Refusal):
             raise _no_room(new, change, strangers(cluster, there))
     return frozenset(on_their_way | new)
+
+
+def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], bare: Collection[str]) -> None:
+    """Raise PreflightFailed unless the hosts show that no cluster exists which an empty etcd would replace."""
+    unread = [host for host in cluster.hosts if host.name not in seen]
+    workers = [host for host in unread if host.is_only_worker]
+    with reached(cluster, workers) as (connections, _):  # left out by --limit; they may have had other roles
+        seen = {**seen, **on_all(connections, lambda _name, host: read(host, (HAS_DATA, IN_USE)))}
+    problems = [
+        Problem(f"{host.name}: is unreachable and may have etcd's data", hint="make it reachable, then try again")
+        for host in unread
+        if not host.is_only_worker
+    ]
+    for name, facts in seen.items():
+        has_data = facts[HAS_DATA] and not cluster.host(name).is_etcd
+        if found := (*([f"{etcd.DATA}/member"] if has_data else []), *facts[IN_USE]):
+            problems.append(Problem(f"{name}: has been part of a cluster ({', '.join(found)})"))
+    if problems:
+        raise PreflightFailed(
+            f"{', '.join(sorted(bare))} would start a new, empty etcd, but a cluster may exist; nothing was changed",
+            problems[:NAMED_HOSTS],
+            hint="if etcd's data is on other hosts, keep them in the inventory under their old addresses and run"
+            f" without --limit (to give up such hosts: {way_back('HOSTS')}); if a disk is not mounted at {etcd.DATA},"
+            " mount it; if the data is lost, `kbootstrap restore`; to give up the cluster, `kbootstrap reset`",
+        )
+
+
+def _require_listed(there: Collection[Member], with_data: set[str]) -> None:
+    """Raise PreflightFailed for hosts whose data belongs to a removed member or to another cluster."""
+    unlisted = sorted(with_data - {member.host for member in there})
+    if there and unlisted:
+        raise PreflightFailed(
+            "etcd hosts have data but are not members of the cluster; nothing was changed",
+            [Problem(f"{name}: {etcd.DATA}/member is from a removed member or another cluster") for name in unlisted],
+            hint=f"on each: systemctl stop {etcd.UNIT} && mv {etcd.DATA}/member $(mktemp -d -p {etcd.DATA});"
+            " then `kbootstrap up` adds them as new members",
+        )
 
 
 def _lost(names: Collection[str]) -> PreflightFailed:

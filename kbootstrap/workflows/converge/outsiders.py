@@ -11,10 +11,11 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.nodes import KubeNodes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.membership import Member, quorum
-from kbootstrap.workflows.converge.members import HAS_DATA, LISTED, STATUS, member_out, members, way_back, way_out
+from kbootstrap.workflows.converge.members import way_back, way_out
+from kbootstrap.workflows.hosts.etcd import HAS_DATA, STATUS, member_list, members
 
 NODES = KubeNodes()
-"""What has to be read of every control-plane host, and `members.LOOK` of every etcd host, to know them."""
+"""What has to be read of every control-plane host, and `hosts.etcd.LOOK` of every host, to know them."""
 
 
 def require_own_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
@@ -30,12 +31,10 @@ def require_own_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink)
         raise PreflightFailed(
             f"etcd needs {quorum(len(voters))} of its {len(voters)} members, and the inventory has the hosts of"
             f" {len(inside)}: it lacks {names}; nothing was changed",
-            hint="; ".join(sorted({_return(cluster, member) for member in outside})),
+            hint=way_back(names),
         )
     for name, what in _described(cluster, outside, seen).items():
-        way = next((member_out(cluster, member) for member in outside if member.host == name), None)
-        if way is None:
-            way = f"`kubectl delete node {name}`" if _is_host(cluster, name) else way_out(name)
+        way = f"`kubectl delete node {name}`" if _is_host(cluster, name) else way_out(name)
         emit(Note(f"{name} is {what} of the cluster, and not in the inventory: {way}", level="warning"))
 
 
@@ -50,14 +49,14 @@ def require_quorum_meanwhile(cluster: Cluster, seen: Mapping[str, Facts], plan: 
         raise PreflightFailed(
             f"etcd restarts on {', '.join(restarting)}, and needs members on no host of the inventory meanwhile:"
             f" {names}; nothing was changed",
-            hint="; ".join(member_out(cluster, member) for member in outside),
+            hint="; ".join(way_out(member.host) for member in outside),
         )
 
 
 def moved(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[tuple[Host, ListedMember]]:
     """Hosts whose members etcd looks for at another address than the inventory's."""
     hosts = [host for host in cluster.etcd_members if host.name in seen]
-    listed = next((seen[host.name][LISTED] for host in hosts if seen[host.name][LISTED]), ())
+    listed = member_list(cluster, seen)
     addresses = {url for member in listed for url in member.peer_urls}
     for host in hosts:
         member = _own(host, seen[host.name], listed)
@@ -95,18 +94,13 @@ def _own(host: Host, facts: Facts, listed: Sequence[ListedMember]) -> ListedMemb
 
 def _members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[list[Member], list[Member]]:
     """Who votes in etcd; and who belongs to it without a host in the inventory."""
-    hosts = {host.name for host in cluster.etcd_members}
-    there = members(cluster, {name: facts for name, facts in seen.items() if name in hosts})
+    hosts = {host.name for host in cluster.hosts}
+    there = members(cluster, seen)
     return [member for member in there if not member.learner], [member for member in there if member.host not in hosts]
 
 
 def _is_host(cluster: Cluster, name: str) -> bool:
     return any(host.name == name for host in cluster.hosts)
-
-
-def _return(cluster: Cluster, member: Member) -> str:
-    """How the inventory has it again, so that it can leave in order."""
-    return f"give {member.host} the role etcd again" if _is_host(cluster, member.host) else way_back(member.host)
 
 
 def _described(cluster: Cluster, outside: Collection[Member], seen: Mapping[str, Facts]) -> dict[str, str]:

@@ -20,6 +20,9 @@ LONGEST_OUT = 900
 BACK_SECONDS = 120
 """How long an apiserver may take from its start to three good answers in a row and a place in every list."""
 
+AFTER_FAILURE_SECONDS = 2
+"""How long a failed run waits for the same."""
+
 OTHERS_SECONDS = 30.0
 """How long the other apiservers may take to be ready, before this one goes."""
 
@@ -51,7 +54,12 @@ def out_of_balancers(scene: Scene) -> Iterator[None]:
         with suppress(KbootstrapError):  # from the lists that it is out of: nothing will be done to it
             _tell(scene, "in", BACK_SECONDS, "could not put the apiserver back into the proxy's list")
         raise
-    yield
+    try:
+        yield
+    except KbootstrapError:
+        with suppress(KbootstrapError):  # removes the mark at once; the proxies then go by its readiness
+            _tell(scene, "in", AFTER_FAILURE_SECONDS, "the apiserver is not ready")
+        raise
     _tell(scene, "in", BACK_SECONDS, "the apiserver did not come back into the proxy's list")
 
 
@@ -68,7 +76,12 @@ def apiserver_away(scene: Scene) -> Iterator[None]:
     with out_of_balancers(scene):
         delay = scene.cluster.settings.kube_apiserver.shutdown_delay_seconds + STOP_MARGIN_SECONDS
         scene.own.run(f"systemctl stop {APISERVER}", timeout=delay + 30).require("could not stop the apiserver")
-        yield
+        try:
+            yield
+        except KbootstrapError:
+            with suppress(KbootstrapError):  # systemd retries until its etcd member is back
+                scene.own.run(f"systemctl start --no-block {APISERVER}")
+            raise
         start = scene.own.run(f"systemctl start {APISERVER}", timeout=BACK_SECONDS * scene.scale)
         start.require("could not start the apiserver again")
 

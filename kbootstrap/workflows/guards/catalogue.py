@@ -7,6 +7,7 @@ from types import MappingProxyType
 from kbootstrap.workflows.guards.addresses import vips_elsewhere
 from kbootstrap.workflows.guards.balancers import apiserver_away, out_of_balancers
 from kbootstrap.workflows.guards.drain import drained
+from kbootstrap.workflows.guards.etcd import etcd_member_removed
 from kbootstrap.workflows.guards.forwarding import out_of_lvs
 from kbootstrap.workflows.guards.pods import no_new_failures
 from kbootstrap.workflows.guards.registration import REGISTERED_ANEW, registered_anew
@@ -18,6 +19,7 @@ GUARDS: Mapping[str, Guard] = MappingProxyType(
     {
         "out-of-balancers": out_of_balancers,
         "apiserver-away": apiserver_away,
+        "etcd-member-removed": etcd_member_removed,
         "drained": drained,
         REGISTERED_ANEW: registered_anew,
         "no-new-failures": no_new_failures,

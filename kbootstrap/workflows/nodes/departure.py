@@ -5,12 +5,13 @@ from contextlib import ExitStack, suppress
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.engine.lock import new_owner
+from kbootstrap.facts.fact import read
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run
-from kbootstrap.workflows.converge.members import take_out
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.scene import Scene
+from kbootstrap.workflows.hosts.etcd import HAS_DATA, take_out
 from kbootstrap.workflows.reset.reset import ready, take_off
 from kbootstrap.workflows.reset.steps import Removal
 
@@ -29,7 +30,7 @@ def depart(scene: Scene, connections: Mapping[str, Connection], *, gently: bool 
     with suppress(_Gone), ExitStack() as held:
         for guard in _guards(scene) if gently else ():
             held.enter_context(GUARDS[guard](scene))
-        if scene.host.is_etcd:
+        if scene.host.is_etcd or read(scene.own, (HAS_DATA,))[HAS_DATA]:  # it may have lost the role, not its member
             take_out(scene.cluster, connections, {scene.host.name}, scene.emit)
         own = {scene.host.name: scene.own}
         take_off(ready(scene.cluster, own, builtin("reset"), Removal(), Run(new_owner("reset"), scene.emit)))

@@ -13,14 +13,16 @@ from kbootstrap.facts.volumes import LocalVolumes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.membership import Condition, Member, Refusal, departures
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.members import HAS_DATA, LOOK, members, strangers
+from kbootstrap.workflows.converge.alarms import NO_TRUSTED_MEMBER, corrupt_members, diverged, has_corrupt_alarm
+from kbootstrap.workflows.converge.members import strangers
 from kbootstrap.workflows.converge.outsiders import moved, wrong_address
 from kbootstrap.workflows.guards.ahead import Drains, in_the_way
 from kbootstrap.workflows.guards.obstacles import NO_LOSSES, Losses
 from kbootstrap.workflows.history import merge
 from kbootstrap.workflows.hosts.access import reached
+from kbootstrap.workflows.hosts.etcd import HAS_DATA, members, read_members
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.nodes.remaining import remaining
+from kbootstrap.workflows.nodes.remaining import remaining, with_stacked_etcd
 from kbootstrap.workflows.status.diagnosis import degraded
 from kbootstrap.workflows.status.status import Status, status_through
 
@@ -63,7 +65,12 @@ class Order:
 
     def rest(self, cluster: Cluster) -> Cluster:
         """The cluster without the hosts in question. Raises InvalidInput."""
-        return remaining(cluster, [host.name for host in self.hosts(cluster)] if self.gone else self.names)
+        names = [host.name for host in self.hosts(cluster)] if self.gone else self.names
+        return remaining(self.after_etcd_move(cluster), names)
+
+    def after_etcd_move(self, cluster: Cluster) -> Cluster:
+        """The cluster with etcd on the control plane if all etcd hosts are removed alive; else `cluster` itself."""
+        return with_stacked_etcd(cluster, self.names) if self.removes and not self.gone else cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +86,8 @@ class Case:
     problems: tuple[Problem, ...]
     left_out: Mapping[str, str] = field(default_factory=dict)
     """Workers that cannot be read, and why: they are no reason to wait."""
+    corrupt: tuple[str, ...] | None = None
+    """The hosts whose members must go before etcd's CORRUPT alarm is disarmed; None without such an alarm."""
 
     @property
     def sequence(self) -> tuple[str, ...]:
@@ -106,11 +115,11 @@ class Case:
         """The hosts that `up` is about afterwards; empty for all."""
         return tuple(host.name for host in cluster.hosts if host.name not in self.left_out) if self.left_out else ()
 
-    def require(self) -> "Case":
+    def require(self, changed: str = "nothing was changed") -> "Case":
         """Raises PreflightFailed with everything that speaks against it."""
         if self.problems:
             raise PreflightFailed(
-                f"`kbootstrap {self.order.command}` is not safe now; nothing was changed",
+                f"`kbootstrap {self.order.command}` is not safe now; {changed}",
                 self.problems,
                 hint="mend what is named above, then run the same command again",
             )
@@ -125,12 +134,22 @@ def examined(cluster: Cluster, order: Order) -> Case:
 
 
 def judge(
-    cluster: Cluster, connections: Mapping[str, Connection], failures: Mapping[str, KbootstrapError], order: Order
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    failures: Mapping[str, KbootstrapError],
+    order: Order,
+    *,
+    recovering: bool = False,
 ) -> Case:
-    """The same through connections that are there; `failures` says why there is none to other hosts."""
-    etcd = {host.name: connections[host.name] for host in cluster.etcd_members if host.name in connections}
-    told = on_all(etcd, lambda _name, host: read(host, LOOK))
+    """The same through connections that are there; `failures` says why there is none to other hosts.
+
+    `recovering`: an alarm has just been disarmed, so daemons that it brought down may still be restarting.
+    """
+    before, cluster = cluster, order.after_etcd_move(cluster)
+    told = read_members(cluster, connections)
     there = members(cluster, told)
+    has_alarm = not recovering and has_corrupt_alarm(cluster, told)
+    corrupt = corrupt_members(cluster, connections, told) if has_alarm else ()
     own = {name: connections[name] for name in order.names if name in connections}
     seen = on_all(own, lambda _name, host: read(host, (_REMAINS, _JOURNAL, HAS_DATA)))
     status = status_through(cluster, connections, failures)
@@ -139,13 +158,17 @@ def judge(
     alive = tuple(name for name in sequence if _is_alive(cluster.host(name), seen[name], there))
     # Nobody waits for the pods of a host that is gone, nor for their data.
     leaving = alive if order.force or (order.removes and not order.gone) else ()
-    drained = [name for name in leaving if cluster.host(name).is_node]
+    # What is in the way of a drain cannot be resolved while etcd rejects writes: it is checked after the alarm.
+    drained = [name for name in leaving if cluster.host(name).is_node and not has_alarm]
+    healthy = {member.host for member in there if member.serves} - {*(corrupt or ())}
+    broken = {host.name for host in cluster.etcd_members} - healthy
     problems = [
-        *_own(order, failures, alive),
+        *_own(order, failures, alive, broken),
         *(() if order.removes else strangers(cluster, there)),
         *(wrong_address(host, member) for host, member in moved(cluster, told) if host.name not in order.names),
-        *_of_etcd(there, order),
-        *_others(cluster, status, failures, order),
+        *(_of_etcd(cluster, there, order) if cluster is before else ()),  # a move checks the quorum at each step
+        *_of_corruption(corrupt, order),
+        *(() if has_alarm or recovering else _others(cluster, status, failures, order, there)),
         *in_the_way(cluster, connections, Drains([{name} for name in drained], order.allowed), ignore),
         *_volumes(cluster, _serving(connections, order, alive), drained),
     ]
@@ -160,6 +183,7 @@ def judge(
             for name, failure in failures.items()
             if name not in order.names and cluster.host(name).is_only_worker
         },
+        corrupt=corrupt if has_alarm else None,
     )
 
 
@@ -206,7 +230,9 @@ def _has_kubelet(facts: Facts) -> bool:
     return any(_KUBELET in path for path in facts[_REMAINS])
 
 
-def _own(order: Order, failures: Mapping[str, KbootstrapError], alive: Collection[str]) -> Iterator[Problem]:
+def _own(
+    order: Order, failures: Mapping[str, KbootstrapError], alive: Collection[str], broken: Collection[str]
+) -> Iterator[Problem]:
     for name in order.names:
         failure = failures.get(name)
         if failure is not None and not order.gone:
@@ -217,18 +243,32 @@ def _own(order: Order, failures: Mapping[str, KbootstrapError], alive: Collectio
             )
             yield Problem(str(failure), hint="; ".join(filter(None, (failure.hint, other))))
         if name in alive and not (order.removes or order.force):
+            forced = f"`kbootstrap {order.command} --force` takes it out and everything off it, first"
             yield Problem(
                 f"{name}: it is part of the cluster, with its data",
-                hint="`kbootstrap up` mends what is wrong with it; `--force` takes it out and everything off it, first",
+                hint=f"its etcd member is unhealthy: {forced}"
+                if name in broken
+                else f"`kbootstrap up` mends what is wrong with it; {forced}",
             )
 
 
-def _of_etcd(there: tuple[Member, ...], order: Order) -> Iterator[Problem]:
+def _of_corruption(corrupt: Collection[str] | None, order: Order) -> Iterator[Problem]:
+    """A CORRUPT alarm is only disarmed when every diverged member goes."""
+    if corrupt is None:
+        yield NO_TRUSTED_MEMBER
+    elif not {*corrupt} <= {*order.names}:
+        yield diverged(corrupt)
+
+
+def _of_etcd(cluster: Cluster, there: tuple[Member, ...], order: Order) -> Iterator[Problem]:
     """Whether it keeps its quorum; that there is none now is said by its condition."""
     way = departures(there, order.names if order.removes or order.force else ())
     if there and isinstance(way, Refusal):
-        yield Problem(f"etcd: {way.reason}", hint="bring its other members back first")
-    lost = {member.host for member in there if member.condition is Condition.LOST} - set(order.names)
+        staying = [member for member in there if member.host not in order.names]
+        no_others = "keep one of its members; if their data is damaged, `kbootstrap restore` a backup"
+        yield Problem(f"etcd: {way.reason}", hint="bring its other members back first" if staying else no_others)
+    others = {host.name for host in cluster.etcd_members} - {*order.names}
+    lost = {member.host for member in there if member.condition is Condition.LOST} & others
     if lost:
         yield Problem(f"etcd: {', '.join(sorted(lost))} has lost its data as well", hint="name it in the same command")
 
@@ -253,11 +293,15 @@ def _volumes(cluster: Cluster, connections: Mapping[str, Connection], drained: C
 
 
 def _others(
-    cluster: Cluster, status: Status, failures: Mapping[str, KbootstrapError], order: Order
+    cluster: Cluster, status: Status, failures: Mapping[str, KbootstrapError], order: Order, there: Collection[Member]
 ) -> Iterator[Problem]:
     """Everybody else whom the cluster depends on is well; workers are not asked for that, nor nodes without a host."""
     workers = {host.name for host in cluster.hosts if host.is_only_worker}
     spared = workers | {*order.names} | _nodes(status) - {host.name for host in cluster.hosts}
+    has_role = {host.name for host in cluster.etcd_members}
+    if any(member.host not in has_role for member in there if member.serves):
+        # etcd is moving: `status` counts the hosts that have not joined yet as failed members.
+        spared |= {"etcd", *(has_role - {member.host for member in there if not member.learner} - {*failures})}
     for trouble in degraded(status, cluster.settings):
         if trouble.where not in spared:
             dead = "bring it back; if it is dead as well, name it in the same command"

@@ -4,7 +4,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Role
 
 
 def remaining(cluster: Cluster, without: Collection[str]) -> Cluster:
@@ -19,3 +19,19 @@ def remaining(cluster: Cluster, without: Collection[str]) -> Cluster:
             hint="a cluster that is lost as a whole comes back from a backup: `kbootstrap restore`",
         )
     return left
+
+
+def with_stacked_etcd(cluster: Cluster, without: Collection[str]) -> Cluster:
+    """The cluster with the etcd role moved to the control plane if `without` has all etcd hosts; else unchanged.
+
+    This is what the inventory means once these hosts are deleted from it. They stay in the result, possibly without a
+    role, so that `up` can move their members.
+    """
+    staying = {host.name for host in cluster.control_planes} - {*without}
+    if not staying or any(host.name not in without for host in cluster.etcd_members):
+        return cluster
+    hosts = (
+        replace(host, roles=host.roles | {Role.ETCD} if host.name in staying else host.roles - {Role.ETCD})
+        for host in cluster.hosts
+    )
+    return replace(cluster, hosts=tuple(hosts))

@@ -8,28 +8,32 @@ from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.converge import Goal, converge
-from kbootstrap.workflows.converge.members import take_out
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.guards.scene import Scene
 from kbootstrap.workflows.hosts.access import reached
+from kbootstrap.workflows.hosts.etcd import take_out
+from kbootstrap.workflows.nodes.corruption import writable_case
 from kbootstrap.workflows.nodes.departure import depart
 from kbootstrap.workflows.nodes.forgotten import forget_nodes
-from kbootstrap.workflows.nodes.judgement import Case, judge
+from kbootstrap.workflows.nodes.judgement import Case
 
 
 def remove(cluster: Cluster, case: Case, emit: Sink) -> Plan:
     """Takes the hosts out one after another; then `up` makes the others what they are without them.
 
-    Judges again when the hosts are locked, and raises PreflightFailed before anything is touched. Running it again
-    goes on.
+    If they are all etcd hosts, etcd first moves to the control plane. Judges again when the hosts are locked, and
+    raises PreflightFailed before they are touched. Running it again goes on.
     """
     order = case.order
     rest = order.rest(cluster)
+    if (stacked := order.after_etcd_move(cluster)) is not cluster:
+        cluster = stacked
+        converge(cluster, Goal(builtin("up"), limit=case.limit(cluster)), emit, command=order.command)
 
     def leave(rest: Cluster, others: Mapping[str, Connection], owner: Owner) -> Cluster:
         with reached(cluster, order.hosts(cluster)) as (own, failures), locked(own, owner):
             connections = {**others, **own}
-            now = judge(cluster, connections, failures, order).require()
+            now = writable_case(cluster, connections, failures, order, emit)
             serving = now.serving(connections)
             for name in now.sequence:
                 if name in own:

@@ -8,12 +8,13 @@ from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.converge import Goal, converge
-from kbootstrap.workflows.converge.members import take_out
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.guards.scene import Scene
+from kbootstrap.workflows.hosts.etcd import take_out
+from kbootstrap.workflows.nodes.corruption import writable_case
 from kbootstrap.workflows.nodes.departure import depart
 from kbootstrap.workflows.nodes.forgotten import forget_nodes
-from kbootstrap.workflows.nodes.judgement import Case, judge
+from kbootstrap.workflows.nodes.judgement import Case
 
 
 def replace(cluster: Cluster, case: Case, emit: Sink) -> Plan:
@@ -24,7 +25,7 @@ def replace(cluster: Cluster, case: Case, emit: Sink) -> Plan:
     order = case.order
 
     def make_way(cluster: Cluster, connections: Mapping[str, Connection], owner: Owner) -> Cluster:
-        now = judge(cluster, connections, {}, order).require()
+        now = writable_case(cluster, connections, {}, order, emit)
         serving = now.serving(connections)
         for name in now.alive:
             depart(Scene(cluster, cluster.host(name), serving, owner.run, emit, order.allowed), connections)

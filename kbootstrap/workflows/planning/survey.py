@@ -24,6 +24,7 @@ from kbootstrap.facts.releases import RELEASES, known_releases
 from kbootstrap.facts.resolver import Resolver
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.manifests import Object
+from kbootstrap.model.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.pki.authority import Pki
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
@@ -104,11 +105,14 @@ def make_survey(
     pki: Pki | None = None,
     more: MoreSteps = lambda _phase, _site: (),
     joining: frozenset[str] = frozenset(),
+    leaving: Leaving = NOBODY_LEAVING,
 ) -> Survey:
     """The plan for the hosts in `connections`; `looks` may be of more. `folder` is where the playbook's files are.
 
     `pki` are the cluster's keys where they are not those of its hosts; `joining` are hosts whose etcd members join
-    others that are there. Obtains the artifacts first, which may take long the first time.
+    others that are there, `leaving` those that have lost the etcd role.
+
+    Obtains the artifacts first, which may take long the first time.
     """
     now = datetime.now(UTC)
     limit = frozenset(connections) if len(connections) < len(cluster.hosts) else None
@@ -126,7 +130,7 @@ def make_survey(
         sent = [artifact.reference for artifact in supplies.artifacts.values() if artifact.reference]
         supplies = replace(supplies, images=own_images(cluster, manifests, planning, sent, default_cache()))
     charts = planning.steps() if planning else ()
-    common = _Common(cluster, keys, supplies, manifests, charts, now, limit, joining)
+    common = _Common(cluster, keys, supplies, manifests, charts, now, limit, joining, leaving)
     sites = {name: common.site(cluster.host(name), facts[name]) for name in connections}
     steps: dict[str, HostSteps] = {}
     made = ((name, steps.setdefault(name, _steps(playbook, folder, site, more))) for name, site in sites.items())
@@ -171,6 +175,7 @@ class _Common:
     now: datetime
     limit: frozenset[str] | None
     joining: frozenset[str]
+    leaving: Leaving
 
     def site(self, host: Host, facts: Facts) -> Site:
         return Site(
@@ -188,6 +193,7 @@ class _Common:
             way_out=self.supplies.way_out,
             limit=self.limit,
             joining=self.joining,
+            leaving=self.leaving,
             images=self.supplies.images,
         )
 

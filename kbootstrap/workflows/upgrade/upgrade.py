@@ -23,6 +23,7 @@ from kbootstrap.probes.recording import Observation
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run, exclusive, execute
 from kbootstrap.workflows.converge.converge import connected, look_around
+from kbootstrap.workflows.converge.etcd_move import require_no_move
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.converge.releases import Route, Stage, before, installed, route, stages
 from kbootstrap.workflows.converge.services import require_moved
@@ -127,6 +128,7 @@ def _prepared(
     seen = {name: look.facts for name, look in looks.items()}
     require_settled(cluster, seen)
     require_moved(cluster, seen)
+    require_no_move(cluster, seen)
     there = installed(seen)
     known = [Version.parse(release.newest) for release in load_catalogue().releases.values()]
     wanted = _target(cluster, connections, order, looks)

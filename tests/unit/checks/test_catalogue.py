@@ -103,6 +103,24 @@ def test_members_out_of_step(status: str, said: str, programs: Path) -> None:
     assert in_step(programs, status) == (False, said)
 
 
+def test_there_are_more_members_while_etcd_moves(programs: Path) -> None:
+    assert in_step(programs, THREE, members=1) == (True, "")
+
+
+@pytest.mark.parametrize(
+    ("errors", "passes"),
+    [
+        (("Active Alarm(s): NOSPACE ",) * 2, True),
+        (("Active Alarm(s): NOSPACE ", "context deadline exceeded"), False),
+        ((), False),
+    ],
+)
+def test_only_alarms_are_ignored(errors: tuple[str, ...], passes: bool, programs: Path) -> None:
+    lines = "".join(f"echo 'https://a:2379 is unhealthy: failed to commit proposal: {one}' >&2\n" for one in errors)
+    etcdctl = stand_in(programs, "etcdctl", f"{lines}exit 1")
+    assert shell(check("etcd-serving", TOPOLOGIES["vip"], "cp1").probe.replace(ETCDCTL, etcdctl)).ok == passes
+
+
 def test_an_unhealthy_member_is_enough(programs: Path) -> None:
     assert not in_step(programs, THREE, healthy=False)[0]
 

@@ -6,8 +6,8 @@ from typing import Any
 from kbootstrap.facts.etcd import ListedMember, MemberStatus
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.converge.members import HAS_DATA, LISTED, STATUS
-from kbootstrap.workflows.converge.newcomers import IS_JOINING, WAS_MEMBER
+from kbootstrap.workflows.converge.newcomers import IN_USE, IS_JOINING, WAS_MEMBER
+from kbootstrap.workflows.hosts.etcd import HAS_DATA, INSTALLED, LISTED, STATUS
 
 GOOD = MemberStatus(1, 2, "3.6.16", 655, 3, 90_000, 90_000, 860_160, 860_160, learner=False, alarms=())
 
@@ -33,13 +33,15 @@ class World:
             host.name: Facts(
                 {
                     HAS_DATA: host.name in self.data,
+                    INSTALLED: host.name in self.data,
+                    IN_USE: ("/etc/kubernetes/pki/kubelet.crt",) if self.founded and self.there else (),
                     WAS_MEMBER: self.founded and host.name in self.data,
                     IS_JOINING: host.name == self.joining,
                     STATUS: replace(GOOD, member=int(host.name[2:])) if host.name in self.well else None,
                     LISTED: tuple(self.there) if host.name in self.well else (),
                 }
             )
-            for host in cluster.etcd_members
+            for host in cluster.hosts
         }
 
 

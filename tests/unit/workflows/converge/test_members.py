@@ -14,8 +14,9 @@ from kbootstrap.facts.etcd import EtcdMembers, ListedMember
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.membership import Condition, Member
-from kbootstrap.workflows.converge import members as workflow
-from kbootstrap.workflows.converge.members import LISTED, STATUS, members, strangers, take_out
+from kbootstrap.workflows.converge.members import strangers
+from kbootstrap.workflows.hosts import etcd as workflow
+from kbootstrap.workflows.hosts.etcd import LISTED, STATUS, members, take_out
 from tests.fakes import FakeConnection
 from tests.unit.workflows.etcd import World, listed, world
 from tests.unit.workflows.rollouts import site

@@ -1,7 +1,6 @@
 """Members and nodes whose hosts have left the inventory, or have another address there."""
 
 from collections.abc import Sequence
-from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -12,7 +11,7 @@ from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.nodes import ApiView, KubeNodes, NodeState
-from kbootstrap.model.cluster import Cluster, Role
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.outsiders import require_own_members, require_quorum_meanwhile
 from kbootstrap.workflows.converge.playbooks import builtin
@@ -60,19 +59,7 @@ def test_the_inventory_keeps_the_hosts_of_a_quorum() -> None:
         PreflightFailed, match=r"needs 2 of its 3 members, .* the hosts of 1: it lacks cp2 cp3"
     ) as caught:
         told(one, seen(one, world()))
-    assert "write cp3 into the inventory again, then `kbootstrap node remove cp3`" in str(caught.value.hint)
-
-
-def test_a_host_that_only_lost_its_role_stays() -> None:
-    def without_etcd(cluster: Cluster, *names: str) -> Cluster:
-        less = (replace(host, roles=host.roles - {Role.ETCD}) if host.name in names else host for host in cluster.hosts)
-        return replace(cluster, hosts=tuple(less))
-
-    [note] = told(without_etcd(THREE, "cp3"), seen(THREE, world(), ["cp1", "cp2", "cp3", "w1"]))
-    assert "`etcdctl member remove 3` on an etcd host" in note
-    with pytest.raises(PreflightFailed) as caught:
-        told(without_etcd(THREE, "cp2", "cp3"), seen(THREE, world()))
-    assert caught.value.hint == "give cp2 the role etcd again; give cp3 the role etcd again"
+    assert "write cp2 cp3 into the inventory again, then `kbootstrap node remove cp2 cp3`" in str(caught.value.hint)
 
 
 def test_etcd_does_not_restart_where_it_may_need_members_that_nobody_manages() -> None:

@@ -18,6 +18,7 @@ READY = "curl .*https://198.18.0.1[123]:6443/readyz"
 PROGRAM = "/opt/kbootstrap/libexec/kube-endpoint"
 OUT = f"[ ! -x {PROGRAM} ] || {PROGRAM} out 198.18.0.11 900"
 IN = f"[ ! -x {PROGRAM} ] || {PROGRAM} in 198.18.0.11 120"
+RELEASED = f"[ ! -x {PROGRAM} ] || {PROGRAM} in 198.18.0.11 2"
 ACTIVE = "systemctl is-active --quiet kube-apiserver.service"
 STOP = "systemctl stop kube-apiserver.service"
 START = "systemctl start kube-apiserver.service"
@@ -29,7 +30,7 @@ def serving(cluster: Cluster = VIP, names: Sequence[str] = ()) -> Stage:
     stage = Stage(cluster, names)
     stage.expect(READY)
     stage.expect(".*kube-endpoint (out|in) .*")
-    stage.expect("systemctl (is-active --quiet|stop|start) kube-apiserver.service")
+    stage.expect("systemctl (is-active --quiet|stop|start|start --no-block) kube-apiserver.service")
     return stage
 
 
@@ -73,11 +74,11 @@ def test_only_who_is_connected_is_told() -> None:
     assert set(told(stage)) == {"cp1", "cp3"}
 
 
-def test_after_a_failure_it_stays_out() -> None:
+def test_after_a_failure_the_proxies_go_by_its_readiness() -> None:
     stage = serving()
     with pytest.raises(CommandFailed, match="could not restart it"), out_of_balancers(stage.scene("cp1")):
         raise BROKEN
-    assert told(stage) == {name: [OUT] for name in CONTROL_PLANE}
+    assert told(stage) == {name: [OUT, RELEASED] for name in CONTROL_PLANE}
 
 
 def test_out_of_some_lists_only_is_in_again_and_nothing_was_begun(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -145,12 +146,12 @@ def test_an_apiserver_is_stopped_while_its_etcd_is_worked_on() -> None:
     assert [line for name in ("cp2", "cp3") for line in stage.hosts[name].commands] == [OUT, IN] * 2
 
 
-def test_work_that_fails_leaves_it_stopped_and_out() -> None:
+def test_work_that_fails_leaves_it_neither_stopped_nor_out() -> None:
     stage = serving()
     with pytest.raises(CommandFailed, match="could not restart it"), apiserver_away(stage.scene("cp1")):
         raise BROKEN
-    assert stage.hosts["cp1"].commands[-1] == STOP
-    assert told(stage) == {name: [OUT] for name in CONTROL_PLANE}
+    assert stage.hosts["cp1"].commands[-2] == "systemctl start --no-block kube-apiserver.service"
+    assert told(stage) == {name: [OUT, RELEASED] for name in CONTROL_PLANE}
 
 
 def test_one_that_does_not_run_is_not_started_either() -> None:
@@ -170,13 +171,13 @@ def test_one_that_cannot_be_stopped() -> None:
         raise AssertionError("the work was begun")
 
 
-def test_one_that_does_not_start_again_stays_out() -> None:
+def test_one_that_does_not_start_again_is_left_to_the_health_checks() -> None:
     stage = Stage(VIP)
     stage.expect(START, exit_code=1, on="cp1")
     stage.expect(".*")
     with pytest.raises(CommandFailed, match="could not start the apiserver again"), apiserver_away(stage.scene("cp1")):
         pass
-    assert told(stage) == {name: [OUT] for name in CONTROL_PLANE}
+    assert told(stage) == {name: [OUT, RELEASED] for name in CONTROL_PLANE}
 
 
 @pytest.mark.parametrize("name", ["cp1", "etcd1"])

@@ -26,6 +26,7 @@ class World:
         self.stage.expect(".* get node .* --ignore-not-found .*", "node/it\n" if known else "")
         monkeypatch.setattr(departure, "GUARDS", {name: self.guard(name) for name in GUARDS})
         monkeypatch.setattr(departure, "take_out", lambda _cluster, _hosts, leaving, _emit: self.done.append("etcd"))
+        monkeypatch.setattr(departure, "read", lambda _host, facts: dict.fromkeys(facts, False))
         monkeypatch.setattr(departure, "ready", lambda _cluster, own, *_rest: own)
         monkeypatch.setattr(departure, "take_off", lambda own: self.done.append(f"reset {' '.join(own)}"))
 

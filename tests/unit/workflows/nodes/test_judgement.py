@@ -1,20 +1,24 @@
 """What speaks against replacing a host or taking it out, and what does not."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from kbootstrap.errors import InvalidInput, PreflightFailed, Problem, Unreachable
+from kbootstrap.facts.etcd import EtcdHash, KeySpaceHash
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.pki import ClusterRemains
 from kbootstrap.facts.runs import LastLines
 from kbootstrap.facts.volumes import LocalVolume, LocalVolumes
-from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.converge.members import HAS_DATA
+from kbootstrap.model.cluster import Cluster, Role
+from kbootstrap.workflows.converge import alarms
 from kbootstrap.workflows.guards.ahead import Drains
 from kbootstrap.workflows.guards.obstacles import Losses
+from kbootstrap.workflows.hosts import etcd as etcd_hosts
+from kbootstrap.workflows.hosts.etcd import STATUS
 from kbootstrap.workflows.nodes import judgement
 from kbootstrap.workflows.nodes.judgement import Case, Order, examined, judge
 from kbootstrap.workflows.status.diagnosis import Trouble
@@ -38,7 +42,10 @@ class Hosts:
         self.remains: dict[str, tuple[str, ...]] = {host.name: KUBELET for host in cluster.hosts}
         self.journals: dict[str, str] = {}
         self.troubles: list[Trouble] = []
-        monkeypatch.setattr(judgement, "read", self.read)
+        for module in (judgement, etcd_hosts, alarms):
+            monkeypatch.setattr(module, "read", self.read)
+        self.alarm = ""
+        self.hashes: dict[str, int] = {}
         self.nodes = [SimpleNamespace(name=host.name) for host in cluster.nodes]
         monkeypatch.setattr(judgement, "status_through", lambda *_cluster: SimpleNamespace(api=self))
         monkeypatch.setattr(judgement, "degraded", lambda _status, _settings: self.troubles)
@@ -50,8 +57,11 @@ class Hosts:
     def read(self, host: FakeConnection, facts: tuple[Fact[Any], ...]) -> Facts:
         name = host.name
         etcd: Mapping[str, Facts] = self.etcd.facts(self.cluster)
-        known = etcd.get(name, Facts({HAS_DATA: False}))
+        known = etcd[name]
+        if status := known[STATUS]:
+            known = known.merged(Facts({STATUS: replace(status, alarms=(self.alarm,))}))
         values = {
+            EtcdHash: KeySpaceHash(9, 4, self.hashes.get(name, 7)),
             ClusterRemains: self.remains[name],
             LastLines: self.journals.get(name, ""),
             # A bare machine knows of no API.
@@ -247,3 +257,52 @@ def test_pods_of_a_living_host_must_be_able_to_leave(
 def test_what_was_allowed_is_allowed_to_the_run_that_goes_on() -> None:
     order = Order(("w1",), removes=True, allowed=Losses(force=True, delete_emptydir_data=True))
     assert order.command == "node remove w1 --force --delete-emptydir-data"
+
+
+def test_a_crash_looping_member_is_not_sent_to_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    etcd = world()
+    etcd.well.remove("cp3")
+    hosts = Hosts(monkeypatch, etcd)
+    [problem] = hosts.judge(REPLACE).problems
+    assert "`kbootstrap node replace cp3 --force`" in str(problem.hint)
+    assert "kbootstrap up" not in str(problem.hint)
+    assert hosts.judge(Order(("cp3",), force=True)).require().corrupt is None
+
+
+def test_under_a_corrupt_alarm_only_the_diverged_member_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = Hosts(monkeypatch, world())
+    hosts.alarm, hosts.hashes = "memberID:3 alarm:CORRUPT ", {"cp3": 8}
+    hosts.troubles = [Trouble("cp1", "activating: kube-scheduler", "up")]
+    hosts.stuck = [Problem("a pod can only be deleted once etcd accepts writes")]
+    assert hosts.judge(Order(("cp3",), force=True)).require().corrupt == ("cp3",)
+    assert "`kbootstrap node replace cp3 --force`" in said(hosts.judge(Order(("cp1",), force=True)))
+    hosts.hashes["cp2"] = 9
+    assert "kbootstrap restore" in said(hosts.judge(Order(("cp3",), force=True)))
+
+
+def test_a_rerun_disarms_the_alarm_of_a_removed_member(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = Hosts(monkeypatch, world())
+    hosts.alarm = "memberID:3 alarm:CORRUPT "
+    del hosts.etcd.there[2]
+    hosts.etcd.well.remove("cp3")
+    assert hosts.judge(Order(("cp3",), force=True)).require().corrupt == ()
+
+
+def test_the_only_member_is_restored_and_not_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    case = Hosts(monkeypatch, world(count=1), cluster=site(1, 1)).judge(Order(("cp1",), force=True))
+    assert "kbootstrap restore" in said(case)
+
+
+def test_removing_all_etcd_hosts_moves_etcd_to_the_control_plane(monkeypatch: pytest.MonkeyPatch) -> None:
+    roles = [Role.ETCD] * 3 + [Role.CONTROL_PLANE]
+    four = site(4, 0)
+    external = replace(
+        four, hosts=tuple(replace(host, roles=frozenset({role})) for host, role in zip(four.hosts, roles, strict=True))
+    )
+    order = Order(("cp1", "cp2", "cp3"), removes=True)
+    assert [host.name for host in order.rest(external).etcd_members] == ["cp4"]
+    hosts = Hosts(monkeypatch, world(), cluster=external)
+    hosts.troubles = [Trouble("etcd", "0 of 1 members answer", "restore"), Trouble("cp4", "inactive: etcd", "up")]
+    hosts.judge(order).require()
+    with pytest.raises(InvalidInput, match="none for etcd"):
+        replace(order, gone=True).rest(external)

@@ -26,7 +26,7 @@ class World:
         self.done: list[str] = []
         self.alive = ("cp2", "w1")
         self.dead = {"cp3": Condition.SILENT}
-        for name in ("converge", "reached", "locked", "judge", "depart", "take_out", "forget_nodes"):
+        for name in ("converge", "reached", "locked", "writable_case", "depart", "take_out", "forget_nodes"):
             monkeypatch.setattr(workflow, name, getattr(self, name))
 
     def converge(self, rest: Cluster, *_arguments: object, before: Any, **_named: object) -> None:
@@ -42,7 +42,7 @@ class World:
     def locked(self, *_arguments: object) -> Iterator[None]:
         yield
 
-    def judge(self, _cluster: Cluster, _connections: object, _failures: object, order: Order) -> Case:
+    def writable_case(self, _cluster: Cluster, _hosts: object, _failures: object, order: Order, _emit: object) -> Case:
         there = [
             Member(host.name, self.dead.get(host.name, Condition.WELL), id=n)
             for n, host in enumerate(CLUSTER.etcd_members)

@@ -90,6 +90,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
 
 def in_place(made: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
+    monkeypatch.setattr(upgrade, "require_no_move", lambda _cluster, _seen: None)
     for name in ("connected", "look_around", "make_survey"):
         monkeypatch.setattr(upgrade, name, getattr(made, name))
     return made

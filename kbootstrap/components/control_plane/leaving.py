@@ -1,0 +1,79 @@
+"""Removal of etcd from hosts that no longer have the etcd role. Their data is kept.
+
+The guard `etcd-member-removed` takes the member out of the cluster; the steps here clean up the host afterwards.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from typing import Any
+
+from kbootstrap.components.binaries import ETCD, LOCAL_BIN
+from kbootstrap.components.control_plane import backup, etcd
+from kbootstrap.components.service import unit_path
+from kbootstrap.components.site import Site
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.render.renderer import render
+from kbootstrap.steps.command import Command
+from kbootstrap.steps.step import Change, Paths, Serving, Step, fingerprint
+from kbootstrap.steps.unit import Retired
+
+_FILES = (
+    etcd.GUARD,
+    LOCAL_BIN / "etcdctl",
+    LOCAL_BIN / "etcdutl",
+    *(f"{path}{suffix}" for path in (etcd.SERVER, etcd.PEER, etcd.HEALTH_CLIENT) for suffix in (".crt", ".key")),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class RemovedMember(Serving):
+    """Stops the member with the peer URL `url` and moves its data to a subdirectory of the data directory."""
+
+    url: str
+    data: PurePosixPath = etcd.DATA
+    marker: PurePosixPath = etcd.MEMBER_MARKER
+    initial: PurePosixPath = etcd.INITIAL_CLUSTER
+    commands: PurePosixPath = LOCAL_BIN
+    unit: str = etcd.UNIT
+    unit_file: PurePosixPath = unit_path(etcd.UNIT)  # noqa: RUF009 - immutable
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return ()
+
+    def serves(self, seen: Facts) -> bool:
+        """Always: a stopped member counts for the quorum too, so it needs the guard and its own turn."""
+        return True
+
+    def diff(self, seen: Facts, touched: Paths) -> Change:
+        return Change(
+            title="remove the etcd member",
+            script=render("etcd/leaving.sh.j2", self).decode(),
+            fingerprint=fingerprint("removed-member", self.url),
+            diff=f"the host no longer has the etcd role; its data is kept in {self.data}/removed-TIMESTAMP",
+            disrupts=True,
+        )
+
+
+def failed_member(site: Site) -> list[Step]:
+    """Remove etcd from a host without the role whose member is not a healthy voter, and would block new members."""
+    return _removal(site) if site.host.name in site.leaving.failed else []
+
+
+def former_member(site: Site) -> list[Step]:
+    """Remove etcd from a host without the role whose member is healthy. No apiserver may use it any more."""
+    return _removal(site) if site.host.name in site.leaving.healthy else []
+
+
+def _removal(site: Site) -> list[Step]:
+    return [
+        *backup.uninstalled(),
+        RemovedMember(etcd.peer_url(site.host)),
+        Retired(unit_path(etcd.UNIT)),
+        # The binaries go last: while they are there, the next run continues the removal.
+        Command(
+            "uninstall etcd",
+            f"rm -f {' '.join(map(str, _FILES))}\nrm -rf {ETCD.current.parent}",
+            unless=f"[ ! -d {ETCD.current.parent} ]",
+        ),
+    ]

@@ -1,0 +1,83 @@
+"""Whether a run can clear etcd's alarms: it disarms one only when the cause is gone."""
+
+from collections.abc import Collection, Mapping
+
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.facts.etcd import AlarmKind, EtcdHash, MemberStatus, diverged_hosts
+from kbootstrap.facts.fact import Facts, read
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.hosts.etcd import STATUS, etcd_facts, members
+from kbootstrap.workflows.hosts.parallel import on_all
+
+HASH = EtcdHash(STATUS.etcdctl)
+
+FULL_SHARE = 0.95
+"""Share of the quota above which a disarmed NOSPACE alarm would soon return. etcd raises it below 100 %."""
+
+NO_TRUSTED_MEMBER = Problem(
+    "etcd has a CORRUPT alarm, and no quorum of its members has the same data",
+    hint=f"start stopped members with `systemctl start {etcd.UNIT}`; if all are running, `kbootstrap restore` a backup",
+)
+
+
+def require_clearable_alarms(
+    cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]
+) -> None:
+    """Raise PreflightFailed if a member has diverged, or if a database does not fit into the inventory's quota."""
+    corrupt = corrupt_members(cluster, connections, seen)
+    problems = [NO_TRUSTED_MEMBER] if corrupt is None else [diverged(corrupt)] if corrupt else []
+    problems += _over_quota(cluster, _statuses(cluster, seen))
+    if problems:
+        raise PreflightFailed("etcd would reject writes; nothing was changed", problems)
+
+
+def has_corrupt_alarm(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
+    """Whether any member reports a CORRUPT alarm."""
+    return any(status.has_alarm(AlarmKind.CORRUPT) for status in _statuses(cluster, seen).values())
+
+
+def corrupt_members(
+    cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]
+) -> tuple[str, ...] | None:
+    """The hosts whose members must be removed before a CORRUPT alarm is disarmed; None if no member can be trusted.
+
+    Contacts the hosts only if there is such an alarm.
+    """
+    if not has_corrupt_alarm(cluster, seen):
+        return ()
+    responding, there = _statuses(cluster, seen), members(cluster, seen)
+    statuses = {member.host: responding.get(member.host) for member in there}
+    hosts = {name: connections[name] for name, status in statuses.items() if status}
+    found = diverged_hosts(statuses, on_all(hosts, lambda _name, host: read(host, (HASH,))[HASH])) if there else None
+    if found is None:
+        return None
+    alarms = (alarm for status in responding.values() for alarm in status.active_alarms)
+    named = {alarm.member for alarm in alarms if alarm.kind is AlarmKind.CORRUPT}
+    # One that was restarted fails etcd's initial corruption check, and has no hash to compare.
+    return (*found, *(member.host for member in there if member.id in named and member.host not in responding))
+
+
+def diverged(hosts: Collection[str]) -> Problem:
+    """The problem of members whose data differs from the majority's, and its repair."""
+    return Problem(
+        f"{', '.join(hosts)}: etcd's data differs from the other members' (CORRUPT alarm)",
+        hint=f"`kbootstrap node replace {' '.join(hosts)} --force` replaces the member and disarms the alarm",
+    )
+
+
+def _statuses(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, MemberStatus]:
+    return {name: status for name, facts in etcd_facts(cluster, seen).items() if (status := facts[STATUS])}
+
+
+def _over_quota(cluster: Cluster, statuses: Mapping[str, MemberStatus]) -> list[Problem]:
+    quota = etcd.quota_bytes(cluster)
+    return [
+        Problem(
+            f"{name}: etcd's database has {status.db_bytes} bytes, and etcd.quota_bytes is {quota}",
+            hint=f"set `etcd: {{quota_bytes: {2 * status.db_bytes}}}` or more in the inventory, then `kbootstrap up`",
+        )
+        for name, status in statuses.items()
+        if quota and status.db_bytes >= quota * (FULL_SHARE if status.has_alarm(AlarmKind.NOSPACE) else 1)
+    ]

@@ -1,0 +1,95 @@
+"""Checks for a move of etcd to other hosts, and which members leave.
+
+playbooks/up.yml has the order: failed members leave, new ones join, the apiservers switch, the old members leave.
+"""
+
+from collections.abc import Collection, Mapping
+from urllib.parse import urlsplit
+
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.facts.fact import Facts
+from kbootstrap.grouping import grouped
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.membership import Leaving
+from kbootstrap.workflows.converge.newcomers import IN_USE
+from kbootstrap.workflows.hosts.etcd import (
+    HAS_DATA,
+    STATUS,
+    etcd_facts,
+    former_hosts,
+    member_list,
+    members,
+    require_members,
+)
+
+SERVERS_FLAG = "etcd-servers"
+
+
+def leaving_members(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[str]) -> Leaving:
+    """The hosts without the etcd role that have a member, or remains of one; `wanted` are the hosts of the run.
+
+    Raises CheckFailed without a quorum, and PreflightFailed if the run has only some of the hosts that a move needs.
+    """
+    installed = {host.name for host in former_hosts(cluster, seen)}
+    others = {host.name for host in cluster.hosts if not host.is_etcd}
+    needs_list = any(seen[name][HAS_DATA] for name in installed)
+    listed = [one for one in (require_members if needs_list else members)(cluster, seen) if one.host in others]
+    names = {member.host for member in listed}
+    needed = names | {host.name for host in (*cluster.control_planes, *cluster.etcd_members)}
+    if names and needed & {*wanted} and (missing := sorted(needed - {*wanted})):
+        raise PreflightFailed(
+            f"moving etcd off {', '.join(sorted(names))} also needs {', '.join(missing)}; nothing was changed",
+            hint="run without --limit; in place of a dead host, provide a bare machine at its address",
+        )
+    healthy = frozenset(member.host for member in listed if member.serves)
+    return Leaving(healthy, frozenset(installed | names) - healthy)
+
+
+def require_no_move(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+    """Raise PreflightFailed if etcd is not where the inventory has it, for runs that do not move it."""
+    old = [host.name for host in former_hosts(cluster, seen) if seen[host.name][HAS_DATA]]
+    new = [host.name for host in cluster.etcd_members if host.name in seen and not seen[host.name][HAS_DATA]]
+    if (old or new) and any(facts[IN_USE] for facts in seen.values()):
+        raise PreflightFailed(
+            "etcd is not on the hosts that the inventory names; nothing was changed",
+            [
+                *(Problem(f"{name}: has etcd's data, but not the etcd role") for name in old),
+                *(Problem(f"{name}: has the etcd role, but no data") for name in new),
+            ],
+            hint="run `kbootstrap up` first",
+        )
+
+
+def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+    """Raise PreflightFailed if the run could point the apiservers at another etcd cluster than the one they use."""
+    ids = {name: status.cluster for name, facts in etcd_facts(cluster, seen).items() if (status := facts[STATUS])}
+    clusters = grouped(ids, ids.__getitem__)
+    if len(clusters) > 1:
+        raise PreflightFailed(
+            "the hosts run more than one etcd cluster; nothing was changed",
+            [Problem(f"{', '.join(hosts)}: cluster {number:x}") for number, hosts in clusters.items()],
+            hint="`etcdctl get /registry --prefix --count-only -w fields` on a host counts its objects; on the hosts of"
+            f" the cluster that you give up: `systemctl disable --now {etcd.UNIT}`; then run the command again",
+        )
+    listed, used = member_list(cluster, seen), _servers_in_use(cluster, seen)
+    known = {urlsplit(url).hostname for member in listed for url in (*member.peer_urls, *member.client_urls)}
+    known |= {str(cluster.host(name).address) for name in ids}
+    if listed and used and not used & known and SERVERS_FLAG not in cluster.settings.kube_apiserver.extra_args:
+        raise PreflightFailed(
+            f"the apiservers use etcd at {', '.join(sorted(used))}, but the inventory's hosts run another etcd cluster;"
+            " nothing was changed",
+            hint="to keep the cluster in use, have its hosts in the inventory, start their members and stop the"
+            f" others; to switch to the other one, run `rm {kube_apiserver.FLAGS.path}` on the control-plane hosts",
+        )
+
+
+def _servers_in_use(cluster: Cluster, seen: Mapping[str, Facts]) -> set[str]:
+    """The addresses of the members that the apiservers' units name."""
+    return {
+        str(host.address) if (address := urlsplit(url).hostname) == str(etcd.LOOPBACK) else str(address)
+        for host in cluster.control_planes
+        if host.name in seen
+        for value in seen[host.name].get(kube_apiserver.FLAGS, {}).get(SERVERS_FLAG, ())
+        for url in value.split(",")
+    }
