@@ -4,12 +4,14 @@ import re
 import shutil
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
 from kbootstrap.artifacts.cache import default_cache
+from tests.e2e.bed import Bed
 
 FIRST = "f6580be"
 LATEST = "eadd81e"
@@ -18,7 +20,12 @@ ROOT = Path(__file__).parents[2]
 INSTALL_SECONDS = 900
 
 
-def install_release(commit: str) -> Path:
+def with_release(bed: Bed, commit: str) -> Bed:
+    """The same bed, with a release as its command line. PYTHONPATH must not lead that to this checkout."""
+    return replace(bed, program=_install(commit), environment={**bed.environment, "PYTHONPATH": ""})
+
+
+def _install(commit: str) -> Path:
     """Install a release, with the library versions of its lock file, unless it is cached. Return its command."""
     environment = default_cache().root / "test-tools" / f"kbootstrap-{commit}-{sys.implementation.cache_tag}"
     if not (environment / "complete").exists():

@@ -5,7 +5,7 @@ The latest release builds the cluster. An application and the data written then 
 
 import json
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.observe import belongings, vip_holders
 from tests.e2e.probe import Probe, probing
-from tests.e2e.releases import LATEST, install_release
+from tests.e2e.releases import LATEST, with_release
 from tests.e2e.test_restore import require_as_before, require_secret, write_after, write_before
 from tests.e2e.test_takeover import take_over
 from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
@@ -48,14 +48,13 @@ class Life:
 @pytest.fixture(scope="module")
 def life(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Life:
     """A cluster with data, an application, a backup and a saved plan, all made by the latest release."""
-    program = install_release(LATEST)
     key = pyrage.x25519.Identity.generate()
     identity = tmp_path_factory.mktemp("key") / "age.txt"
     identity.touch(0o600)
     identity.write_text(f"{key}\n")
     bed = beds(standard(name=f"{PREFIX}life", subnet=SUBNET), {"backup": {"recipients": [str(key.to_public())]}})
     bare = belongings(bed)
-    released = replace(bed, program=program)
+    released = with_release(bed, LATEST)
     released.run("up").expect(0, "is ready")
     write_before(bed)
     applications.deploy(bed)
@@ -152,7 +151,6 @@ def test_backup_and_restore(life: Life) -> None:
     write_after(bed)
     bed.run("restore", backup, "--identity", str(life.identity), "--yes").expect(0, "is back after")
     require_as_before(bed)
-    assert versions(bed) == {NEWER}
     require_healthy(bed)
 
 

@@ -14,7 +14,7 @@ from kbootstrap.workflows.converge.converge import connected
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
-from tests.e2e.releases import FIRST, install_release
+from tests.e2e.releases import FIRST, with_release
 
 SUBNET = IPv4Network("198.18.76.0/24")
 
@@ -35,7 +35,7 @@ def taken(beds: BedFactory, identity: Path) -> Bed:
     settings = {"backup": {"recipients": [str(key.to_public())]}}
     bed = replace(bed, settings=settings)
     bed.write({})
-    released = replace(bed, program=install_release(FIRST))
+    released = with_release(bed, FIRST)
     released.run("up").expect(0, "is ready")
     released.run("backup", "run").expect()
     bed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
