@@ -46,7 +46,10 @@ TIME_SERVICES = (
 
 RUNNING = RunningServices((*ALL_UNITS, *OTHER_DISTRIBUTIONS, NGINX, KEEPALIVED, DOCKER, *TIME_SERVICES))
 AT_BOOT = StartedAtBoot((*OTHER_DISTRIBUTIONS, NGINX, KEEPALIVED))
-STATIC_PODS = Guard("ls /etc/kubernetes/manifests/*.yaml")
+STATIC_PODS = Guard(
+    "ls /etc/kubernetes/manifests | grep -Ex '(etcd|kube-(apiserver|controller-manager|scheduler)).yaml'"
+)
+"""A control plane in static pods, as kubeadm installs it. Other static pods are the user's own."""
 CONTAINERD_DATA = DiskSpace(PurePosixPath("/var/lib/containerd"))
 VISITED = Guard("[ -d /var/lib/kbootstrap/stamps ]")
 """kbootstrap has been here: what the distribution's packages started since is not the user's."""
@@ -150,11 +153,11 @@ def _is_kernel(listener: Listener) -> bool:
 def _other_installations(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
     running = facts[RUNNING]
     foreign = {service.unit for service in running if not service.ours}
-    if facts[STATIC_PODS]:
+    if facts[STATIC_PODS] and not facts[VISITED]:
         yield Finding(
             host.name,
             "services",
-            "has static pods in /etc/kubernetes/manifests: another Kubernetes, such as kubeadm's, is installed",
+            "has a control plane's static pods in /etc/kubernetes/manifests: another Kubernetes, such as kubeadm's",
             "on the host: kubeadm reset, or use another host",
         )
     others = {*OTHER_DISTRIBUTIONS}

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import pytest
@@ -38,6 +38,7 @@ from kbootstrap.workflows.preflight.residents import (
     VISITED,
 )
 from tests.golden.sites import TOPOLOGIES
+from tests.local_host import shell
 from tests.unit.workflows.looks import GB, ROOM, VIP, cluster, facts, findings, look, looks, warnings
 
 CLUSTER = cluster()
@@ -71,7 +72,7 @@ def test_all_findings_of_all_hosts_come_at_once() -> None:
         ({"arch": "aarch64"}, "architecture is aarch64"),
         ({"os": "fedora", "os_version": "42", "missing_tools": ("apt-get",)}, "runs fedora 42, which has no apt"),
         ({"has_systemd": False}, "systemd"),
-        ({"missing_tools": ("curl", "modprobe")}, "lacks curl, modprobe"),
+        ({"missing_tools": ("tar", "modprobe")}, "lacks modprobe, tar"),
         ({"kernel": "4.19.0-27-amd64"}, "older than 5.13"),
         ({"kernel": "5.10.0-30-amd64"}, "kube-proxy's nftables mode"),
         ({"cgroup_version": 1}, "runs cgroup v1"),
@@ -107,8 +108,8 @@ def test_tested_systems(os: str, version: str) -> None:
 
 
 def test_the_remedy_of_a_missing_tool_names_its_package() -> None:
-    [problem] = errors_of("w1", missing_tools=("modprobe", "curl"))
-    assert problem.hint == "on the host: apt-get install curl kmod"
+    [problem] = errors_of("w1", missing_tools=("modprobe", "tar"))
+    assert problem.hint == "on the host: apt-get install kmod tar"
 
 
 def test_swap_that_comes_back_with_the_next_boot() -> None:
@@ -363,6 +364,16 @@ def test_nginx_of_the_user_would_be_stopped_so_it_is_refused() -> None:
 def test_kubeadm_is_recognized() -> None:
     [problem] = errors_of("cp1", {STATIC_PODS: True})
     assert "static pods" in problem.message
+
+
+def test_kubeadm_reset_is_never_advised_on_a_host_of_the_cluster() -> None:
+    assert errors_of("cp1", {STATIC_PODS: True, VISITED: True}) == []
+
+
+@pytest.mark.parametrize(("name", "found"), [("kube-apiserver.yaml", True), ("etcd.yaml", True), ("agent.yaml", False)])
+def test_static_pods_of_users_are_not_another_kubernetes(name: str, found: bool, tmp_path: Path) -> None:
+    (tmp_path / name).touch()
+    assert shell(STATIC_PODS.command.replace("/etc/kubernetes/manifests", str(tmp_path))).ok is found
 
 
 @pytest.mark.parametrize(
