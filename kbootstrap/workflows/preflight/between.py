@@ -76,13 +76,17 @@ def _blocked(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
     reached = facts[_ports(cluster, host)]
     blocked = [f"{names[peer.address]}:{peer.port}" for peer, how in reached.items() if how == "blocked"]
     if blocked:
-        more = f" and {len(blocked) - SHOWN} more" if len(blocked) > SHOWN else ""
         yield Finding(
             host.name,
             "network",
-            f"gets no answer from {', '.join(blocked[:SHOWN])}{more}",
+            f"gets no answer from {listed(blocked)}",
             "is that host up, and does no firewall or security group drop packets between the two?",
         )
+
+
+def listed(names: Sequence[str]) -> str:
+    """The first few names, and how many more there are."""
+    return ", ".join(names[:SHOWN]) + (f" and {len(names) - SHOWN} more" if len(names) > SHOWN else "")
 
 
 def _small_packets_only(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from kbootstrap.components.endpoint.keepalived import SYNC_PORT
 from kbootstrap.components.endpoint.nginx import BALANCED_PORT
 from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
 from kbootstrap.components.registry import copies
+from kbootstrap.facts import datagrams
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.services import RunningServices
 from kbootstrap.facts.ufw import Packet, Ufw
@@ -20,7 +21,7 @@ from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.residents import VISITED
 
 FIREWALLD = RunningServices(("firewalld.service",))
-VRRP = "112"
+VRRP = str(datagrams.VRRP)
 """The protocol's number."""
 
 

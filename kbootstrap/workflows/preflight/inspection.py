@@ -1,7 +1,7 @@
 """`preflight`: everything that can be known of the hosts before they become a cluster, also what takes seconds."""
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -17,6 +17,7 @@ from kbootstrap.workflows.hosts.access import reached
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning.survey import FirstLook, first_look
 from kbootstrap.workflows.preflight.between import between, between_facts
+from kbootstrap.workflows.preflight.datagrams import lost_datagrams
 from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.judgement import judge, preflight_facts
 
@@ -56,9 +57,10 @@ def deep_preflight(cluster: Cluster, emit: Sink) -> Report:
     with reached(cluster) as (connections, failures):
         emit(Note(f"{len(connections)} of {len(cluster.hosts)} hosts reached"))
         outcomes = on_all(connections, lambda name, connection: _look(cluster, name, connection))
-    looks = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, FirstLook)}
+        looks = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, FirstLook)}
+        lost = list(lost_datagrams(cluster, {name: connections[name] for name in looks}))
     failures |= {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
-    return Report(inspected(cluster, looks, failures), time.monotonic() - began)
+    return Report(inspected(cluster, looks, failures, lost), time.monotonic() - began)
 
 
 def _look(cluster: Cluster, name: str, connection: Connection) -> FirstLook | KbootstrapError:
@@ -86,10 +88,13 @@ def unusable_keys(cluster: Cluster, looks: Mapping[str, FirstLook]) -> list[Find
 
 
 def inspected(
-    cluster: Cluster, looks: Mapping[str, FirstLook], failures: Mapping[str, KbootstrapError]
+    cluster: Cluster,
+    looks: Mapping[str, FirstLook],
+    failures: Mapping[str, KbootstrapError],
+    more: Sequence[Finding] = (),
 ) -> tuple[Inspected, ...]:
-    """Each host with what was found; `failures` are of those that could not be reached or read."""
-    found = [*judge(cluster, looks), *unusable_keys(cluster, looks)]
+    """Each host with its findings, `more` included; `failures` are of hosts that could not be reached or read."""
+    found = [*judge(cluster, looks), *unusable_keys(cluster, looks), *more]
     for name, look in looks.items():
         found += between(cluster, cluster.host(name), look.facts)
     for name, failure in failures.items():

@@ -1,0 +1,79 @@
+"""Whether the network carries VXLAN between nodes, and VRRP between the hosts that may hold a VIP."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import IPv4Address
+
+from kbootstrap.errors import KbootstrapError
+from kbootstrap.facts.datagrams import UDP, VRRP, Datagrams
+from kbootstrap.facts.fact import read
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.preflight.between import listed
+from kbootstrap.workflows.preflight.finding import Finding
+
+GROUP_SIZE = 32
+"""Hosts that exchange packets at the same time, each with all others."""
+
+
+@dataclass(frozen=True, slots=True)
+class Traffic:
+    """Packets that `hosts` must be able to send each other, and the remedy when they cannot."""
+
+    name: str
+    protocol: int
+    port: int
+    hosts: tuple[Host, ...]
+    hint: str
+
+
+def required_traffic(cluster: Cluster) -> Iterator[Traffic]:
+    """The cluster's traffic other than TCP."""
+    settings = cluster.settings
+    if settings.network.has_flannel and settings.flannel.backend == "vxlan":
+        port = settings.flannel.port
+        hint = (
+            f"allow UDP port {port} between all nodes, in host firewalls and security groups;"
+            " where the network uses that port itself (VMware NSX), choose another: flannel: {port: …}"
+        )
+        yield Traffic(f"VXLAN packets (UDP port {port})", UDP, port, cluster.nodes, hint)
+    hint = (
+        "allow IP protocol 112 between these hosts, or each takes the VIP; where the network has no VRRP (most clouds),"
+        " use cluster: {endpoint: {mode: local}}, or a load balancer of the provider's: {endpoint: {address: …}}"
+    )
+    yield Traffic("VRRP packets (IP protocol 112)", VRRP, 0, cluster.vip_hosts, hint)
+
+
+def lost_datagrams(cluster: Cluster, connections: Mapping[str, Connection]) -> Iterator[Finding]:
+    """Sends real packets between the connected hosts, and reports each host that misses some."""
+    for traffic in required_traffic(cluster):
+        silent: dict[str, list[str]] = {}
+        for group in groups([host for host in traffic.hosts if host.name in connections]):
+            heard = _exchange(traffic, group, connections)
+            listening = [(host, found) for host in group if (found := heard[host.name]) is not None]
+            for host, found in listening:
+                missed = [peer.name for peer, _ in listening if peer != host and peer.address not in found]
+                silent.setdefault(host.name, []).extend(missed)
+        for name, peers in silent.items():
+            if peers:
+                yield Finding(name, "network", f"receives no {traffic.name} from {listed(peers)}", traffic.hint)
+
+
+def groups(hosts: Sequence[Host]) -> list[tuple[Host, ...]]:
+    """Groups of at most GROUP_SIZE that cover all hosts. The first host is in each, which connects them."""
+    return [(hosts[0], *hosts[start : start + GROUP_SIZE - 1]) for start in range(1, len(hosts), GROUP_SIZE - 1)]
+
+
+def _exchange(
+    traffic: Traffic, group: Sequence[Host], connections: Mapping[str, Connection]
+) -> dict[str, frozenset[IPv4Address] | None]:
+    def listen(name: str, host: Host) -> frozenset[IPv4Address] | None:
+        peers = tuple(peer.address for peer in group if peer != host)
+        fact = Datagrams(traffic.protocol, traffic.port, host.address, peers)
+        try:
+            return read(connections[name], [fact])[fact]
+        except KbootstrapError:  # it may not have sent anything, which is not the network's fault
+            return None
+
+    return on_all({host.name: host for host in group}, listen, at_once=GROUP_SIZE)
