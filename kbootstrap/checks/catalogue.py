@@ -7,6 +7,7 @@ from shlex import quote
 
 from kbootstrap.checks import glance
 from kbootstrap.checks.check import Check
+from kbootstrap.checks.vip import vip_condition
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.addons import PART_OF, chosen
 from kbootstrap.model.cluster import Cluster, Host
@@ -212,6 +213,11 @@ def endpoint_ready(scope: Scope) -> Check:
     )
 
 
+def vip_held(scope: Scope) -> Check:
+    """Exactly one host holds each virtual IP, and other hosts reach the API's."""
+    return Check("vip-held", "", deadline=60, condition=vip_condition(scope.cluster))
+
+
 def balancer_ready(scope: Scope) -> Check:
     """The host's own proxies live, and it would take a virtual IP.
 
@@ -300,6 +306,7 @@ CHECKS: Mapping[str, Callable[[Scope], Check]] = {
     "boot-known": boot_known,
     "node-ready": node_ready,
     "endpoint-ready": endpoint_ready,
+    "vip-held": vip_held,
     "balancer-ready": balancer_ready,
     "nodes-ready": nodes_ready,
     "dns-ready": dns_ready,

@@ -48,6 +48,7 @@ class Phase(Section):
     gentle: bool = Field(False, description="with what the host's services leave of its processors and disks")
     max_failures: Annotated[int, Field(ge=0)] = Field(0, description="failed hosts before the phase stops")
     always: bool = Field(False, description="run the checks also when nothing was changed")
+    when_changed: tuple[Slug, ...] = Field((), description="run the checks also when these phases change any host")
 
 
 class Playbook(Section):
@@ -67,6 +68,9 @@ class Playbook(Section):
                 if needed not in seen:
                     raise ValueError(f"phase {phase.phase!r} waits for {needed!r}, which is not above it")
             seen.add(phase.phase)
+        for phase in self.phases:
+            if unknown := [name for name in phase.when_changed if name not in seen]:
+                raise ValueError(f"phase {phase.phase!r}: when_changed names {unknown[0]!r}, which is not a phase")
         return self
 
     def waits(self, phase: Phase) -> tuple[tuple[str, ...], tuple[str, ...]]:

@@ -12,6 +12,7 @@ from queue import SimpleQueue
 
 from kbootstrap.checks.check import Check
 from kbootstrap.engine.boot import boot_id, booted
+from kbootstrap.engine.conditions import wait_for
 from kbootstrap.engine.order import Job, Milestone, dependencies
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.script import finished, task_script, told
@@ -163,9 +164,8 @@ class Runner:
     def _is_looked_at(self, task: Task) -> bool:
         """Whether the checks matter although nothing changes here: before others of a rolling phase change."""
         phase = self.plan.phase(task.phase)
-        return (phase.always and bool(self.checks(task))) or (
-            phase.rolling and task.serving and task.phase in self._changing
-        )
+        is_due = phase.always or not self._changing.isdisjoint(phase.when_changed)
+        return (is_due and bool(self.checks(task))) or (phase.rolling and task.serving and task.phase in self._changing)
 
     def _make_changes(self, task: Task) -> None:
         connection = self.connections[task.host]
@@ -211,10 +211,15 @@ def reach(check: Check, host: str, connections: Mapping[str, Connection], scale:
     """Waits for a check of a host, there or at who can answer for it. Raises CheckFailed."""
     asked = next((name for name in check.asked if name in connections), host)
     deadline = check.deadline * scale
+    missed = f"{check.name} was not reached within {deadline:.0f} s"
+    if check.condition is not None:
+        if failure := wait_for(check.condition, connections, deadline):
+            raise CheckFailed(f"{missed}: {failure.message}", hint=failure.hint)
+        return
     result = connections[asked].run_script(check.script(scale), timeout=deadline + ANSWER_SECONDS)
     if not result.ok:
         raise CheckFailed(
-            f"{check.name} was not reached within {deadline:.0f} s",
+            missed,
             host=host,
             output=result.text or result.errors,
             hint=check.hint or None,

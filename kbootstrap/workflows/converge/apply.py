@@ -77,7 +77,7 @@ def execute(cluster: Cluster, connections: Mapping[str, Connection], survey: Sur
 
 def _checks(scope: Scope, plan: Plan, task: Task) -> Sequence[Check]:
     names = (*plan.phase(task.phase).checks, *gates(plan, task))
-    return [check for name in names if (check := CHECKS[name](scope)).probe]
+    return [check for name in names if (check := CHECKS[name](scope)).probe or check.condition]
 
 
 def gates(plan: Plan, task: Task) -> list[str]:

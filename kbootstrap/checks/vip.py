@@ -1,0 +1,102 @@
+"""Whether each virtual IP has exactly one holder, and the network delivers to it."""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from ipaddress import IPv4Address
+from typing import Any
+
+from kbootstrap.checks.check import ClusterCondition, Failure
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.reach import PeerPort, PeerPorts
+from kbootstrap.facts.vrrp import VrrpStates
+from kbootstrap.model.cluster import Cluster, Host
+
+KEEPALIVED = "kube-endpoint-keepalived.service"
+STATES = VrrpStates(KEEPALIVED)
+
+MISSED_ADVERTS = 4
+"""A backup that hears no master takes the VIP after three intervals and a part of the fourth (RFC 9568, 6.1)."""
+
+_WITHOUT_VIP = (
+    "where the network does not allow that (most clouds), do without a VIP: cluster: {endpoint: {mode: local}},"
+    " or a load balancer of the provider's: cluster: {endpoint: {address: …}}"
+)
+
+
+def vip_condition(cluster: Cluster) -> ClusterCondition | None:
+    """The condition for all VIPs of the cluster; None when it has none."""
+    if not cluster.vips:
+        return None
+    workers = [host for host in cluster.nodes if not host.is_control_plane]
+    asked = (*cluster.vip_hosts, cluster.control_planes[0], *workers[:1])
+    return ClusterCondition(
+        {host.name: _facts(cluster, host) for host in asked},
+        partial(_evaluate, cluster),
+        MISSED_ADVERTS * cluster.settings.keepalived.advert_interval,
+    )
+
+
+def has_address(vip: IPv4Address) -> Guard:
+    """Whether a host has the address, other than as a Service's external IP in kube-proxy's IPVS mode."""
+    return Guard(f"ip -4 -oneline address show to {vip}/32 | grep -qv kube-ipvs0")
+
+
+def _facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    found: list[Fact[Any]] = [has_address(vip) for vip in cluster.vips]
+    if host in cluster.vip_hosts:
+        found.append(STATES)
+    if host.is_node and (api := _api(cluster)):
+        found.append(PeerPorts((api,)))
+    return found
+
+
+def _api(cluster: Cluster) -> PeerPort | None:
+    endpoint = cluster.settings.endpoint
+    return None if endpoint.vip is None else PeerPort(endpoint.vip, endpoint.port)
+
+
+def _evaluate(cluster: Cluster, seen: Mapping[str, Facts]) -> Failure | None:
+    candidates = [host.name for host in cluster.vip_hosts if host.name in seen]
+    holders = {vip: [name for name in candidates if seen[name][has_address(vip)]] for vip in cluster.vips}
+    for vip, names in holders.items():
+        if len(names) > 1:
+            return Failure(
+                f"{', '.join(names)} all hold the VIP {vip}: they do not receive each other's VRRP packets",
+                f"allow IP protocol 112 between them (`kbootstrap preflight` tests it); {_WITHOUT_VIP}",
+            )
+    # Until a host takes part in the election, it does not show whether it would hear the holder.
+    for name in candidates:
+        if reason := _not_electing(seen[name]):
+            return Failure(f"keepalived on {name} {reason}", f"on {name}: journalctl -u {KEEPALIVED} -n 50")
+    for vip, names in holders.items():
+        if not names and len(candidates) == len(cluster.vip_hosts):
+            return Failure(
+                f"no host holds the VIP {vip}",
+                "does another machine use its VRRP router id? `kbootstrap preflight` tests it",
+            )
+    api = _api(cluster)
+    return None if api is None else _unreachable(api, holders[api.address], seen)
+
+
+def _not_electing(facts: Facts) -> str:
+    status = facts[STATES]
+    if status is None:
+        return "is not running"
+    states = sorted(set(status.states.values()) - {"MASTER", "BACKUP"})
+    scripts = f" (failing: {', '.join(status.failing_scripts)})" if status.failing_scripts else ""
+    return f"is in state {states[0]}{scripts}" if states else ""
+
+
+def _unreachable(api: PeerPort, holder: Sequence[str], seen: Mapping[str, Facts]) -> Failure | None:
+    """Hosts that have the address, such as the real servers of LVS, would only reach themselves."""
+    probe = PeerPorts((api,))
+    others = (name for name, facts in seen.items() if probe in facts and not facts[has_address(api.address)])
+    failed = [name for name in others if seen[name][probe][api] != "open"]
+    if not failed:
+        return None
+    held = f", which {holder[0]} holds" if holder else ""
+    return Failure(
+        f"{', '.join(failed)} cannot connect to port {api.port} of the VIP {api.address}{held}",
+        f"allow it in firewalls and port security (OpenStack: allowed address pairs); {_WITHOUT_VIP}",
+    )

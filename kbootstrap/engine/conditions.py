@@ -1,0 +1,26 @@
+"""Waiting for a condition that is read from several hosts."""
+
+import time
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+
+from kbootstrap.checks.check import ClusterCondition, Failure
+from kbootstrap.facts.fact import read
+from kbootstrap.transport.connection import Connection
+
+POLL_SECONDS = 0.5
+
+
+def wait_for(condition: ClusterCondition, connections: Mapping[str, Connection], seconds: float) -> Failure | None:
+    """Returns None as soon as the condition holds and is stable, or the first failure after so many seconds."""
+    deadline = time.monotonic() + seconds
+    names = [name for name in condition.facts if name in connections]
+    held = False
+    with ThreadPoolExecutor(max(1, len(names))) as pool:
+        while True:
+            seen = pool.map(lambda name: read(connections[name], condition.facts[name]), names)
+            failure = condition.evaluate(dict(zip(names, seen, strict=True)))
+            if (failure is None and held) or (failure is not None and time.monotonic() >= deadline):
+                return failure
+            held = failure is None
+            time.sleep(condition.stable_seconds if held else POLL_SECONDS)
