@@ -36,7 +36,7 @@ phases:
     components: [backup]
     after: [etcd, packages]
 
-  - phase: deliver-control-plane # its binaries, beside etcd and the packages: apiservers need none, and are slow to start
+  - phase: deliver-control-plane # its binaries, beside etcd and the packages
     hosts: control-plane
     components: [control-plane-binaries]
     after: [prepare]
@@ -44,7 +44,7 @@ phases:
   - phase: apiservers
     hosts: control-plane
     components: [admin, kube-apiserver]
-    after: [deliver-control-plane]
+    after: [deliver-control-plane, packages] # the check needs curl
     after_all: [etcd]
     rolling: true
     around: [out-of-balancers]

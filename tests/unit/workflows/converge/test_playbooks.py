@@ -126,11 +126,21 @@ def test_an_apiserver_that_was_left_stopped_or_broken_does_not_keep_a_run_from_g
     assert phases["apiservers"].checks == ("apiserver-ready",)
 
 
-def test_apiservers_start_while_packages_are_installed_and_what_needs_packages_waits() -> None:
+def test_etcd_starts_while_packages_are_installed_and_what_needs_packages_waits() -> None:
     up = builtin("up")
     before = {}
     for phase in up.phases:
         before[phase.phase] = {one for names in up.waits(phase) for name in names for one in (name, *before[name])}
-    assert "packages" not in before["apiservers"]
-    for name in ("backup", "endpoint", "registry", "load-balancers", "runtime", "nodes", "reports", "policies"):
+    assert "packages" not in before["etcd"] | before["deliver-control-plane"]
+    for name in (
+        "backup",
+        "apiservers",
+        "endpoint",
+        "registry",
+        "load-balancers",
+        "runtime",
+        "nodes",
+        "reports",
+        "policies",
+    ):
         assert "packages" in before[name], name
