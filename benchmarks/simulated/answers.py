@@ -89,7 +89,7 @@ def said(machine: Machine, command: str) -> bytes:
 def _paths(machine: Machine, questions: str) -> bytes:
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w", format=tarfile.GNU_FORMAT) as tar:
-        for path in shlex.split(questions.partition(" -- ")[2]):
+        for path in shlex.split(questions.partition("\n")[0].partition(" -- ")[2]):
             stat = machine.files.get(path, ABSENT)
             if stat.exists:
                 entry = tarfile.TarInfo(path)
@@ -137,7 +137,7 @@ def _health(_machine: Machine, questions: str) -> bytes:
 
 
 def _disks(_machine: Machine, questions: str) -> bytes:
-    paths = shlex.split(questions.partition("\n")[0].removeprefix("find ").partition(" -maxdepth")[0])
+    paths = shlex.split(questions.partition("\n")[0].removeprefix("find -H ").partition(" -maxdepth")[0])
     return f"{100 * GIB} {80 * GIB} 6000000 5000000 /\n".encode() * len(paths)
 
 

@@ -29,7 +29,7 @@ class Space:
 UNKNOWN = Space("", 0, 0, None, False, False)
 
 _SCRIPT = """\
-find {paths} -maxdepth 0 ! -empty -printf 'occupied %p\\n'
+find -H {paths} -maxdepth 0 ! -empty -printf 'occupied %p\\n'
 set --
 for path in {paths}; do
   while [ ! -e "$path" ]; do path=${{path%/*}}; path=${{path:-/}}; done

@@ -4,7 +4,7 @@ import io
 import shlex
 import tarfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Literal, Self
 
@@ -15,7 +15,7 @@ Kind = Literal["absent", "file", "directory", "link", "other"]
 
 @dataclass(frozen=True, slots=True)
 class PathStat:
-    """What is at a path. `content` is a file's, `target` a link's."""
+    """What is at a path. `content` is that of a file, or of the file that a link leads to; `target` is a link's."""
 
     kind: Kind
     mode: int = 0
@@ -23,6 +23,13 @@ class PathStat:
     group: str = ""
     content: bytes = b""
     target: str = ""
+    destination: "PathStat | None" = None
+    """Of a link: the directory or small file that it leads to, if any."""
+
+    @property
+    def followed(self) -> "PathStat":
+        """What a program finds that opens the path."""
+        return self.destination or self
 
     @property
     def exists(self) -> bool:
@@ -30,6 +37,10 @@ class PathStat:
 
 
 ABSENT = PathStat("absent")
+
+_TAR = "tar --create --file=- --no-recursion --absolute-names --ignore-failed-read"
+_FOLLOWED_KIB = 1024
+"""Links to larger files, such as those to binaries, are not followed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,17 +51,20 @@ class PathState(Fact[PathStat]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        """One tar of all paths: it carries everything at once. What is missing is just not in it."""
+        """One tar of all paths, without those that are missing; then one of what the links among them lead to."""
         names = " ".join(shlex.quote(str(fact.path)) for fact in facts)
-        return f"tar --create --file=- --no-recursion --absolute-names --ignore-failed-read -- {names}"
+        links = f"find -L {names} -maxdepth 0 -xtype l \\( -type d -o -type f -size -{_FOLLOWED_KIB}k \\) -print0"
+        return f"{_TAR} -- {names}\n{links} | {_TAR} --dereference --hard-dereference --null --files-from=-"
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, PathStat]:
         found: dict[str, PathStat] = {}
         if output:
-            with tarfile.open(fileobj=io.BytesIO(output)) as archive:
+            with tarfile.open(fileobj=io.BytesIO(output), ignore_zeros=True) as archive:
                 for member in archive:
-                    found["/" + member.name.strip("/")] = _stat(archive, member)
+                    path, stat = "/" + member.name.strip("/"), _stat(archive, member)
+                    link = found.get(path)
+                    found[path] = replace(link, content=stat.content, destination=stat) if link else stat
         return {fact: found.get(str(fact.path), ABSENT) for fact in facts}
 
 

@@ -1,11 +1,13 @@
-"""Kernel parameters as they are now."""
+"""Kernel parameters: their current values, and what configuration files set them to."""
 
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import PurePosixPath
 from typing import Self
 
-from kbootstrap.facts.fact import Fact
+from kbootstrap.facts.fact import Fact, Single
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,53 @@ def _value(prefix: str, lines: Sequence[str]) -> str | None:
     return normalized(" ".join(found)) if found else None
 
 
+@dataclass(frozen=True, slots=True)
+class SysctlSetting:
+    """A line of a configuration file; `key` is written with dots."""
+
+    file: PurePosixPath
+    key: str
+    value: str
+
+
+SYSCTL_FILE = PurePosixPath("/etc/sysctl.d/90-kbootstrap.conf")
+SYSCTL_CONF = PurePosixPath("/etc/sysctl.conf")
+UFW_SYSCTL_CONF = PurePosixPath("/etc/ufw/sysctl.conf")
+
+# A file hides those of the same name in later directories (sysctl.d(5)). 99-sysctl.conf is a link to sysctl.conf.
+_FILES = f"""\
+set --; names=/
+for file in /etc/sysctl.d/*.conf /run/sysctl.d/*.conf /usr/local/lib/sysctl.d/*.conf /usr/lib/sysctl.d/*.conf; do
+  case $names in *"/${{file##*/}}/"*) continue ;; esac
+  names="$names${{file##*/}}/"
+  [ "$file" -ef {SYSCTL_CONF} ] || [ "$file" -ef {SYSCTL_FILE} ] || set -- "$@" "$file"
+done
+! grep -qx ENABLED=yes /etc/ufw/ufw.conf || set -- "$@" {UFW_SYSCTL_CONF}
+grep -H = "$@" {SYSCTL_CONF}"""
+
+
+@dataclass(frozen=True, slots=True)
+class SysctlSettings(Single[tuple[SysctlSetting, ...]]):
+    """What configuration files other than ours set; of several lines for one key in a file, the last."""
+
+    @property
+    def command(self) -> str:
+        return _FILES
+
+    def value(self, output: bytes) -> tuple[SysctlSetting, ...]:
+        lines = re.findall(r"^(/[^:\n]*):[ \t]*-?(\w[^=\s]*)[ \t]*=(.*)", output.decode(errors="replace"), re.MULTILINE)
+        last = {(file, _dotted(key)): value for file, key, value in lines}
+        return tuple(SysctlSetting(PurePosixPath(file), key, normalized(value)) for (file, key), value in last.items())
+
+
+_SWAPPED = str.maketrans("./", "/.")
+
+
+def _dotted(key: str) -> str:
+    """The first separator says which of the two notations a key has."""
+    return key.translate(_SWAPPED) if re.match(r"[^.]*/", key) else key
+
+
 def normalized(value: str) -> str:
     """A value with single blanks between its parts: the kernel prints tabs."""
     return " ".join(value.split())
@@ -39,4 +88,4 @@ def normalized(value: str) -> str:
 
 def proc_path(key: str) -> str:
     """The file in /proc of a kernel parameter."""
-    return "/proc/sys/" + key.translate(str.maketrans("./", "/."))
+    return "/proc/sys/" + key.translate(_SWAPPED)

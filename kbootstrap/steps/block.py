@@ -16,7 +16,8 @@ from kbootstrap.steps.step import Change, Paths, fingerprint, write_file
 class Block:
     """Lines between two comments that name `marker`; the rest of the file, its owner and its mode stay.
 
-    A missing file is made; a missing block goes to the end; empty `content` takes the block out.
+    A missing file is made; a missing block goes to the end; empty `content` takes the block out. A symbolic link
+    stays, and the file that it leads to is edited.
     """
 
     path: PurePosixPath
@@ -27,14 +28,15 @@ class Block:
         return (PathState(self.path),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[PathState(self.path)]
+        stat = seen[PathState(self.path)]
+        now, path = stat.followed, self.path.parent / stat.target if stat.destination else self.path
         wanted = self._merged(now.content.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         if wanted == now.content and (now.kind == "file" or not wanted):
             return None
         owner = (now.mode, now.owner, now.group) if now.kind == "file" else (0o644, "root", "root")
         return Change(
             title=f"edit {self.path}",
-            script=write_file(self.path, wanted, *owner),
+            script=write_file(path, wanted, *owner),
             fingerprint=fingerprint("block", self.path, self.marker, self.content),
             diff=unified_diff(now.content, wanted, self.path),
             paths=frozenset({self.path}),

@@ -81,7 +81,7 @@ def _clear(now: PathStat, path: PurePosixPath) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Directory:
-    """A folder, its owner and mode."""
+    """A directory, its owner and mode. A symbolic link to a directory is followed."""
 
     path: PurePosixPath
     mode: int = 0o755
@@ -92,7 +92,7 @@ class Directory:
         return (PathState(self.path),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[PathState(self.path)]
+        now = seen[PathState(self.path)].followed
         wanted = (self.mode, self.owner, self.group)
         if now.kind == "directory" and _permissions(now) == wanted:
             return None

@@ -1,13 +1,13 @@
 """Kernel parameters."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.paths import PathState
-from kbootstrap.facts.sysctls import SysctlValue, normalized, proc_path
+from kbootstrap.facts.sysctls import SysctlSettings, SysctlValue, normalized, proc_path
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 
@@ -22,7 +22,7 @@ class Sysctls:
     """Kernel parameters in a file below /etc/sysctl.d, for every boot, and in force now.
 
     A parameter that the host does not have, or does not let anybody set, is left alone; so is one of `at_least` that
-    is higher already.
+    is higher already. Where another file has a higher value for one of those, ours has that too.
     """
 
     path: PurePosixPath
@@ -32,10 +32,10 @@ class Sysctls:
     """Those that get their earlier value back when they are taken out; others keep theirs until the next boot."""
 
     def needs(self) -> Sequence[Fact[Any]]:
-        return (*self.file.needs(), PathState(self.earlier), *(SysctlValue(key) for key in self.values))
+        return (*self.file.needs(), PathState(self.earlier), SysctlSettings(), *map(SysctlValue, self.values))
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        written = self.file.diff(seen, touched)
+        written = replace(self, values=self._boot_values(seen)).file.diff(seen, touched)
         lines = (line.partition(" ") for line in seen[PathState(self.earlier)].content.decode().splitlines())
         was = {key: value for key, _, value in lines if value}
         left = {key: value for key, value in was.items() if key not in self.values}
@@ -43,7 +43,7 @@ class Sysctls:
         wrong = {
             key: wanted
             for key, wanted in self.values.items()
-            if now[key] is not None and not self._fits(key, now[key] or "", normalized(wanted))
+            if now[key] is not None and not self.accepts(key, now[key] or "", wanted)
         }
         if written is None and not wrong and not left:
             return None
@@ -72,8 +72,17 @@ class Sysctls:
             paths=written.paths if written else frozenset(),
         )
 
-    def _fits(self, key: str, now: str, wanted: str) -> bool:
-        return now == wanted or (key in self.at_least and int(now) >= int(wanted))
+    def _boot_values(self, seen: Facts) -> dict[str, str]:
+        """Our file is applied last, and must not lower a limit that another one raises."""
+        values = dict(self.values)
+        for other in seen[SysctlSettings()]:
+            if other.key in self.at_least & values.keys() and self.accepts(other.key, other.value, values[other.key]):
+                values[other.key] = other.value
+        return values
+
+    def accepts(self, key: str, value: str, wanted: str) -> bool:
+        """Whether `value` satisfies what is `wanted` of a parameter."""
+        return value == normalized(wanted) or (key in self.at_least and value.isdigit() and int(value) >= int(wanted))
 
     @property
     def earlier(self) -> PurePosixPath:

@@ -15,7 +15,7 @@ from kbootstrap.facts.packages import InstalledPackages
 from kbootstrap.facts.paths import ABSENT, PathState
 from kbootstrap.facts.proxies import ProxiedServers
 from kbootstrap.facts.resolver import Resolver, ResolverLists
-from kbootstrap.facts.sysctls import SysctlValue
+from kbootstrap.facts.sysctls import SysctlSettings, SysctlValue
 from kbootstrap.facts.units import NO_UNIT, UnitState
 from kbootstrap.steps.step import Step
 
@@ -25,6 +25,7 @@ _NOTHING: dict[type[Fact[Any]], object] = {
     Guard: False,
     InstalledPackages: {},
     Resolver: ResolverLists(),
+    SysctlSettings: (),
     SysctlValue: None,
     UnitState: NO_UNIT,
     VirtualServers: (),

@@ -43,6 +43,6 @@ def snapshot(site: Site, spared: str = "") -> list[Step]:
             f"snapshot etcd and the cluster's keys to {FOLDER}",
             render("etcd/snapshot.sh.j2", _Snapshot(name)).decode(),
             unless=f"{f'{spared} || ' if spared else ''}! systemctl is-active --quiet etcd ||"
-            f" find {FOLDER} -name '{name}-*.sha256' -mmin -{FRESH_MINUTES} 2>/dev/null | grep -q .",
+            f" find -H {FOLDER} -name '{name}-*.sha256' -mmin -{FRESH_MINUTES} 2>/dev/null | grep -q .",
         )
     ]

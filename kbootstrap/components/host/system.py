@@ -5,15 +5,17 @@ from pathlib import PurePosixPath
 from kbootstrap.components.binaries import LIBEXEC, OPT
 from kbootstrap.components.site import Site
 from kbootstrap.facts.swap import SERVICES as SWAP_SERVICES
+from kbootstrap.facts.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.file import Absent, Directory, File
+from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.sysctl import Sysctls
 
 MODULES_FILE = PurePosixPath("/etc/modules-load.d/kbootstrap.conf")
-SYSCTL_FILE = PurePosixPath("/etc/sysctl.d/90-kbootstrap.conf")
+SYSCTL_LINK = SYSCTL_FILE.with_name("zz-kbootstrap.conf")
+"""Applies our file once more at boot, after the customary 99-*.conf: the last name wins (sysctl.d(5))."""
 JOURNAL_FILE = PurePosixPath("/etc/systemd/journald.conf.d/90-kbootstrap.conf")
 JOURNAL_STAMP = PurePosixPath("/var/lib/kbootstrap/stamps/journald.conf")
 HOSTS_FILE = PurePosixPath("/etc/hosts")
@@ -101,7 +103,8 @@ def host(site: Site) -> list[Step]:
     steps: list[Step] = [
         *map(Directory, folders),
         *_modules(site),
-        _parameters(site),
+        kernel_parameters(site.cluster, site.host),
+        Link(SYSCTL_LINK, SYSCTL_FILE.name),
         Block(HOSTS_FILE, "kbootstrap", site.cluster.host_lines if settings.manage_hosts_file else ""),
         *_journal(settings.journal_max_use),
     ]
@@ -152,10 +155,13 @@ def _modules(site: Site) -> list[Step]:
     ]
 
 
-def _parameters(site: Site) -> Step:
-    """Those of the inventory get their earlier values back when it drops them. Ours do not: what needed them may run on
-    for some phases, and others may have come to need them."""
-    ours, said = _sysctls(site), site.cluster.settings.host.sysctls
+def kernel_parameters(cluster: Cluster, host: Host) -> Sysctls:
+    """The sysctls of a host.
+
+    Those of the inventory get their earlier values back when it drops them. Ours do not: what needed them may run on
+    for some phases, and others may have come to need them.
+    """
+    ours, said = _sysctls(cluster, host), cluster.settings.host.sysctls
     return Sysctls(
         SYSCTL_FILE,
         ours | said,
@@ -164,30 +170,30 @@ def _parameters(site: Site) -> Step:
     )
 
 
-def _sysctls(site: Site) -> dict[str, str]:
-    settings = site.cluster.settings
+def _sysctls(cluster: Cluster, host: Host) -> dict[str, str]:
+    settings = cluster.settings
     wanted: dict[str, str] = {}
-    if site.host.is_node:
+    if host.is_node:
         wanted |= _NODE_SYSCTLS
         wanted |= _IPVS_SYSCTLS if settings.kube_proxy.mode == "ipvs" else {}
-    if len(site.cluster.hosts) > MANY_HOSTS:
+    if len(cluster.hosts) > MANY_HOSTS:
         wanted |= _NEIGHBOUR_SYSCTLS
-    if site.host.is_etcd:
+    if host.is_etcd:
         wanted |= _ETCD_SYSCTLS
-    if site.host in site.cluster.vip_hosts or (site.host.is_control_plane and site.cluster.lvs is not None):
+    if host in cluster.vip_hosts or (host.is_control_plane and cluster.lvs is not None):
         wanted |= _VIP_SYSCTLS
-    return wanted | _lvs_sysctls(site)
+    return wanted | _lvs_sysctls(cluster, host)
 
 
-def _lvs_sysctls(site: Site) -> dict[str, str]:
-    lvs = site.cluster.lvs
+def _lvs_sysctls(cluster: Cluster, host: Host) -> dict[str, str]:
+    lvs = cluster.lvs
     if lvs is None:
         return {}
-    if site.host.is_load_balancer:
+    if host.is_load_balancer:
         synced = _CONNECTION_SYNC_SYSCTLS if lvs.connection_sync else {}
         tracked = _IPVS_SYSCTLS | _TRACKING_SYSCTLS if lvs.method == "nat" else {}
         return _DIRECTOR_SYSCTLS | synced | tracked
-    if not site.host.is_control_plane or lvs.method == "nat":
+    if not host.is_control_plane or lvs.method == "nat":
         return {}
     return _REAL_SERVER_SYSCTLS | (_TUNNEL_SYSCTLS if lvs.method == "tunnel" else {})
 

@@ -16,13 +16,14 @@ from kbootstrap.workflows.preflight.machine import machine, machine_facts
 from kbootstrap.workflows.preflight.names import name_facts, names
 from kbootstrap.workflows.preflight.network import network, network_facts, networks
 from kbootstrap.workflows.preflight.residents import resident_facts, residents
+from kbootstrap.workflows.preflight.sysctls import sysctl_conflicts, sysctl_facts
 
-HOST_CHECKS: tuple[HostCheck, ...] = (machine, disks, network, names, residents, firewalls)
+HOST_CHECKS: tuple[HostCheck, ...] = (machine, disks, network, names, residents, firewalls, sysctl_conflicts)
 
 
 def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """What has to be read from a host to judge it, beside its identity."""
-    sources = (machine_facts, disk_facts, network_facts, name_facts, resident_facts, firewall_facts)
+    sources = (machine_facts, disk_facts, network_facts, name_facts, resident_facts, firewall_facts, sysctl_facts)
     return [fact for source in sources for fact in source(cluster, host)]
 
 

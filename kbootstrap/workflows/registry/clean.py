@@ -74,7 +74,7 @@ def _require_in_step(connections: Mapping[str, Connection]) -> None:
 
 
 def _size(connection: Connection) -> int:
-    return int(connection.run(f"du --summarize --bytes {IMAGES} | cut -f 1").require().text)
+    return int(connection.run(f"du -H --summarize --bytes {IMAGES} | cut -f 1").require().text)
 
 
 def _forget(connection: Connection, before: datetime) -> None:

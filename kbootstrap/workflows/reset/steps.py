@@ -27,6 +27,7 @@ from kbootstrap.components.registry import copies
 from kbootstrap.components.service import UNITS
 from kbootstrap.facts.guard import Guard
 from kbootstrap.facts.swap import SERVICES as SWAP_SERVICES
+from kbootstrap.facts.sysctls import SYSCTL_FILE
 from kbootstrap.model.addons import settings_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
@@ -92,11 +93,9 @@ leftover() {{
 
 _POD_SLICE = "kubepods.slice"
 
-_MOUNTED = (
-    "awk '{ print $2 }' /proc/self/mounts | sort -r |"
-    f" grep -E '^({kubelet.FOLDER}|/var/lib/containerd|/run/containerd)/|^/run/netns/cni-'"
-)
-"""Mounts below our folders; the folders themselves may be disks of their own, and stay mounted."""
+_MOUNT_ROOTS = f"$(realpath -m {kubelet.FOLDER} /var/lib/containerd /run/containerd | paste -sd'|')"
+_MOUNTED = f"awk '{{ print $2 }}' /proc/self/mounts | sort -r | grep -E \"^({_MOUNT_ROOTS})/|^/run/netns/cni-\""
+"""Mounts below our directories, which may be symbolic links, or disks of their own that stay mounted."""
 
 
 def workloads(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
@@ -295,7 +294,7 @@ def programs(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
 
 def system(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
     """What was set in the operating system."""
-    files = (host_files.MODULES_FILE, host_files.SYSCTL_FILE, host_files.JOURNAL_FILE, edge.ROTATION)
+    files = (host_files.MODULES_FILE, host_files.SYSCTL_LINK, SYSCTL_FILE, host_files.JOURNAL_FILE, edge.ROTATION)
     steps: list[Step] = [
         Block(host_files.HOSTS_FILE, "kbootstrap", ""),
         _unless_found(
@@ -358,16 +357,17 @@ def _joined(values: Iterable[object]) -> str:
 
 
 def emptied(title: str, folders: tuple[PurePosixPath, ...]) -> Command:
-    """Deletes folders; of one that is a disk of its own, what is in it."""
+    """Deletes folders; of one that is a mount point or a symbolic link, what is in it."""
     names = _joined(folders)
     return Command(
         title,
         f"for folder in {names}; do\n"
         '  [ -d "$folder" ] || continue\n'
-        '  find "$folder" -xdev -mindepth 1 -delete\n'
-        '  rmdir "$folder" 2>/dev/null || mountpoint -q "$folder"\n'
+        '  find -H "$folder" -xdev -mindepth 1 -delete\n'
+        '  rmdir "$folder" 2>/dev/null || [ -L "$folder" ] || mountpoint -q "$folder"\n'
         "done",
         unless=f"for folder in {names}; do\n"
-        '  [ ! -d "$folder" ] || { mountpoint -q "$folder" && [ -z "$(ls -A "$folder")" ]; } || exit 1\n'
+        '  [ -d "$folder" ] || continue\n'
+        '  { [ -L "$folder" ] || mountpoint -q "$folder"; } && [ -z "$(ls -A "$folder")" ] || exit 1\n'
         "done",
     )

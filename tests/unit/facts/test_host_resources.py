@@ -163,7 +163,7 @@ def test_this_machine_says_who_it_is() -> None:
     assert here.cpus == len(os.sched_getaffinity(0))
     assert here.memory_bytes == os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     assert abs(here.clock - time.time()) < 5
-    assert {"tar", "curl"}.isdisjoint(here.missing_tools)
+    assert {"tar", "base64"}.isdisjoint(here.missing_tools)
 
 
 def test_kernel_parameters_here() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.paths import ABSENT, PathStat, PathState
-from kbootstrap.facts.sysctls import SysctlValue, proc_path
+from kbootstrap.facts.sysctls import SysctlSetting, SysctlSettings, SysctlValue, proc_path
 from kbootstrap.steps.step import Change
 from kbootstrap.steps.sysctl import Sysctls
 from tests.local_host import read_here, shell
@@ -15,10 +15,12 @@ PATH = PurePosixPath("/etc/sysctl.d/x.conf")
 STEP = Sysctls(PATH, {"net.ipv4.ip_forward": "1", "fs.files": "100"}, at_least=frozenset({"fs.files"}))
 
 
-def change(forward: str | None, files: str | None, *, written: bool = True) -> Change | None:
+def change(forward: str | None, files: str | None, *, written: bool = True, others: str = "") -> Change | None:
     stat = PathStat("file", 0o644, "root", "root", STEP.file.content) if written else ABSENT
     values = {SysctlValue("net.ipv4.ip_forward"): forward, SysctlValue("fs.files"): files}
-    return STEP.diff(Facts({PathState(PATH): stat, PathState(STEP.earlier): ABSENT, **values}), frozenset())
+    settings = (SysctlSetting(PurePosixPath("/etc/sysctl.d/99-x.conf"), "fs.files", others),) if others else ()
+    paths = {PathState(PATH): stat, PathState(STEP.earlier): ABSENT}
+    return STEP.diff(Facts({**paths, **values, SysctlSettings(): settings}), frozenset())
 
 
 def test_nothing_to_do() -> None:
@@ -38,6 +40,14 @@ def test_a_limit_may_be_higher_but_not_lower() -> None:
     due = change("1", "99")
     assert due is not None
     assert "fs.files=100" in due.script
+
+
+def test_a_higher_limit_of_another_file_is_kept_for_the_next_boot() -> None:
+    assert change("1", "100", others="99") is None
+    assert change("1", "100", others="many") is None
+    due = change("1", "500", others="500")
+    assert due is not None
+    assert "+-fs.files = 500" in due.diff
 
 
 def test_what_the_host_does_not_have_is_left_alone() -> None:

@@ -17,6 +17,7 @@ from kbootstrap.facts.ports import Listeners
 from kbootstrap.facts.resolver import NameServers, Resolver, ResolverLists
 from kbootstrap.facts.services import RunningServices, Service, StartedAtBoot
 from kbootstrap.facts.swap import SwapAtBoot
+from kbootstrap.facts.sysctls import SysctlSettings
 from kbootstrap.facts.ufw import Ufw
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.settings import Endpoint, Settings
@@ -93,7 +94,7 @@ def _good(fact: Fact[Any]) -> object:
             return ROOM
         case RunningServices():
             return () if fact == FIREWALLD else (Service("chrony.service", ours=False),)
-        case Listeners() | StartedAtBoot() | SwapAtBoot():
+        case Listeners() | StartedAtBoot() | SwapAtBoot() | SysctlSettings():
             return ()
         case Neighbour() | Ufw():
             return None

@@ -41,7 +41,7 @@ def test_folder(host: Remote, subject: Host, cluster: Cluster, folder: Private) 
 def test_no_world_readable_key(host: Remote) -> None:
     """No private key anywhere can be read by everybody."""
     found = host.run(
-        f"find {KEY_PLACES} -maxdepth {DEPTH} -xdev -type f -perm /o=r -size -1024k "
+        f"find -H {KEY_PLACES} -maxdepth {DEPTH} -xdev -type f -perm /o=r -size -1024k "
         f"-exec grep --files-with-matches --no-messages --extended-regexp '{KEY}' {{}} + 2>/dev/null"
     )
     assert found.stdout.splitlines() == [], "private keys that everybody can read"
@@ -50,7 +50,7 @@ def test_no_world_readable_key(host: Remote) -> None:
 def test_only_root_changes_configuration(host: Remote) -> None:
     """What daemons obey can be changed by root alone."""
     found = host.run(
-        f"find {OBEYED} -xdev ! -type l \\( -perm /g=w,o=w -o ! -user root ! -path '/etc/kubernetes/pki/etcd/*' \\) "
+        f"find -H {OBEYED} -xdev ! -type l \\( -perm /g=w,o=w -o ! -user root ! -path '/etc/kubernetes/pki/etcd/*' \\) "
         "2>/dev/null"
     )
     assert found.stdout.splitlines() == [], "others than root can change these"
@@ -59,4 +59,4 @@ def test_only_root_changes_configuration(host: Remote) -> None:
 def _owners_and_modes(host: Remote, paths: Iterable[Private]) -> dict[str, str]:
     """All with one command: `etcd 600` by path, for those that are there."""
     names = " ".join(entry.path for entry in paths)
-    return statuses(host.run(f"stat --format='%n %U %a' {names}").stdout)
+    return statuses(host.run(f"stat --dereference --format='%n %U %a' {names}").stdout)

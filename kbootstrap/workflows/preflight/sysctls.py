@@ -1,0 +1,43 @@
+"""Configuration files that set kernel parameters to other values than the cluster needs."""
+
+from collections.abc import Iterator, Sequence
+from pathlib import PurePosixPath
+from typing import Any
+
+from kbootstrap.components.host.system import SYSCTL_LINK, kernel_parameters
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.sysctls import SYSCTL_CONF, SYSCTL_FILE, UFW_SYSCTL_CONF, SysctlSettings
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.workflows.preflight.finding import Finding
+
+
+def sysctl_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """What `sysctl_conflicts` needs."""
+    return [SysctlSettings()]
+
+
+def sysctl_conflicts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
+    """Warns of each conflicting line. Files that sort before ours hold defaults, which are meant to be overridden."""
+    ours = kernel_parameters(cluster, host)
+    for other in facts[SysctlSettings()]:
+        wanted = ours.values.get(other.key)
+        if (
+            wanted is not None
+            and other.file.name > SYSCTL_FILE.name
+            and not ours.accepts(other.key, other.value, wanted)
+        ):
+            yield Finding(
+                host.name,
+                "system",
+                f"{other.file} sets {other.key} = {other.value}, the cluster needs {wanted}; {_winner(other.file)}",
+                f"on the host: remove that line from {other.file}",
+                stops=False,
+            )
+
+
+def _winner(file: PurePosixPath) -> str:
+    if file == SYSCTL_CONF:
+        return "kbootstrap's value wins at boot, but not after `sysctl --system` or `sysctl -p`"
+    if file == UFW_SYSCTL_CONF or file.name > SYSCTL_LINK.name:
+        return "that file is applied after kbootstrap's, and wins at the next boot"
+    return "kbootstrap's value wins"
