@@ -89,7 +89,7 @@ def validate(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     local: Annotated[
         bool,
-        typer.Option(help="Also look whether keys, files and variables that it names are on this machine."),
+        typer.Option(help="Also check the keys, passwords and variables that it names on this machine."),
     ] = True,
     json_: options.Json = False,
 ) -> None:

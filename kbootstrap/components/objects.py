@@ -7,6 +7,8 @@ from typing import Any
 
 import yaml
 
+from kbootstrap.model.manifests import resolved
+
 HEADER = "# Written by kbootstrap; changes here are overwritten.\n"
 
 
@@ -32,7 +34,17 @@ class _Documents:
     values: tuple[Mapping[str, Any], ...] = field(compare=False)
 
 
+class _Dumper(yaml.SafeDumper):
+    """Also quotes the strings that only Go's YAML takes for a number or a boolean, such as 1e3 and y."""
+
+    def represent_text(self, text: str) -> yaml.ScalarNode:
+        return self.represent_scalar("tag:yaml.org,2002:str", text, None if resolved(text) == text else "'")
+
+
+_Dumper.add_representer(str, _Dumper.represent_text)
+
+
 @lru_cache(maxsize=64)
 def _written(documents: _Documents) -> bytes:
     """Most hosts have the same files, and to write one takes longer than anything else of a host's plan."""
-    return (HEADER + yaml.safe_dump_all(map(dict, documents.values), sort_keys=False)).encode()
+    return (HEADER + yaml.dump_all(map(dict, documents.values), Dumper=_Dumper, sort_keys=False)).encode()

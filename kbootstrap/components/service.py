@@ -91,10 +91,10 @@ class Service:
             documentation=self.documentation,
             after=" ".join(("network-online.target", *self.after)),
             type=self.type,
-            environment=tuple(_word(f"{name}={value}", dollar="$") for name, value in self.environment.items()),
+            environment=tuple(unit_word(f"{name}={value}", dollar="$") for name, value in self.environment.items()),
             environment_file=str(self.environment_file or ""),
             before_start=self.before_start,
-            command=tuple(_word(part) for part in self.command),
+            command=tuple(unit_word(part) for part in self.command),
             after_start=self.after_start,
             after_stop=self.after_stop,
             reload=self.reload,
@@ -148,9 +148,9 @@ def _flag_value(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _word(text: str, dollar: str = "$$") -> str:
-    """One word of a unit file's line; systemd expands `%` everywhere and `$` in commands."""
+def unit_word(text: str, dollar: str = "$$") -> str:
+    """One word of a unit file's line; systemd expands `%` everywhere and `$` in commands only."""
     escaped = text.replace("\\", "\\\\").replace("%", "%%").replace("$", dollar)
-    if escaped and not any(char in escaped for char in " \t\n\"';"):
+    if escaped and not any(char in escaped for char in " \t\r\n\"';"):
         return escaped
-    return '"' + escaped.replace('"', '\\"').replace("\n", "\\n") + '"'
+    return '"' + escaped.replace('"', '\\"').replace("\n", "\\n").replace("\r", "\\r") + '"'

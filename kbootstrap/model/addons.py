@@ -15,7 +15,7 @@ from pydantic import AfterValidator, Field, create_model, model_validator
 from kbootstrap.model.applications import IngressController, host_and_port
 from kbootstrap.model.charts import Chart
 from kbootstrap.model.document import Location
-from kbootstrap.model.fields import DnsLabel, DnsName, HostFolder, Port, Refused, email, http_address
+from kbootstrap.model.fields import DnsLabel, DnsName, HostFolder, Port, Refused, email, http_address, one_line
 from kbootstrap.model.section import Section
 from kbootstrap.model.versions import Version
 from kbootstrap.resources import folder
@@ -30,7 +30,7 @@ MAX_INSTANCE_NAME = 40
 _TYPES: Mapping[str, Any] = {
     "boolean": bool,
     "integer": int,
-    "text": str,
+    "text": Annotated[str, AfterValidator(one_line)],
     "node_port": Port,
     "path": HostFolder,
     "file": Path,

@@ -4,10 +4,11 @@ import re
 from pathlib import Path
 from typing import Annotated, Literal, Self
 
-from pydantic import AfterValidator, Field, WithJsonSchema, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, model_validator
 
 from kbootstrap.model.fields import AddressRange, DnsLabel, Port, Refused, ScalarText, dns_name
 from kbootstrap.model.section import Section
+from kbootstrap.model.units import short_size
 
 HTTP_PORT = 80
 HTTPS_PORT = 443
@@ -45,10 +46,20 @@ def host_and_port(text: str) -> str:
     return text
 
 
+def _nginx_size(written: object) -> object:
+    size = short_size(written)
+    return size.lower() if isinstance(size, str) else size
+
+
 ServerName = Annotated[str, AfterValidator(server_name)]
 HeaderName = Annotated[str, AfterValidator(header_name)]
 HeaderValue = Annotated[ScalarText, AfterValidator(header_value)]
-BodySize = Annotated[str, Field(pattern=_BODY_SIZE), WithJsonSchema({"type": "string", "pattern": _BODY_SIZE})]
+BodySize = Annotated[
+    str,
+    Field(pattern=_BODY_SIZE),
+    BeforeValidator(_nginx_size),
+    WithJsonSchema({"type": "string", "pattern": _BODY_SIZE}),
+]
 
 
 class IngressController(Section):

@@ -4,12 +4,13 @@ import re
 from pathlib import Path
 from typing import Annotated, Literal, Self
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, model_validator
 
 from kbootstrap.model.calendar import calendar
-from kbootstrap.model.fields import HostFolder, Refused, ScalarText
+from kbootstrap.model.fields import Refused, ScalarText, one_line, printable_path
 from kbootstrap.model.passwords import SecretSource
 from kbootstrap.model.section import Section
+from kbootstrap.model.units import short_size
 
 _RECIPIENT = re.compile(r"age1[02-9ac-hj-np-z]{58}")
 """An X25519 key: bech32 of 32 bytes (age's specification, C2SP age.md)."""
@@ -20,7 +21,7 @@ _SECRETS = re.compile(
 )
 """The options of rclone 1.76 that hold a secret, and what its next ones will be called."""
 _OPTION = re.compile(r"[a-z0-9_]+")
-_UNIT = re.compile(r"[A-Za-z0-9:_.\\@-]+\.(service|target|path|socket|timer)")
+_UNIT = re.compile(r"([A-Za-z0-9:_.\\@-]|%[A-Za-z])+\.(service|target|path|socket|timer|mount|automount|swap|slice)")
 _HOST_KEY_OPTIONS = frozenset({"known_hosts_file", "host_keys", "pin_host_key", "ssh", "socks_proxy", "http_proxy"})
 """Of rclone's sftp. With the first ones a server's key is checked in another way; behind a proxy nobody can ask for
 it."""
@@ -43,20 +44,15 @@ def option_name(text: str) -> str:
     return text
 
 
-def open_option(text: str) -> str:
-    """An option that everybody may read, by its name."""
-    if _SECRETS.fullmatch(option_name(text)):
-        hint = f"beside options: secrets: {{{text}: {{file: PATH}}}}"
-        raise Refused("this is a secret, and does not belong in an inventory", hint)
-    return text
-
-
 def unit_name(text: str) -> str:
-    """The name of a unit of systemd's; as for systemctl, one without a suffix is a service."""
-    name = text if "." in text else f"{text}.service"
-    if _UNIT.fullmatch(name) is None:
-        raise Refused(f"{text!r} is no unit of systemd's", "such as alert.service")
-    return name
+    """The name of a systemd unit, or several full names with spaces between; one without a suffix is a service.
+
+    Specifiers stay for systemd to expand, as in notify@%n.service.
+    """
+    names = (text if "." in text else f"{text}.service").split()
+    if not all(map(_UNIT.fullmatch, names)):
+        raise Refused(f"{text!r} is not a systemd unit", "such as alert.service or notify@%n.service")
+    return " ".join(names)
 
 
 def target_name(text: str) -> str:
@@ -73,13 +69,6 @@ def target_path(text: str) -> str:
     return text.rstrip("/") or "/"
 
 
-def one_line(text: str) -> str:
-    """A value that cannot become more than one line of a configuration file."""
-    if not text.isprintable():
-        raise Refused("the value must be one line of text")
-    return text
-
-
 OptionName = Annotated[str, AfterValidator(option_name)]
 
 
@@ -90,7 +79,7 @@ class Target(Section):
     path: Annotated[str, AfterValidator(target_path)] = Field(
         description="bucket/folder or folder; the cluster's name is appended"
     )
-    options: dict[Annotated[str, AfterValidator(open_option)], Annotated[ScalarText, AfterValidator(one_line)]] = Field(
+    options: dict[OptionName, Annotated[ScalarText, AfterValidator(one_line)]] = Field(
         {}, description="such as provider, endpoint, host, user"
     )
     secrets: dict[OptionName, SecretSource] = Field(
@@ -101,6 +90,11 @@ class Target(Section):
         description="only for sftp: a file with the server's host keys, as ssh-keyscan prints them; "
         "default: those of the first contact",
     )
+
+    @property
+    def inline_secrets(self) -> list[str]:
+        """The names of the options whose values must not be shown."""
+        return [name for name in self.options if _SECRETS.fullmatch(name)]
 
     @property
     def has_host_key(self) -> bool:
@@ -144,13 +138,13 @@ class Backup(Section):
     upload: Literal["all", "one"] = Field(
         "all", description="one: only the host whose etcd member leads copies its backup to the targets"
     )
-    bandwidth: Annotated[str, Field(pattern=r"^([1-9]\d*[KMG]|off)$")] = Field(
+    bandwidth: Annotated[str, Field(pattern=r"^([1-9]\d*[KMG]|off)$"), BeforeValidator(short_size)] = Field(
         "40M", description="bytes a second, to the targets and back: etcd's members need the network too; or off"
     )
     on_failure: tuple[Annotated[str, AfterValidator(unit_name)], ...] = Field(
         (), description="units of your own to start when a scheduled one fails"
     )
-    metrics: HostFolder = Field(
+    metrics: Annotated[Path, AfterValidator(printable_path)] = Field(
         Path("/var/lib/prometheus/node-exporter"),
         description="folder of node_exporter's textfile collector; used where it exists",
     )

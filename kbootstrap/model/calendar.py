@@ -33,7 +33,7 @@ def calendar(text: str) -> str:
         return _from_cron(text, fields)
     if _EVENT.fullmatch(text.strip()) is None:
         raise Refused(f"{text!r} is no calendar event", _HINT)
-    return text
+    return text.strip()
 
 
 def _from_cron(text: str, fields: Sequence[str]) -> str:

@@ -3,7 +3,7 @@
 import json
 import re
 import tarfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path, PurePosixPath
@@ -30,14 +30,14 @@ class Archive:
     files: Mapping[str, bytes] = field(repr=False)
 
 
-def mistakes(chart: Chart) -> Iterator[Problem]:
+def mistakes(chart: Chart, is_checked: Callable[[Path], bool] = lambda _: True) -> Iterator[Problem]:
     """What is wrong with the files of a chart, and with those of its values."""
     try:
-        if not chart.is_remote:
+        if not chart.is_remote and is_checked(chart.path):
             _look_at(chart.path)
     except InvalidInput as error:
         yield from error.problems
-    for path in chart.values_files:
+    for path in filter(is_checked, chart.values_files):
         try:
             values_text(path)
         except InvalidInput as error:

@@ -16,7 +16,8 @@ _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _QUALIFIED_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?")
 _LABEL_VALUE = re.compile(r"([A-Za-z0-9]([A-Za-z0-9_.-]{0,61}[A-Za-z0-9])?)?")
 _FOUR_NUMBERS = re.compile(r"\d+(\.\d+){3}")
-_INTERFACE = re.compile(r"[^\s/:]{1,15}")
+_INTERFACE = re.compile(r"[\w.@+=,-]{0,15}")
+"""Linux allows more, but keepalived's configuration has no way to quote it. Empty means the default."""
 _JUMP = re.compile(r"(?:[^@\s:]+@)?(?:[^@\s:\[\],]+)(?::(\d{1,5}))?")
 _DURATION = re.compile(r"(\d+(\.\d+)?(ms|s|m|h))+")
 
@@ -79,9 +80,11 @@ def jump_host(text: str) -> str:
 
 
 def duration(text: str) -> str:
-    """A duration as Go writes it."""
+    """A duration as Go writes it; whole days become hours."""
+    if days := re.fullmatch(r"(\d{1,6})d", text):
+        return f"{int(days[1]) * 24}h"
     if _DURATION.fullmatch(text) is None:
-        raise Refused(f"{text!r} is no duration", "a number with ms, s, m or h, such as 8h or 30m")
+        raise Refused(f"{text!r} is no duration", "a number with ms, s, m, h or d, such as 8h or 30m")
     return text
 
 
@@ -123,7 +126,7 @@ def download_address(text: str) -> str:
 def interface(text: str) -> str:
     """A network interface, as `ip link` names it."""
     if _INTERFACE.fullmatch(text) is None:
-        raise Refused(f"{text!r} is no network interface", "as `ip link` on the host names it, such as eth0")
+        raise Refused(f"{text!r} is not a network interface", "as `ip link` on the host names it, such as eth0")
     return text
 
 
@@ -157,7 +160,13 @@ def _address(value: object) -> object:
     try:
         IPv6Address(value)
     except AddressValueError:
-        raise Refused(f"{value!r} is no IPv4 address", "four numbers from 0 to 255 joined by dots") from None
+        hint = "four numbers from 0 to 255 joined by dots"
+        if re.fullmatch(r"[A-Za-z][A-Za-z0-9.-]*", value):
+            hint = (
+                f"write the address that `getent ahostsv4 {value}` prints; "
+                "a DNS name goes into a host's ssh_address, or for the API into kube_apiserver.extra_sans"
+            )
+        raise Refused(f"{value!r} is not an IPv4 address", hint) from None
     raise Refused(f"{value!r} is an IPv6 address: only IPv4 is supported")
 
 
@@ -198,8 +207,22 @@ def free_form(rules: Callable[[Plain], object]) -> BeforeValidator:
     return BeforeValidator(resolved)
 
 
+def one_line(text: str) -> str:
+    """A value that cannot become more than one line of a configuration file."""
+    if not text.isprintable():
+        raise Refused("the value must be one line of text")
+    return text
+
+
+def printable_path(path: Path) -> Path:
+    """A path that fits on one line of a configuration file."""
+    one_line(str(path))
+    return path
+
+
 def host_folder(path: Path) -> Path:
     """A folder on the hosts, where nothing is relative to the inventory."""
+    printable_path(path)
     if not path.is_absolute():
         raise Refused(f"{str(path)!r} is no absolute path", "it is a folder on the hosts, such as /var/lib/metrics")
     if path == Path("/"):
@@ -217,7 +240,7 @@ LabelKey = Annotated[str, AfterValidator(label_key)]
 LabelValue = Annotated[str, AfterValidator(label_value), WithJsonSchema(_SCALAR)]
 JumpHost = Annotated[str, AfterValidator(jump_host)]
 Duration = Annotated[
-    str, AfterValidator(duration), WithJsonSchema({"type": "string", "pattern": f"^{_DURATION.pattern}$"})
+    str, AfterValidator(duration), WithJsonSchema({"type": "string", "pattern": rf"^({_DURATION.pattern}|\d+d)$"})
 ]
 NonEmpty = Annotated[str, AfterValidator(_not_empty)]
 Address = Annotated[IPv4Address, BeforeValidator(_address)]

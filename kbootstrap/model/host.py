@@ -3,13 +3,13 @@
 import re
 from typing import Annotated, Literal
 
-from pydantic import AfterValidator, Field
+from pydantic import AfterValidator, BeforeValidator, Field
 
 from kbootstrap.model.fields import Refused, ScalarText
 from kbootstrap.model.section import Section
+from kbootstrap.model.units import short_size
 
-_SYSCTL = re.compile(r"[A-Za-z0-9_-]+([./][A-Za-z0-9_*:-]+)+")
-_SWITCH = {"true": 1, "yes": 1, "on": 1, "false": 0, "no": 0, "off": 0}
+_SYSCTL = re.compile(r"[A-Za-z0-9_-]+([./][A-Za-z0-9_*:@+-]+)+")
 
 
 def sysctl_name(text: str) -> str:
@@ -20,10 +20,8 @@ def sysctl_name(text: str) -> str:
 
 
 def sysctl_value(text: str) -> str:
-    """What a kernel setting is set to: one line, and a number where people think of a switch."""
-    if text.lower() in _SWITCH:
-        raise Refused(f"the kernel does not understand {text!r}", f"write {_SWITCH[text.lower()]}")
-    if not text.strip() or not text.isprintable():
+    """What a kernel setting is set to: one line, which may be empty or have tabs, as the kernel prints it."""
+    if not text.replace("\t", " ").isprintable():
         raise Refused("the value must be one line of text")
     return text
 
@@ -35,7 +33,7 @@ class HostPreparation(Section):
     swap: Literal["refuse", "disable", "allow"] = Field(
         "refuse", description="what to do on a host that has swap switched on"
     )
-    journal_max_use: Annotated[str, Field(pattern=r"^\d+[KMGT]?$")] = Field(
+    journal_max_use: Annotated[str, Field(pattern=r"^\d+[KMGT]?$"), BeforeValidator(short_size)] = Field(
         "1G", description="bound of journald's files"
     )
     max_clock_skew_seconds: Annotated[float, Field(gt=0)] = Field(1.0, description="between hosts; etcd warns at 1 s")

@@ -4,10 +4,11 @@ from collections.abc import Iterable, Iterator
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.finding import Finding
+from kbootstrap.model.host_patterns import absent, members
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.mistakes import did_you_mean
 from kbootstrap.model.ranges import unusable
-from kbootstrap.model.resolve import ALL, JumpLoop, jumps, members
+from kbootstrap.model.resolve import ALL, JumpLoop, jumps
 
 MOST_ETCD_MEMBERS = 7
 """etcd's own advice: more make every write slower."""
@@ -87,6 +88,9 @@ def group_members(inventory: Inventory, _cluster: Cluster) -> Iterator[Finding]:
                 better = did_you_mean(pattern, inventory.hosts)
                 hint = f"did you mean {better!r}?" if better else f"hosts: {_some(inventory.hosts)}"
                 yield Finding((*where, index), f"{pattern!r} is no host of this inventory", hint)
+            elif missing := absent(pattern, inventory.hosts):
+                message = f"{pattern!r} includes hosts that are not in this inventory: {_some(missing)}"
+                yield Finding((*where, index), message, "add them under `hosts`, or narrow the range", warning=True)
         if group_name != ALL and not group.hosts:
             yield Finding(("groups", group_name), "this group has no hosts", warning=True)
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 from typing import Annotated, Literal, Self
 
-from pydantic import BeforeValidator, Field, WithJsonSchema, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, model_validator
 
 from kbootstrap.model.cluster import HostKeys, Role, Sudo, Taint
 from kbootstrap.model.fields import (
@@ -22,6 +22,7 @@ from kbootstrap.model.fields import (
     label_value,
     listed,
 )
+from kbootstrap.model.host_patterns import host_pattern
 from kbootstrap.model.passwords import PasswordEntry
 from kbootstrap.model.section import Section
 from kbootstrap.model.settings import Endpoint, Tuning
@@ -132,7 +133,9 @@ class HostDefaults(Section):
 class GroupEntry(HostDefaults):
     """Hosts that have something in common. The group `all` has every host."""
 
-    hosts: tuple[NonEmpty, ...] = Field((), description="names; `*` and `?` stand for any characters")
+    hosts: tuple[Annotated[NonEmpty, AfterValidator(host_pattern)], ...] = Field(
+        (), description="names; `*` and `?` stand for any characters, and w[1:4] for w1 to w4"
+    )
 
 
 class HostEntry(HostDefaults):

@@ -16,9 +16,10 @@ from kbootstrap.model.consistency import findings
 from kbootstrap.model.document import Document, Location, read_document
 from kbootstrap.model.finding import Finding
 from kbootstrap.model.inventory import Inventory
-from kbootstrap.model.local_checks import local_findings
+from kbootstrap.model.local_checks import local_findings, repository_findings
 from kbootstrap.model.mistakes import explain
 from kbootstrap.model.resolve import Surroundings, resolve, route_jumps
+from kbootstrap.model.text_checks import text_findings
 from kbootstrap.model.versions import API_VERSION
 
 _BY_NAME = ("hosts", "groups", "applications", "ingress_controllers", "manifests", "charts", "tenants")
@@ -37,8 +38,9 @@ def load_inventory(
     """The cluster that the inventory at `path` describes.
 
     `environ` says what `~` is and which variables are set; `known` are the minor releases of Kubernetes there are,
-    such as `1.36` (None: any will do); `local` is whether the files and variables it names must exist on this
-    machine. What is allowed but unwise goes to `emit`. Raises InvalidInput with every problem found.
+    such as `1.36` (None: any will do); `local` is whether the secrets and logins it names must exist on this machine,
+    besides the files of its repository. What is allowed but unwise goes to `emit`. Raises InvalidInput with every
+    problem found.
     """
     return interpret(read_document(path), environ=environ, known=known, local=local, emit=emit)
 
@@ -55,10 +57,11 @@ def interpret(
     path = document.path
     around = Surroundings(path.absolute().parent, Path(environ.get("HOME", "/")))
     reading = _read(document)
-    problems = list(reading.problems)
+    problems = [*reading.problems, *_errors(text_findings(document.value), document, emit)]
     if reading.inventory is not None:
         cluster = resolve(reading.inventory, around)
         found = [*findings(reading.inventory, cluster, known=known, malformed=reading.malformed)]
+        found += repository_findings(cluster.settings, around.directory, local=local)
         if local:
             found += local_findings(reading.inventory, cluster, around, environ)
         problems += _errors(found, document, emit)

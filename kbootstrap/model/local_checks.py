@@ -1,10 +1,10 @@
-"""Whether what an inventory names on this machine is there: keys, CA files, password files, variables."""
+"""Checks the files and variables that an inventory names: those of its repository, and this machine's secrets."""
 
 import os
 import shutil
 import stat
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from enum import Enum
 from pathlib import Path
@@ -32,7 +32,7 @@ _LONG_AGO = "2000-01-01"
 def local_findings(
     inventory: Inventory, cluster: Cluster, around: Surroundings, environ: Mapping[str, str]
 ) -> Iterator[Finding]:
-    """What is missing or unfit on this machine."""
+    """What is missing or wrong among the logins and secrets, which only the machine that applies the inventory has."""
     # With accept-new, the file of known hosts may still have to be made.
     needed = {host.ssh.known_hosts for host in cluster.hosts if host.ssh.host_keys is not HostKeys.ACCEPT_NEW}
     for where, entry in _logins(inventory):
@@ -48,24 +48,54 @@ def local_findings(
             yield from _file(where, around.path(source.file), Privacy.REQUIRED)
         if target.known_hosts is not None:
             yield from _file(("backup", "targets", name, "known_hosts"), around.path(target.known_hosts))
-    yield from _schedule(cluster.settings.backup.schedule)
     for name, application in cluster.settings.applications.items():
-        yield from _certificate(("applications", name), application, datetime.now(UTC))
-    for name, key, path in files(cluster.settings.addons):
-        yield from _authority(("addons", name, key), path)
-    yield from _manifests(cluster.settings)
-    for name, chart in cluster.settings.charts.items():
-        for problem in mistakes(chart):
+        yield from _key(("applications", name, "key"), application)
+
+
+def repository_findings(settings: Settings, directory: Path, *, local: bool) -> Iterator[Finding]:
+    """What is wrong with the manifests, charts and certificates of the inventory in `directory`, and its schedule.
+
+    Unless `local`, a file may be absent if a checkout of the repository is not expected to have it.
+    """
+
+    def is_checked(path: Path) -> bool:
+        return local or _exists(path) or (path.is_relative_to(directory) and not _is_ignored(path, directory))
+
+    yield from _schedule(settings.backup.schedule)
+    yield from _manifests(settings, is_checked)
+    for name, chart in settings.charts.items():
+        for problem in mistakes(chart, is_checked):
             yield Finding(("charts", name), f"{problem.place}: {problem.message}", problem.hint)
+    # Certificates are often kept with their keys, outside of the repository.
+    for name, registry in settings.containerd.registries.items():
+        if registry.ca_file is not None and (local or _exists(registry.ca_file)):
+            # A warning: where no image comes from that registry, all goes well without.
+            yield from _authority(("containerd", "registries", name, "ca_file"), registry.ca_file, warning=True)
+    for name, key, path in files(settings.addons):
+        if local or _exists(path):
+            yield from _authority(("addons", name, key), path)
+    for name, application in settings.applications.items():
+        if application.certificate is not None and (local or _exists(application.certificate)):
+            where = ("applications", name, "certificate")
+            yield from _certificate(where, application.certificate, application.server_names, datetime.now(UTC))
+
+
+def _exists(path: Path) -> bool:
+    return os.path.lexists(path)  # unlike Path.exists, it never raises
+
+
+def _is_ignored(path: Path, directory: Path) -> bool:
+    """Whether git ignores a path, as it does decrypted secrets and generated files."""
+    git = shutil.which("git")
+    if git is None or not str(path).isprintable():
+        return False
+    return bool(_asked(git, "-C", str(directory), "check-ignore", "--", str(path), f"{path}/"))
 
 
 def _registries(inventory: Inventory, around: Surroundings) -> Iterator[Finding]:
     """Those that hosts pull from, and the cluster's own."""
     for name, registry in inventory.containerd.registries.items():
         place = ("containerd", "registries", name)
-        if registry.ca_file is not None:
-            # A warning: where no image comes from that registry, all goes well without.
-            yield from _authority((*place, "ca_file"), around.path(registry.ca_file), warning=True)
         if registry.password_file is not None:
             yield from _file((*place, "password_file"), around.path(registry.password_file), Privacy.REQUIRED)
     for name, login in inventory.registry.users.items():
@@ -80,7 +110,7 @@ def _authority(place: Location, path: Path, *, warning: bool = False) -> Iterato
         yield Finding(place, f"{path}: {UNREADABLE[0]}", UNREADABLE[1], warning)
 
 
-def _manifests(settings: Settings) -> Iterator[Finding]:
+def _manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Finding]:
     """What is wrong with people's own objects. What kustomize builds is known when it has built it."""
     known: Known = {
         ObjectKey("", "Namespace", "", namespace): f"tenants.{name}"
@@ -88,9 +118,13 @@ def _manifests(settings: Settings) -> Iterator[Finding]:
         for namespace in tenant.namespaces
     }
     for name, path in settings.manifests.items():
-        if not is_kustomization(path):
-            for problem in Reading(known).read(path).problems:
+        if is_checked(path) and not is_kustomization(path):
+            reading = Reading(known).read(path)
+            for problem in reading.problems:
                 yield Finding(("manifests", name), f"{problem.place}: {problem.message}", problem.hint)
+            for file in () if reading.problems else reading.empty_files:
+                message = f"{file} is empty: `up` deletes the objects that it held"
+                yield Finding(("manifests", name), message, "restore or remove the file", warning=True)
 
 
 def _schedule(event: str | None) -> Iterator[Finding]:
@@ -120,26 +154,28 @@ def _asked(*command: str) -> str | None:
     return said.stdout if said.returncode == 0 else None
 
 
-def _certificate(place: tuple[str, ...], application: Application, now: datetime) -> Iterator[Finding]:
-    """What is wrong with an application's certificate and key; their paths are absolute."""
-    if application.certificate is None or application.key is None:
-        return
-    missing = [
-        *_file((*place, "certificate"), application.certificate),
-        *_file((*place, "key"), application.key, Privacy.REQUIRED),
-    ]
+def _certificate(where: Location, path: Path, server_names: Sequence[str], now: datetime) -> Iterator[Finding]:
+    """What is wrong with an application's certificate."""
+    missing = [*_file(where, path)]
     yield from missing
-    if any("can be read by others" not in finding.message for finding in missing):
+    if missing:
         return
-    certificate, key = application.certificate.read_bytes(), application.key.read_bytes()
-    for message, hint in certificate_faults(certificate, application.server_names, now):
-        yield Finding((*place, "certificate"), f"{application.certificate}: {message}", hint)
-    for message, hint in key_faults(key, certificate):
-        yield Finding((*place, "key"), f"{application.key}: {message}", hint)
+    certificate = path.read_bytes()
+    for message, hint in certificate_faults(certificate, server_names, now):
+        yield Finding(where, f"{path}: {message}", hint)
     left = is_due(certificate, now)
     if left is not None:
-        message = f"{application.certificate} expires in {left} days"
-        yield Finding((*place, "certificate"), message, "renew it, then run `kbootstrap up`", warning=True)
+        yield Finding(where, f"{path} expires in {left} days", "renew it, then run `kbootstrap up`", warning=True)
+
+
+def _key(where: Location, application: Application) -> Iterator[Finding]:
+    """What is wrong with the private key of an application's certificate."""
+    if application.certificate is None or application.key is None:
+        return
+    yield from _file(where, application.key, Privacy.REQUIRED)
+    if not any((*_file(where, application.key), *_file(where, application.certificate))):
+        for message, hint in key_faults(application.key.read_bytes(), application.certificate.read_bytes()):
+            yield Finding(where, f"{application.key}: {message}", hint)
 
 
 def _logins(inventory: Inventory) -> Iterator[tuple[tuple[str, ...], SshEntry]]:

@@ -79,6 +79,7 @@ class Reading:
     known: Known = field(default_factory=dict)
     objects: list[Object] = field(default_factory=list)
     problems: list[Problem] = field(default_factory=list)
+    empty_files: list[Path] = field(default_factory=list)
 
     def read(self, path: Path) -> Self:
         """Adds a file, or those of a folder."""
@@ -97,6 +98,8 @@ class Reading:
                 self.problems += error.problems
             else:
                 self.take(text, str(file))
+                if not text.strip():
+                    self.empty_files.append(file)
         return self.require_objects(path)
 
     def require_objects(self, path: Path) -> Self:

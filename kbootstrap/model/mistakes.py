@@ -10,8 +10,10 @@ from pydantic_core import ErrorDetails
 
 from kbootstrap.errors import Problem
 from kbootstrap.model import schema
+from kbootstrap.model.daemon_configs import KUBE_PROXY, KUBELET, configurations
 from kbootstrap.model.document import Document, Location, is_secret
 from kbootstrap.model.fields import Refused
+from kbootstrap.model.units import unit_of
 
 _SYNONYMS = {
     "ip": "address",
@@ -41,8 +43,38 @@ _SYNONYMS = {
     "repourl": "repository",
     "chart_ref": "chart",
     "chartname": "chart",
+    "ca_days": "authority_days",
+    "ca_validity": "authority_days",
+    "certsans": "extra_sans",
+    "cert_sans": "extra_sans",
+    "sans": "extra_sans",
+    "args": "extra_args",
+    "flags": "extra_args",
+    "env": "environment",
+    "podsubnet": "pods",
+    "pod_subnet": "pods",
+    "servicesubnet": "services",
+    "service_subnet": "services",
+    "hostname": "ssh_address",
+    "fqdn": "ssh_address",
+    "drain_timeout": "drain_seconds",
+    "serial": "batch",
+    "max_unavailable": "batch",
+    "retention": "keep",
 }
 """What other tools call the same thing."""
+
+_CONFIGS = {"kubelet": KUBELET, "kube_proxy": KUBE_PROXY}
+_ELSEWHERE = {
+    ("etcd", "version"): "it belongs at artifacts.versions.etcd",
+    ("etcd", "datadir"): "mount the disk at /var/lib/etcd: docs/settings.md shows how",
+    ("containerd", "version"): "it belongs at artifacts.versions.containerd",
+    ("flannel", "version"): "it belongs at artifacts.versions.flannel",
+    ("kube_apiserver", "oidc"): "docs/settings.md shows how to configure OIDC",
+    ("kube_scheduler", "config"): "name a file on the hosts in extra_args, as the flag config",
+    ("artifacts", "versions", "kubernetes"): "it belongs at cluster.kubernetes",
+}
+"""Hints for keys that people look for in a section, by their place in lower case without separators."""
 
 _MANY_PLACES = 3
 _SHOWN_CHARACTERS = 60
@@ -87,18 +119,37 @@ def explain(error: ValidationError, document: Document) -> list[Problem]:
     return sorted(dict.fromkeys(problems), key=lambda problem: (problem.line or 0, problem.column or 0))
 
 
-def did_you_mean(word: str, known: Iterable[str]) -> str | None:
+def did_you_mean(word: str, known: Iterable[str], *, likeness: float = 0.6) -> str | None:
     """The known word that was probably meant."""
     choices = list(known)
     if _SYNONYMS.get(word.lower()) in choices:
         return _SYNONYMS[word.lower()]
     folded = {choice.lower().replace("-", "_"): choice for choice in choices}
-    close = get_close_matches(word.lower().replace("-", "_"), list(folded), n=1, cutoff=0.6)
+    close = get_close_matches(word.lower().replace("-", "_"), list(folded), n=1, cutoff=likeness)
     return folded[close[0]] if close else None
 
 
 def _meant(location: Location) -> str | None:
-    return did_you_mean(str(location[-1]), schema.keys_at(location[:-1]))
+    """The key of the same section that was meant. A vague likeness counts less than the same key elsewhere."""
+    key = str(location[-1])
+    is_elsewhere = next(schema.places_of(key), None) is not None
+    return did_you_mean(key, schema.keys_at(location[:-1]), likeness=0.8 if is_elsewhere else 0.6)
+
+
+def _folded(key: object) -> str:
+    return re.sub("[-_]", "", str(key).lower())
+
+
+def _special_hint(location: Location) -> str | None:
+    """Where a setting belongs that is not a key of the inventory at all."""
+    section, key = tuple(map(str, location[:-1])), _folded(location[-1])
+    if len(section) == 1 and section[0] in _CONFIGS:
+        known = {_folded(name): name for name in configurations()[_CONFIGS[section[0]]].children}
+        if key in known:
+            return f"it belongs at {section[0]}.config.{known[key]}"
+    if key == "version" and section[:1] == ("addons",):
+        return "versions belong under artifacts.versions"
+    return _ELSEWHERE.get((*section, key))
 
 
 def _problem(detail: ErrorDetails, document: Document) -> Problem:
@@ -120,18 +171,20 @@ def _words(kind: str, location: Location, detail: ErrorDetails) -> tuple[str, st
     if isinstance(refused, ValueError):
         return str(refused), refused.hint if isinstance(refused, Refused) else None
     shown = "this" if is_secret(location) else _shown(detail["input"])
-    wrong = _wrong_type(kind, detail["input"], shown) or _wrong_value(kind, shown, context, location)
+    wrong = _wrong_type(kind, detail["input"], shown, location) or _wrong_value(kind, shown, context, location)
     return wrong or (detail["msg"], None)
 
 
-def _wrong_type(kind: str, written: object, shown: str) -> tuple[str, str | None] | None:
+def _wrong_type(kind: str, written: object, shown: str, location: Location) -> tuple[str, str | None] | None:
     if kind not in _WANTED:
         return None
     hint = None
     if kind == "tuple_type" and isinstance(written, str):
         hint = f"write [{written}]"
-    elif kind == "string_type" and written is None:
+    elif written is None:
         hint = "leave the key out, or write a value after it"
+    elif kind.startswith(("int_", "float_")) and (unit := unit_of(str(location[-1]))):
+        hint = unit.hint
     return f"expected {_WANTED[kind]}, not {shown}", hint
 
 
@@ -139,7 +192,7 @@ def _wrong_value(kind: str, shown: str, context: dict[str, Any], location: Locat
     if kind in ("literal_error", "enum"):
         choices = re.findall(r"'([^']*)'", context["expected"])
         better = did_you_mean(shown.strip("'"), choices)
-        return f"{shown} is not {_either(choices)}", f"did you mean {better!r}?" if better else None
+        return f"{shown} is not {_either(choices)}", _special_hint(location) or (better and f"did you mean {better!r}?")
     if kind in _BOUNDS:
         words, key = _BOUNDS[kind]
         return f"{shown} must be {words} {context[key]}", None
@@ -147,11 +200,18 @@ def _wrong_value(kind: str, shown: str, context: dict[str, Any], location: Locat
         return f"there must be at least {context['min_length']}", None
     if kind == "string_pattern_mismatch":
         usual = schema.at(location).get("default")
-        return f"{shown} does not match {context['pattern']}", f"such as {usual}" if usual else None
+        if "environment" in location:
+            return f"{shown} is not a variable name", "letters, digits and '_', such as GOGC"
+        return (
+            f"{shown} is not in the expected format",
+            f"such as {usual}" if usual else f"it must match {context['pattern']}",
+        )
     return None
 
 
 def _unknown_key_hint(location: Location) -> str | None:
+    if special := _special_hint(location):
+        return special
     better = _meant(location)
     if better is not None:
         return f"did you mean {better!r}?"

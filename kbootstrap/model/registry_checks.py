@@ -9,7 +9,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.finding import Finding
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.network_checks import taken_ports
-from kbootstrap.model.registries import EVERY, Registry
+from kbootstrap.model.registries import EVERY, Registry, split_login
 
 _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:\d{1,5})?")
 _DOCKER = ("index.docker.io", "registry.hub.docker.com", "hub.docker.com")
@@ -26,16 +26,26 @@ def credentials(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
         elif registry.username is not None and name == EVERY and not registry.mirrors:
             hint = "name the registry that they are for"
             yield Finding(where, "these credentials would be shown to every registry there is", hint)
-        hosts = {urlsplit(mirror).netloc for mirror in registry.mirrors}
+        hosts = registry.mirror_hosts
         if registry.username is not None and len(hosts) > 1:
             hint = "credentials under the mirror's own name go to no other"
             yield Finding(where, f"{', '.join(sorted(hosts))} all get these credentials", hint, warning=True)
 
 
+def inline_logins(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """Passwords belong in files. The first release took them in a mirror's address, so those still work."""
+    for name, registry in cluster.settings.containerd.registries.items():
+        for index, (address, login) in enumerate(map(split_login, registry.mirrors)):
+            if login is not None:
+                hint = f"add an entry {urlsplit(address).netloc} with username and password_file"
+                message = "a login in an address is visible to everyone who reads the inventory"
+                yield Finding((*_WHERE, name, "mirrors", index), message, hint, warning=True)
+
+
 def unused(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
     """No entry is called what containerd never asks for."""
     known = cluster.settings.containerd.registries
-    mirrors = {urlsplit(mirror).netloc for registry in known.values() for mirror in registry.mirrors}
+    mirrors = {host for registry in known.values() for host in registry.mirror_hosts}
     for name, registry in known.items():
         where = (*_WHERE, name)
         host = urlsplit(name if "//" in name else f"//{name}").netloc

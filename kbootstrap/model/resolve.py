@@ -7,7 +7,6 @@ taints add up (a taint with the same key and effect is replaced).
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +24,7 @@ from kbootstrap.model.cluster import (
     Sudo,
     Taint,
 )
+from kbootstrap.model.host_patterns import members
 from kbootstrap.model.inventory import HostDefaults, HostEntry, Inventory, SshEntry
 from kbootstrap.model.passwords import PasswordEntry, SecretSource
 from kbootstrap.model.proxy import Proxy
@@ -34,7 +34,6 @@ ALL = "all"
 """The group that every host is in."""
 
 _SSH = Ssh()
-_WILDCARDS = frozenset("*?[")
 
 
 class JumpLoop(Exception):
@@ -105,13 +104,6 @@ def jumps(host: Host, by_name: Mapping[str, Host], behind: frozenset[str] = froz
 
 def _place(host: Host) -> str:
     return f"{host.ssh.user}@{host.ssh_address or host.address}:{host.ssh.port}"
-
-
-def members(patterns: Iterable[str], names: Iterable[str]) -> set[str]:
-    """Those of `names` that one of the patterns means."""
-    exact = {pattern for pattern in patterns if not _WILDCARDS.intersection(pattern)}
-    globs = [pattern for pattern in patterns if pattern not in exact]
-    return {name for name in names if name in exact or any(fnmatchcase(name, glob) for glob in globs)}
 
 
 def _memberships(inventory: Inventory) -> dict[str, list[HostDefaults]]:

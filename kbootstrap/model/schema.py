@@ -5,6 +5,7 @@ from functools import cache
 from typing import Any
 
 from kbootstrap.model.inventory import Inventory
+from kbootstrap.model.units import WITH_UNIT, unit_of
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
@@ -15,6 +16,10 @@ Schema = dict[str, Any]
 def inventory_schema() -> Schema:
     """The schema of the whole file. Not to be changed by its callers."""
     schema = _without_noise(Inventory.model_json_schema())
+    for section in schema["$defs"].values():
+        for key, inner in section.get("properties", {}).items():
+            if unit_of(key) and inner.get("type") in ("integer", "number"):
+                inner |= {"type": [inner["type"], "string"], "pattern": WITH_UNIT}
     first = ("apiVersion", "cluster", "ssh", "groups", "hosts")
     properties = {key: schema["properties"][key] for key in (*first, *schema["properties"])}
     return {"$schema": DIALECT, "title": "kbootstrap inventory", **schema, "properties": properties}

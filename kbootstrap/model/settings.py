@@ -4,17 +4,19 @@ Each is optional in the inventory. Defaults are for production on hosts with sys
 measured or published figure, its source stands beside it.
 """
 
+import re
 from ipaddress import IPv4Network
 from math import ceil
 from pathlib import Path
-from typing import Annotated, Literal, Self
+from typing import Annotated, Any, Literal, Self
 
-from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator, WithJsonSchema, model_validator
 
 from kbootstrap.model.addons import Addons
 from kbootstrap.model.applications import Application, IngressController
 from kbootstrap.model.backup import Backup
 from kbootstrap.model.charts import Chart, ReleaseName
+from kbootstrap.model.daemon_configs import KUBE_PROXY, KUBELET, typed_as
 from kbootstrap.model.drills import Drills, Power
 from kbootstrap.model.fields import (
     Address,
@@ -24,7 +26,6 @@ from kbootstrap.model.fields import (
     DnsName,
     Duration,
     Environment,
-    FreeForm,
     Interface,
     LabelKey,
     NonEmpty,
@@ -39,20 +40,32 @@ from kbootstrap.model.host import HostPreparation
 from kbootstrap.model.image_registry import ImageRegistry
 from kbootstrap.model.load_balancer import LoadBalancer
 from kbootstrap.model.proxy import Proxy
-from kbootstrap.model.registries import Registry
+from kbootstrap.model.registries import Registry, registry_name, split_login
 from kbootstrap.model.section import Section as Section  # noqa: PLC0414 - engine/playbook.py has it from here
 from kbootstrap.model.tenants import Tenant
 
-Serial = Annotated[int, Field(ge=1)] | Annotated[str, Field(pattern=r"^([1-9]\d?|100)%$")]
+
+def _without_spaces(written: object) -> object:
+    return written.replace(" ", "") if isinstance(written, str) else written
+
+
+def _batch_size(written: object) -> int | str:
+    text = str(written).strip()
+    if re.fullmatch(r"0*[1-9][0-9]{0,8}", text):
+        return int(text)
+    if percentage := re.fullmatch(r"([1-9][0-9]?|100) ?%", text):
+        return f"{percentage[1]}%"
+    raise Refused(f"{text!r} is not a batch size", "a number from 1, or a percentage from 1% to 100%")
+
+
+Serial = Annotated[int | str, PlainValidator(_batch_size)]
 """So many at a time: a number, or a percentage."""
 
 
 def _sizes(written: object) -> object:
     """One size, or several, also written as `1,10%`."""
     parts = listed(written) if isinstance(written, str) else written
-    if not isinstance(parts, list | tuple):
-        return (parts,)
-    return tuple(int(part) if isinstance(part, str) and part.isdecimal() else part for part in parts)
+    return parts if isinstance(parts, list | tuple) else (parts,)
 
 
 Batches = Annotated[
@@ -142,7 +155,7 @@ class Network(Section):
         None,
         description="pod network that the cluster had before: `up` moves the pods of one node after another to yours",
     )
-    node_ports: Annotated[str, Field(pattern=r"^\d+-\d+$")] = Field(
+    node_ports: Annotated[str, Field(pattern=r"^\d+-\d+$"), BeforeValidator(_without_spaces)] = Field(
         "30000-32767", description="ports of Services of type NodePort"
     )
     enforces_policies: bool = Field(
@@ -208,7 +221,7 @@ class Component(Section):
 class Kubelet(Section):
     """kubelet; `config` is merged over the KubeletConfiguration."""
 
-    config: FreeForm = Field({}, description="keys of the KubeletConfiguration")
+    config: Annotated[dict[str, Any], typed_as(KUBELET)] = Field({}, description="keys of the KubeletConfiguration")
     extra_args: Args = Field({}, description="further flags, without dashes")
 
 
@@ -216,13 +229,15 @@ class KubeProxy(Section):
     """kube-proxy; `config` is merged over the KubeProxyConfiguration."""
 
     mode: Literal["nftables", "iptables", "ipvs"] = Field("nftables", description="how Services are forwarded")
-    config: FreeForm = Field({}, description="keys of the KubeProxyConfiguration")
+    config: Annotated[dict[str, Any], typed_as(KUBE_PROXY)] = Field(
+        {}, description="keys of the KubeProxyConfiguration"
+    )
 
 
 class Containerd(Section):
     """containerd."""
 
-    registries: dict[NonEmpty, Registry] = Field(
+    registries: dict[Annotated[NonEmpty, AfterValidator(registry_name)], Registry] = Field(
         {}, description="by registry host, e.g. docker.io; _default: all that have no entry"
     )
     restrict_oom_score_adj: bool = Field(False, description="for hosts that may not lower oom_score_adj")
@@ -240,6 +255,18 @@ Companion = Literal[
     "kube-router",
     "traefik",
     "local-path-provisioner",
+    "metrics-server",
+    "victoria-metrics",
+    "vmagent",
+    "vmalert",
+    "alertmanager",
+    "kube-state-metrics",
+    "victoria-logs",
+    "vlagent",
+    "busybox",
+    "agnhost",
+    "helm",
+    "crane",
 ]
 """What is installed beside Kubernetes, by the catalogue's names."""
 
@@ -363,3 +390,10 @@ class Settings(Tuning):
     """All tunable sections; in an inventory the endpoint stands under `cluster`."""
 
     endpoint: Endpoint = Endpoint()
+
+    @property
+    def has_inline_secrets(self) -> bool:
+        """Whether the inventory's own text holds a password, so that diffs of it must be masked."""
+        mirrors = (address for registry in self.containerd.registries.values() for address in registry.mirrors)
+        has_login = any(split_login(address)[1] for address in (*mirrors, self.artifacts.mirror or ""))
+        return has_login or any(target.inline_secrets for target in self.backup.targets.values())

@@ -2,7 +2,9 @@
 
 from collections.abc import Callable, Collection, Iterator
 
+from kbootstrap.model.addons import settings_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.fields import Refused, host_folder
 from kbootstrap.model.finding import Finding
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.versions import Version
@@ -15,6 +17,7 @@ COMPACTION = "etcd-compaction-interval"
 """The apiserver's flag; by default it compacts every 5 minutes, and with 0 never."""
 LARGEST_QUOTA = 8 * 2**30
 """etcd warns above: snapshots and restarts become slow."""
+_SWITCH = {"true": 1, "yes": 1, "on": 1, "false": 0, "no": 0, "off": 0}
 
 
 def etcd(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
@@ -46,6 +49,32 @@ def certificates(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
     if lifetimes.days > lifetimes.authority_days:
         message = f"certificates cannot outlive their CA ({lifetimes.authority_days} days)"
         yield Finding(("certificates", "days"), message, "make authority_days larger")
+
+
+def sysctls(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """Kernel switches are numbers, except for the one that takes on and off."""
+    for name, value in cluster.settings.host.sysctls.items():
+        if value.lower() in _SWITCH and not name.endswith("printk_devkmsg"):
+            hint = f"write {_SWITCH[value.lower()]}"
+            yield Finding(("host", "sysctls", name), f"the kernel does not understand {value!r}", hint)
+
+
+def backup_secrets(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """Secrets of backup targets belong in files. The first release took them as options, so those still work."""
+    for name, target in cluster.settings.backup.targets.items():
+        for option in target.inline_secrets:
+            where = ("backup", "targets", name, "options", option)
+            hint = f"beside options: secrets: {{{option}: {{file: PATH}}}}"
+            yield Finding(where, "this is a secret, and does not belong in an inventory", hint, warning=True)
+
+
+def metrics_directory(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """The metrics directory is an absolute path. Backups work without one; the add-on monitoring does not."""
+    try:
+        host_folder(cluster.settings.backup.metrics)
+    except Refused as error:
+        is_optional = settings_of(cluster.settings.addons, "monitoring") is None
+        yield Finding(("backup", "metrics"), str(error), error.hint, warning=is_optional)
 
 
 def backups(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:

@@ -2,8 +2,9 @@
 
 import dataclasses
 import json
+import shlex
 from base64 import b64encode
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -27,7 +28,8 @@ def _environment(templates: Path) -> Environment:
         # Reports are HTML, and names in them are escaped; all else is configuration.
         autoescape=select_autoescape(enabled_extensions=("html.j2",), default_for_string=False, default=False),
     )
-    environment.filters["json"] = json.dumps
+    environment.filters["json"] = partial(json.dumps, ensure_ascii=False)  # YAML and TOML refuse surrogate pairs
+    environment.filters["shell"] = lambda value: shlex.quote(str(value))
     environment.filters["base64"] = lambda content: b64encode(content).decode()
     return environment
 

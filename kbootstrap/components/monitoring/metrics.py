@@ -15,7 +15,7 @@ from kbootstrap.components.host.system import CONFIG_FOLDER, STATE_FOLDER
 from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.reporting import CERTIFICATE, KEY, address, gatherers
-from kbootstrap.components.service import CONFINED, NETWORKING, Service, flags, unit_path
+from kbootstrap.components.service import CONFINED, NETWORKING, Service, flags, unit_path, unit_word
 from kbootstrap.components.site import Site
 from kbootstrap.facts.runs import HOST_JOURNAL
 from kbootstrap.model.addons import settings_of
@@ -110,7 +110,7 @@ def _teller(site: Site, target: PurePosixPath) -> Service:
         documentation="https://github.com/prometheus/node_exporter#textfile-collector",
         command=(str(OWN_SCRIPT),),
         limit_nofile=site.cluster.settings.systemd.limit_nofile,
-        after_stop=(f"/bin/rm -f {target}",),
+        after_stop=(f"/bin/rm -f {unit_word(str(target))}",),
         options=NETWORKING,
     )
 

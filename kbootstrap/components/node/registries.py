@@ -12,7 +12,7 @@ from kbootstrap.components.host.packages import has_proxy
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts, Single
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.registries import EVERY, Registry
+from kbootstrap.model.registries import EVERY, Registry, split_login
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render
@@ -157,7 +157,8 @@ def _registry(
 ) -> list[Step]:
     servers = {entry: one for entry, one in known.items() if not one.mirrors}
 
-    def server(address: str, nearest: Mapping[str, Registry]) -> Server:
+    def server(written: str, nearest: Mapping[str, Registry]) -> Server:
+        address, login = split_login(written)  # containerd drops a login in the address
         host = urlsplit(address).netloc
         if first and host == site.cluster.registry_address:
             return replace(_own_server(host), address=address)
@@ -166,7 +167,7 @@ def _registry(
             address=address,
             authority=next((str(_authority(entry)) for entry, one in entries.items() if one.ca_file), None),
             insecure=any(one.insecure for one in entries.values()),
-            authorization=_authorization(entries.values(), site.files),
+            authorization=_authorization(entries.values(), site.files) or (login and _basic(login.encode())),
         )
 
     itself = _SERVERS.get(name, f"{'http' if registry.insecure and name in servers else 'https'}://{name}")
@@ -196,5 +197,9 @@ def _authorization(entries: Iterable[Registry], files: Mapping[Path, bytes]) -> 
     for entry in entries:
         if entry.username is not None and entry.password_file is not None:
             password = files[entry.password_file].rstrip(b"\r\n")
-            return "Basic " + base64.b64encode(entry.username.encode() + b":" + password).decode()
+            return _basic(entry.username.encode() + b":" + password)
     return None
+
+
+def _basic(login: bytes) -> str:
+    return "Basic " + base64.b64encode(login).decode()

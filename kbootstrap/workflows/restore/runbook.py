@@ -89,7 +89,10 @@ def runbook(cluster: Cluster, inventory: Path) -> str:
                     name,
                     target.type,
                     f"{target.path}/{cluster.name}",
-                    tuple(f"{key} {value}" for key, value in sorted(target.options.items())),
+                    tuple(
+                        key if key in target.inline_secrets else f"{key} {value}"
+                        for key, value in sorted(target.options.items())
+                    ),
                     tuple(f"{key} in {source.file}" for key, source in sorted(target.secrets.items())),
                 )
                 for name, target in backup.targets.items()

@@ -59,8 +59,8 @@ def test_nothing_is_said(desk: Desk) -> None:
         ({"recipients": f"[{KEY}]", "targets": '{a: {type: s3, path: b, options: {a: "b\\nc"}}}'}, "must be one line"),
         ({"recipients": f"[{KEY}]", "keep": "{last: 0}"}, "at least 1"),
         ({"recipients": f"[{KEY}]", "schedule": "every 6h"}, "no calendar event"),
-        ({"recipients": f"[{KEY}]", "on_failure": "[send mail]"}, "no unit"),
-        ({"recipients": f"[{KEY}]", "metrics": "folder"}, "no absolute path"),
+        ({"recipients": f"[{KEY}]", "on_failure": "[send mail]"}, "not a systemd unit"),
+        ({"recipients": f"[{KEY}]", "metrics": '"/a\\nb"'}, "must be one line"),
         ({"recipients": f"[{KEY}]", "targets": "{a: {type: s3, path: b, known_hosts: c}}"}, "does not go with type s3"),
         (
             {"recipients": f"[{KEY}]", "targets": "{a: {type: sftp, path: b, known_hosts: c, options: {ssh: ssh}}}"},
@@ -93,12 +93,12 @@ def test_a_single_time_that_has_passed_stops_no_command(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("name", ["secret_access_key", "pass", "key", "client_secret", "sas_url", "key_pem", "token"])
-def test_a_secret_is_no_option_and_is_not_repeated(desk: Desk, name: str) -> None:
+def test_a_secret_as_an_option_is_a_warning_and_is_not_repeated(desk: Desk, name: str) -> None:
     target = f"\n    a:\n      type: s3\n      path: b\n      options:\n        {name}: hunter2"
-    problem = desk.problem(section(recipients=f"[{KEY}]", targets=target))
-    assert "this is a secret" in problem.message
-    assert problem.hint == f"beside options: secrets: {{{name}: {{file: PATH}}}}"
-    assert "hunter2" not in f"{problem.message} {problem.excerpt}"
+    warning = desk.warning(section(recipients=f"[{KEY}]", targets=target))
+    assert "this is a secret" in warning
+    assert f"beside options: secrets: {{{name}: {{file: PATH}}}}" in warning
+    assert "hunter2" not in warning
 
 
 @pytest.mark.parametrize("name", ["access_key_id", "key_file", "token_url", "known_hosts_file", "ask_password", "user"])

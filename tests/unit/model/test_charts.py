@@ -71,6 +71,7 @@ def test_charts_from_elsewhere(desk: Desk, written: str) -> None:
     ],
 )
 def test_what_is_refused(desk: Desk, written: str, message: str, hint: str | None) -> None:
+    folder(desk).rename(desk.folder / "x")
     problem = desk.problem(f"{GOOD}charts: {{web: {{{written}}}}}\n", local=False)
     assert problem.message.startswith(message)
     assert (hint or "") in (problem.hint or "")

@@ -117,7 +117,7 @@ def test_balancing_nobody_is_unwise(desk: Desk) -> None:
             '{protocol: http, server_names: [a.b], node_port: 30080, headers: {X: "$host"}}',
             "cannot be a header's value",
         ),
-        ("{protocol: http, server_names: [a.b], node_port: 30080, body_size: 1 GB}", "body_size"),
+        ("{protocol: http, server_names: [a.b], node_port: 30080, body_size: huge}", "body_size"),
         (
             "{protocol: http, server_names: [a.b], node_port: 30080, acme_solver: nowhere}",
             "'nowhere' is no place to ask",

@@ -61,7 +61,7 @@ WRONG = [
     pytest.param(GOOD.replace(".22", ".21"), (8, 17), "address of w1 already", "", id="duplicate-address"),
     pytest.param(GOOD.replace("198.18.0.22", "'fd00::1'"), (8, 17), "IPv6", "", id="ipv6"),
     pytest.param(GOOD.replace("198.18.0.22", "198.18.0.22/24"), (8, 17), "a range", "198.18.0.22", id="with-size"),
-    pytest.param(GOOD.replace("198.18.0.22", "w2.example"), (8, 17), "no IPv4 address", "", id="name-as-address"),
+    pytest.param(GOOD.replace("198.18.0.22", "w2.example"), (8, 17), "not an IPv4", "ssh_address", id="dns-name"),
     pytest.param(GOOD.replace("198.18.0.22", "127.0.0.1"), (8, 17), "loopback", "", id="loopback"),
     pytest.param(GOOD.replace("198.18.0.22", "224.0.0.1"), (8, 17), "multicast", "", id="multicast"),
     pytest.param(GOOD.replace("[worker]}\n  w2", "[wroker]}\n  w2"), (7, 38), "is not", "'worker'", id="role"),
@@ -123,7 +123,7 @@ WRONG = [
     pytest.param(GOOD + "network: {pods: 10.244.0.0/25}\n", (9, 1), "larger than that of all", "25", id="node-range"),
     pytest.param(GOOD + "network: {pods: 10.244.0.0/22}\n", (9, 17), "4 node ranges", "node_prefix", id="few-ranges"),
     pytest.param(GOOD + "network: {pods: 16.0.0.0/7}\n", (9, 1), "cannot be cut", "/23", id="many-ranges"),
-    pytest.param(GOOD + "network: {node_ports: a-b}\n", (9, 23), "does not match", "", id="ports-text"),
+    pytest.param(GOOD + "network: {node_ports: a-b}\n", (9, 23), "expected format", "30000-32767", id="ports-text"),
     pytest.param(GOOD + "network: {node_ports: 9-5}\n", (9, 23), "no range of ports", "30000", id="ports-order"),
     pytest.param(GOOD + "network: {node_ports: 2380-2400}\n", (9, 23), "the port of etcd", "", id="ports-taken"),
     pytest.param(GOOD.replace("0.21", "5.2") + "network: {hosts: [198.18.0.0/24]}\n", (7, 17), "outside", "", id="o"),
@@ -145,12 +145,12 @@ WRONG = [
     pytest.param(GOOD + "proxy: {http: p, no_proxy: ['http://a']}\n", (9, 29), "neither", "", id="no-domain"),
     pytest.param(GOOD + "proxy: {http_proxy: p}\n", (9, 9), "unknown key", "mean 'http'", id="kubesprays-key"),
     # what other programs read
-    pytest.param(GOOD + "host: {journal_max_use: 5 GB}\n", (9, 25), "does not match", "such as 1G", id="size"),
+    pytest.param(GOOD + "host: {journal_max_use: 5 %}\n", (9, 25), "expected format", "such as 1G", id="size"),
     pytest.param(GOOD + "host: {sysctls: {vm.x=1: 1}}\n", (9, 18), "no kernel setting", "sysctl", id="sysctl"),
     pytest.param(GOOD + "host: {sysctls: {vm.x: yes}}\n", (9, 24), "does not understand", "write 1", id="switch"),
     pytest.param(GOOD + "artifacts: {mirror: a/b}\n", (9, 21), "no address", "file:///PATH", id="release-mirror"),
-    pytest.param(GOOD + "keepalived: {interface: eth0 eth1}\n", (9, 25), "no network interface", "", id="interface"),
-    pytest.param(GOOD.replace("{vip: 198.18.0.100}", "{address: 10.0.0.256}"), (2, 63), "no IPv4", "", id="number"),
+    pytest.param(GOOD + "keepalived: {interface: eth0 eth1}\n", (9, 25), "not a network interface", "", id="interface"),
+    pytest.param(GOOD.replace("{vip: 198.18.0.100}", "{address: 10.0.0.256}"), (2, 63), "not an IPv4", "", id="number"),
     # settings
     pytest.param(GOOD + "etcd: {election_ms: 400}\n", (9, 21), "5 heartbeats", "at least 500", id="election"),
     pytest.param(GOOD + "certificates: {days: 30}\n", (9, 1), "renewed at once", "less than 30", id="renewal"),
@@ -172,13 +172,6 @@ WRONG = [
     ),
     pytest.param(
         GOOD + "containerd: {registries: {r: {mirrors: ['ftp://m']}}}\n", (9, 41), "no address", "https", id="mirror"
-    ),
-    pytest.param(
-        GOOD + "containerd: {registries: {r: {mirrors: ['https://u:hunter2@m']}}}\n",
-        (9, 41),
-        "a login does not belong",
-        "",
-        id="mirror-login",
     ),
 ]  # fmt: skip
 
@@ -238,7 +231,7 @@ def test_a_password_in_the_file_is_not_repeated(desk: Desk) -> None:
         GOOD + "ssh: {password: [hunter2]}\n",
         GOOD + "containerd: {registries: {r: {password: hunter2, foo: 1}}}\n",
         GOOD + "containerd: {registries: {r: {username: u, password_file: {x: hunter2}}}}\n",
-        GOOD + "containerd: {registries: {r: {mirrors: ['https://u:hunter2@m.example']}}}\n",
+        GOOD + "containerd: {registries: {r: {mirrors: ['ftp://u:hunter2@m.example']}}}\n",
         GOOD + "proxy: {http: 'http://u:hunter2@p'}\n",
         GOOD + "proxy: {http: 'socks5://u:hunter2@p'}\n",
         GOOD + "proxy: {http: p, username: u, password: hunter2}\n",

@@ -38,3 +38,10 @@ def test_the_last_run_of_each_drill_counts(tmp_path: Path) -> None:
         'kbootstrap_drill_success{drill="vip-handover"} 1',
     ]
     assert told(tmp_path, None) == []
+
+
+def test_the_metrics_directory_stays_text(tmp_path: Path) -> None:
+    target = PurePosixPath(tmp_path / "a b'\"$(touch run)`touch run`;*" / "host.prom")
+    script = render("monitoring/host-metrics.sh.j2", Own(target, None, PurePosixPath(tmp_path))).decode()
+    shell(f"cd {tmp_path}\nsleep() {{ exit; }}\n{script}")
+    assert [path for path in tmp_path.rglob("*") if path.is_file()] == [Path(target)]

@@ -1,0 +1,60 @@
+"""The patterns by which a group names its hosts: wildcards as in a shell, and ranges as in an Ansible inventory."""
+
+import re
+from collections.abc import Collection, Iterable, Sequence
+from fnmatch import fnmatchcase
+from string import ascii_lowercase
+
+from kbootstrap.model.fields import Refused
+
+MAX_NAMES = 10_000
+"""Names that one pattern may stand for."""
+
+_RANGE = re.compile(r"\[([^\[\]:]*):([^\[\]:]*)(?::([^\[\]]*))?\]")
+_NUMBER = re.compile(r"[0-9]{1,9}")
+_WILDCARDS = frozenset("*?[")
+_HINT = "such as w[1:4], w[01:12], w[a:d] or, with a step, w[1:9:2]; both ends are included"
+
+
+def expand(pattern: str) -> list[str]:
+    """The pattern with its ranges written out: w[1:3] is w1, w2 and w3. Raises Refused."""
+    names, position = [""], 0
+    for match in _RANGE.finditer(pattern):
+        items = _items(match)
+        if len(names) * len(items) > MAX_NAMES:
+            raise Refused(f"{pattern!r} stands for more than {MAX_NAMES} hosts", "use a wildcard, such as w*")
+        width = len(match[1]) if match[1].startswith("0") else 0
+        names = [f"{name}{pattern[position : match.start()]}{item:0>{width}}" for name in names for item in items]
+        position = match.end()
+    return [name + pattern[position:] for name in names]
+
+
+def _items(match: re.Match[str]) -> Sequence[int | str]:
+    first, last, step = match[1] or "0", match[2], match[3] or "1"
+    items: Sequence[int | str] = ()
+    if _NUMBER.fullmatch(step) and int(step):
+        if _NUMBER.fullmatch(first) and _NUMBER.fullmatch(last):
+            items = range(int(first), int(last) + 1, int(step))
+        elif {first, last} <= set(ascii_lowercase):
+            items = ascii_lowercase[ascii_lowercase.index(first) : ascii_lowercase.index(last) + 1 : int(step)]
+    if not items:
+        raise Refused(f"{match[0]} is not a range of hosts", _HINT)
+    return items
+
+
+def host_pattern(pattern: str) -> str:
+    """A pattern whose ranges are valid. Raises Refused."""
+    expand(pattern)
+    return pattern
+
+
+def members(patterns: Iterable[str], names: Collection[str]) -> set[str]:
+    """Those of `names` that one of the patterns matches."""
+    expanded = {one for pattern in patterns for one in expand(pattern)}
+    globs = [one for one in expanded if _WILDCARDS.intersection(one)]
+    return {name for name in names if name in expanded or any(fnmatchcase(name, glob) for glob in globs)}
+
+
+def absent(pattern: str, names: Collection[str]) -> list[str]:
+    """The names in a pattern's ranges that are not among `names`."""
+    return [one for one in expand(pattern) if one not in names and not _WILDCARDS.intersection(one)]

@@ -1,0 +1,195 @@
+"""Inventories as people write them: units, ranges, variables, other tools' keys, and what earlier releases took."""
+
+import base64
+import subprocess
+from operator import attrgetter
+from typing import get_args
+
+import pytest
+
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.components.node.registries import registries
+from kbootstrap.components.service import unit_word
+from kbootstrap.model.host_patterns import expand
+from kbootstrap.model.settings import Companion
+from kbootstrap.steps.file import File
+from tests.golden.sites import site
+from tests.unit.model.test_daemon_settings import written
+from tests.unit.model.worlds import GOOD, HEAD, Desk
+
+FIVE_WORKERS = f"{HEAD}hosts:\n  cp: {{address: 198.18.0.9, roles: [control-plane]}}\n" + "".join(
+    f"  w{number}: {{address: 198.18.0.{number}, roles: [worker]}}\n" for number in range(1, 6)
+)
+
+
+@pytest.mark.parametrize(
+    ("key", "text", "value"),
+    [
+        ("etcd.quota_bytes", "8Gi", 8 * 2**30),
+        ("etcd.quota_bytes", "1.5 GiB", 3 * 2**29),
+        ("etcd.quota_bytes", "8GB", 8 * 10**9),
+        ("etcd.election_ms", "1.5s", 1500),
+        ("etcd.auto_compaction", "2d", "48h"),
+        ("upgrades.drain_seconds", "5m", 300),
+        ("upgrades.drain_seconds", "1h30m", 5400),
+        ("upgrades.batch", "20 %", ("20%",)),
+        ("upgrades.batch", "[1, '2', 10 %]", (1, 2, "10%")),
+        ("keepalived.advert_interval", "250ms", 0.25),
+        ("certificates.days", "2y", 730),
+        ("host.journal_max_use", "5 GB", "5G"),
+        ("backup.bandwidth", "10MiB", "10M"),
+        ("network.node_ports", "30000 - 31000", "30000-31000"),
+        # What the first release accepted, and ran with.
+        ("backup.on_failure", "['notify@%n.service', a.service b.mount]", ("notify@%n.service", "a.service b.mount")),
+        ("host.sysctls", "{kernel.printk_devkmsg: on}", {"kernel.printk_devkmsg": "on"}),
+        ("host.sysctls", '{net.ipv4.tcp_rmem: "1\\t2\\t3", a.b: ""}', {"net.ipv4.tcp_rmem": "1\t2\t3", "a.b": ""}),
+        ("keepalived.interface", "''", ""),
+    ],
+)
+def test_usual_spellings(desk: Desk, key: str, text: str, value: object) -> None:
+    section, name = key.split(".")
+    assert attrgetter(key)(desk.load(f"{GOOD}{section}:\n  {name}: {text}\n").settings) == value
+
+
+@pytest.mark.parametrize(
+    ("text", "message", "hint"),
+    [
+        ("upgrades: {drain_seconds: 5M}", "unknown unit", "5m"),
+        ("upgrades: {drain_seconds: 500ms}", "a whole number", "seconds"),
+        ("upgrades: {drain_seconds: soon}", "a whole number", "30s, 5m"),
+        ("etcd: {quota_bytes: 8h}", "unknown unit", "8Gi"),
+        ("upgrades: {batch: 120%}", "upgrades.batch.0: '120%' is not a batch size", "1% to 100%"),
+        ("upgrades: {batch: 0}", "not a batch size", "from 1"),
+        ("etcd: {environment: {a-b: 1}}", "not a variable name", "GOGC"),
+        ("certificates: {ca_days: 400}", "unknown key", "'authority_days'"),
+        ("kube_apiserver: {certSANs: []}", "unknown key", "'extra_sans'"),
+        ("kubelet: {max_pods: 1}", "unknown key", "kubelet.config.maxPods"),
+        ("etcd: {version: 3.6.1}", "unknown key", "artifacts.versions.etcd"),
+        ("etcd: {dataDir: /mnt}", "unknown key", "/var/lib/etcd"),
+        ("artifacts: {versions: {kubernetes: 1.36.4}}", "is not etcd", "cluster.kubernetes"),
+        ("groups: {a: {hosts: ['w[4:1]']}}", "not a range", "w[1:4]"),
+        ("groups: {a: {hosts: ['w[1:2:0]']}}", "not a range", "step"),
+        ("groups: {a: {hosts: ['w[0:999][0:999]']}}", "more than 10000", "w*"),
+        ("groups: {a: {hosts: ['w[7:9]']}}", "no host", ""),
+        # Text that would not stay text in a configuration file or a path.
+        ('keepalived: {interface: "a\'b"}', "not a network interface", "eth0"),
+        ("keepalived: {interface: 'a#$(b)'}", "not a network interface", "eth0"),
+        ("containerd: {registries: {../../cron.d: {}}}", "not a registry", "docker.io"),
+        ("containerd: {registries: {/etc: {}}}", "not a registry", "docker.io"),
+        ("containerd: {registries: {'[a': {}}}", "not a registry", "docker.io"),
+        ('addons: {local-path: {path: "/a\\nb"}}', "one line", ""),
+        ("backup: {metrics: here}\naddons: {local-path: {}, monitoring: {}}", "absolute path", "/var/lib"),
+    ],
+)
+def test_hints_lead_to_the_right_key_or_spelling(desk: Desk, text: str, message: str, hint: str) -> None:
+    problem = desk.problem(f"{GOOD}{text}\n")
+    assert message in problem.message
+    assert hint in (problem.hint or "")
+
+
+def test_every_component_of_the_catalogue_can_have_another_version(desk: Desk) -> None:
+    cluster = desk.load(f"{GOOD}artifacts: {{versions: {{metrics-server: v0.8.0}}}}\n")
+    release = load_catalogue().release(cluster.kubernetes, cluster.settings.artifacts.versions)
+    assert release.image_reference("metrics-server").endswith(":v0.8.0")
+    assert set(get_args(Companion)) == release.versions.keys() - {"kubernetes"}
+
+
+@pytest.mark.parametrize(
+    ("pattern", "names"),
+    [
+        ("w[08:10]", "w08 w09 w10"),
+        ("w[9:11]", "w9 w10 w11"),
+        ("w[:1]", "w0 w1"),
+        ("w[1:6:2]-x", "w1-x w3-x w5-x"),
+        ("r[a:b]n[1:2]", "ran1 ran2 rbn1 rbn2"),
+        ("w[1-3]", "w[1-3]"),
+    ],
+)
+def test_ranges_are_those_of_ansible(pattern: str, names: str) -> None:
+    assert expand(pattern) == names.split()
+
+
+@pytest.mark.parametrize(("pattern", "names"), [("w[1:4]", "w1 w2 w3 w4"), ("w[14]", "w1 w4"), ("?[4:5]", "w4 w5")])
+def test_a_group_has_every_host_of_a_range(desk: Desk, pattern: str, names: str) -> None:
+    cluster = desk.load(f"{FIVE_WORKERS}groups: {{db: {{hosts: ['{pattern}'], taints: ['db:NoSchedule']}}}}\n")
+    assert [host.name for host in cluster.hosts if host.taints] == names.split()
+    assert desk.notes == []
+
+
+def test_gaps_in_a_range_are_named(desk: Desk) -> None:
+    assert "not in this inventory: w6, w7" in desk.warning(f"{FIVE_WORKERS}groups: {{db: {{hosts: ['w[4:7]']}}}}\n")
+
+
+CHART = "charts: {a: {chart: 'oci://a/b', version: 1.0.0, values: VALUES}}"
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("ssh: {user: '${LOGIN}'}", "ssh.user: the variable LOGIN is not expanded"),
+        ("ssh: {user: $LOGIN}", "{env: NAME}"),
+        ("ssh: {user: '{{ login }}'}", "templates are not expanded"),
+        ("proxy: {http: '${HTTP_PROXY}'}", "proxy.http: the variable HTTP_PROXY"),
+        (CHART.replace("VALUES", "{a: ['x ${KEY:-y}']}"), "charts.a.values.a.0: the variable KEY"),
+        (CHART.replace("VALUES", "{tag: 1.10}"), "1.10 is read as the number 1.1 (if it is text, write '1.10')"),
+        (CHART.replace("VALUES", "{tag: 1.0}"), "1.0 is read as the number 1 "),
+        ("groups: {all: {vars: {version: 2.10}}}", "2.10 is read as the number 2.1"),
+        ("backup: {metrics: none}", "absolute path"),
+    ],
+)
+def test_text_that_misleads_gets_a_warning(desk: Desk, text: str, warning: str) -> None:
+    assert warning in desk.warning(f"{GOOD}{text}\n")
+
+
+def test_what_a_chart_may_mean_literally_gets_none(desk: Desk) -> None:
+    values = "{a: '{{ .Release.Name }}', b: $(POD_NAME), c: $2y$10$ABC, d: '1.10', e: 0.5, f: 1234e567}"
+    desk.load(GOOD + CHART.replace("VALUES", values))
+    assert desk.notes == []
+
+
+def test_a_login_in_a_mirror_is_sent_and_never_shown(desk: Desk) -> None:
+    text = f"{GOOD}containerd: {{registries: {{docker.io: {{mirrors: ['https://me:hunter%402@m.example/v2/a']}}}}}}\n"
+    warning = desk.warning(text)
+    assert "add an entry m.example with username and password_file" in warning
+    assert "hunter" not in warning
+    cluster = desk.load(text)
+    [toml] = [step for step in registries(site(cluster, "w1")) if isinstance(step, File)]
+    assert '[host."https://m.example/v2/a"]' in toml.content.decode()
+    assert b"Basic " + base64.b64encode(b"me:hunter@2") in toml.content
+    assert toml.secret
+    assert cluster.settings.has_inline_secrets
+    assert not desk.load(GOOD).settings.has_inline_secrets
+
+
+def test_flags_stay_one_word_of_one_line(desk: Desk) -> None:
+    cluster = desk.load(GOOD + 'kubelet: {extra_args: {a: "b\\rUser=x\\n$(c) %n"}}\n')
+    assert r'"--a=b\rUser=x\n$$(c) %%n"' in written(cluster, "kubelet", "kubelet.service")
+    assert unit_word("/a b/$c%d", dollar="$") == '"/a b/$c%%d"'
+
+
+REPOSITORY = f"""{GOOD}\
+ssh: {{identity_file: key, sudo_password: {{env: UNSET}}}}
+manifests: {{shop: shop.yaml, private: ~/private.yaml}}
+charts: {{a: {{chart: 'oci://a/b', version: 1.0.0, values_files: [values.yaml, decrypted.yaml]}}}}
+"""
+
+
+def test_without_local_the_repository_is_checked_and_secrets_are_not(desk: Desk) -> None:
+    desk.environ = {"HOME": "/nonexistent"}
+    subprocess.run(["git", "init", "--quiet", desk.folder], check=True)
+    (desk.folder / ".gitignore").write_text("decrypted.yaml\n")
+    (desk.folder / "shop.yaml").write_text("kind: [")
+    shop, values = desk.problems(REPOSITORY, local=False)
+    assert "YAML syntax" in shop.message
+    assert "values.yaml: there is no such file" in values.message
+    (desk.folder / "shop.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+    (desk.folder / "values.yaml").touch()
+    desk.load(REPOSITORY, local=False)
+    assert len(desk.problems(REPOSITORY)) == 4
+
+
+def test_an_empty_file_among_manifests_is_named(desk: Desk) -> None:
+    (desk.folder / "shop").mkdir()
+    (desk.folder / "shop/a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+    (desk.folder / "shop/b.yaml").touch()
+    assert "b.yaml is empty" in desk.warning(f"{GOOD}manifests: {{shop: shop}}\n")
