@@ -1,0 +1,181 @@
+"""etcd is repaired after an alarm or damage, and moves to its own hosts and back while clients read and write."""
+
+import http.client
+import json
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from ipaddress import IPv4Network
+from uuid import uuid4
+
+import pyrage  # type: ignore[import-untyped]
+import pytest
+
+from kbootstrap.lab.lab import Lab
+from kbootstrap.lab.spec import standard
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.probe import InTurn, probing
+from tests.e2e.test_nodes import voters
+
+SUBNET = IPv4Network("198.18.104.0/24")
+STACKED, DEDICATED = ["cp1", "cp2", "cp3"], ["etcd1", "etcd2", "etcd3"]
+QUOTA = 64 * 2**20
+DATA = "/var/lib/etcd"
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+REMOVED = "remove the etcd member"
+
+
+@dataclass(slots=True)
+class Writes(InTurn):
+    """Creates a ConfigMap and reads it back; `written` are the names that were acknowledged."""
+
+    written: set[str] = field(default_factory=set)
+
+    def ask_host(self, host: str) -> str:
+        name = f"probe-{uuid4().hex}"
+        body = json.dumps({"metadata": {"name": name}})
+        for method, path, sent, expected in (
+            ("POST", CONFIG_MAPS, body, 201),
+            ("GET", f"{CONFIG_MAPS}/{name}", None, 200),
+        ):
+            connection = http.client.HTTPSConnection(host, self.port, timeout=self.patience, context=self._context())
+            try:
+                connection.request(method, path, sent, {"Content-Type": "application/json"})
+                response = connection.getresponse()
+                if response.status != expected:
+                    return f"{method}: {response.status} {response.read(300)!r}"
+            finally:
+                connection.close()
+            self.written.add(name)
+        return ""
+
+
+@contextmanager
+def under_probes(bed: Bed) -> Iterator[None]:
+    """No write or read through the VIP fails in the block, and every acknowledged write is there afterwards."""
+    credentials, vip = bed.folder / "admin.pem", str(bed.spec.vip)
+    decode = (
+        'for k in certificate key; do sed -n "s/.*client-$k-data: //p" /etc/kubernetes/admin.conf | base64 -d; done'
+    )
+    credentials.write_text(bed.ssh("cp1", decode) + "\n")
+    ca = bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt")
+    probe = Writes(vip, 6443, ca, interval=0.3, patience=30, credentials=credentials, hosts=(vip,))
+    began = time.monotonic()
+    try:
+        with probing(probe):
+            yield
+    finally:
+        bed.note(probe.summary(began)[:2000])
+    assert probe.failures() == []
+    assert {f"configmap/{name}" for name in probe.written} <= {*bed.kubectl("get configmaps --output=name").split()}
+
+
+def kill_after(bed: Bed, command: Sequence[str], text: str) -> None:
+    """Run a command, and kill it at the first event that contains `text`."""
+    with bed.start(*command, "--json") as process:
+        assert process.stdout
+        lines = []
+        try:
+            for line in process.stdout:
+                if text in line:
+                    return
+                lines.append(line)
+        finally:
+            process.kill()
+    raise AssertionError(f"ended before {text!r}:\n{''.join(lines[-5:])}")
+
+
+def require_members(bed: Bed, hosts: list[str]) -> None:
+    """These hosts are the voters, there is no alarm, and the data from the beginning is there."""
+    assert voters(bed, hosts[0]) == hosts
+    assert bed.ssh(hosts[0], "etcdctl alarm list") == ""
+    assert bed.kubectl("get configmap first --output=jsonpath={.data.kept}") == "yes"
+    bed.require_converged()
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    settings = {
+        "etcd": {"quota_bytes": QUOTA, "extra_args": {"compact-hash-check-time": "5s"}},
+        "backup": {"recipients": [str(pyrage.x25519.Identity.generate().to_public())], "schedule": "daily"},
+    }
+    made = beds(standard(name=f"{PREFIX}etcdmove", subnet=SUBNET, control_planes=3, workers=0), settings)
+    made.run("up").expect()
+    made.kubectl("create configmap first --from-literal=kept=yes")
+    return made
+
+
+def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
+    spec = standard(name=bed.spec.name, subnet=SUBNET, control_planes=3, workers=0, etcd=3)
+    Lab.up(spec)
+    six = replace(bed, spec=spec)
+    six.write({})
+    due = six.plan()
+    assert all({REMOVED, "restart kube-apiserver.service"} <= {*due[name]} for name in STACKED), due
+    assert all("join etcd as a learner" in due[name] for name in DEDICATED), due
+    six.run("up", "--limit", "etcd").expect(5, "also needs cp1, cp2, cp3")
+
+    with under_probes(six):
+        for moment in ("join etcd as a learner", "restart kube-apiserver", "its etcd member is removed"):
+            kill_after(six, ["up"], moment)
+        six.run("up").expect(0, "is ready")
+    require_members(six, DEDICATED)
+    assert set(six.on_all(f"ls {DATA}/removed-*/member", STACKED).values()) == {"snap\nwal"}
+    active = six.on_all("systemctl is-active etcd etcd-backup.timer | sort -u")
+    assert active == {**dict.fromkeys(STACKED, "inactive"), **dict.fromkeys(DEDICATED, "active")}
+
+    bed.write({})
+    bed.run("up").expect(5, "would start a new, empty etcd", "kbootstrap node remove")
+
+    six.write({})
+    remove = ["node", "remove", *DEDICATED, "--yes", "--no-verify"]
+    with under_probes(six):
+        kill_after(six, remove, "its etcd member is removed")
+        six.note(six.run(*remove).expect(0, "etcd moves to cp1, cp2, cp3").timing)
+    require_members(bed, STACKED)
+    assert set(bed.on_all("systemctl is-active etcd-backup.timer").values()) == {"active"}
+    for name in DEDICATED:
+        six.lab.power_off(name)
+
+
+def test_up_raises_the_quota_and_disarms_nospace(bed: Bed) -> None:
+    fill = "head -c 1000000 /dev/urandom | etcdctl --command-timeout=60s put /filler/$n"
+    bed.ssh("cp1", f"for n in $(seq 100); do {fill} || break; done", timeout=300)
+    assert "NOSPACE" in bed.ssh("cp1", "etcdctl alarm list")
+    bed.run("up").expect(5, "quota_bytes")
+    bed.change({"etcd": {"quota_bytes": 4 * QUOTA}})
+    bed.run("up").expect(0, "is ready")
+    require_members(bed, STACKED)
+    assert bed.ssh("cp1", "/opt/kbootstrap/libexec/kube-endpoint show | cut -f2").split() == ["in"] * 3
+
+
+def test_a_diverged_member_is_replaced(bed: Bed) -> None:
+    bed.ssh("cp1", "etcdctl put /canary $(printf 'canary-0%.0s' $(seq 2000)) && sleep 2")
+    database = f"{DATA}/member/snap/db"
+    overwrite = f"printf X | dd of={database} bs=1 seek=$at conv=notrunc status=none"
+    bed.ssh("cp3", f"for at in $(grep -abEo '(canary-0){{2000}}' {database} | cut -d: -f1); do {overwrite}; done")
+    revision = json.loads(bed.ssh("cp1", "etcdctl put /other 1 --write-out=json"))["header"]["revision"]
+    bed.ssh("cp1", f"etcdctl compaction {revision}")
+    wait_until(lambda: "CORRUPT" in bed.ssh("cp1", "etcdctl alarm list"), seconds=120, what="etcd raises its alarm")
+    advice = "kbootstrap node replace cp3 --force"
+    bed.run("up").expect(5, advice)
+    bed.run("node", "replace", "cp1", "--force", "--yes").expect(5, advice)
+    bed.note(bed.run(*advice.split()[1:], "--yes", "--no-verify").expect().timing)
+    require_members(bed, STACKED)
+    assert bed.ssh("cp3", "etcdctl get /canary --consistency=s | grep -c X || :") == "0"
+
+
+def test_a_rolled_back_member_is_replaced(bed: Bed) -> None:
+    bed.ssh(
+        "cp1",
+        f"cd {DATA} && systemctl stop etcd && cp -a member copy && systemctl start etcd && etcdctl put /later 1 &&"
+        " systemctl stop etcd && rm -r member && mv copy member && systemctl start --no-block etcd",
+        timeout=240,
+    )
+    panics = "journalctl --unit=etcd | grep -c 'out of range' || :"
+    wait_until(lambda: bed.ssh("cp1", panics) != "0", seconds=60, what="etcd panics")
+    bed.run("node", "replace", "cp1", "--yes").expect(5, "kbootstrap node replace cp1 --force")
+    bed.note(bed.run("node", "replace", "cp1", "--force", "--yes", "--no-verify").expect().timing)
+    require_members(bed, STACKED)
