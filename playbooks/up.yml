@@ -17,15 +17,28 @@ phases:
     components: [host]
     after_all: [keys]
 
-  - phase: etcd
+  - phase: etcd-failed          # unhealthy members on hosts without the etcd role: they would keep new ones out
+    components: [failed-etcd-member]
+    after_all: []
+    rolling: true
+    around: [etcd-member-removed]
+
+  - phase: etcd                 # new members join one at a time: etcd admits only one learner
     hosts: etcd
     components: [etcd]
     after: [prepare]
+    after_all: [etcd-failed]
     rolling: true
     last: etcd-leader
     around: [apiserver-away]
+    checks: [etcd-serving]
+    gates: [etcd-replicating]
+
+  - phase: etcd-alarms          # once every member runs with the new quota
+    hosts: etcd
+    components: [etcd-alarms]
+    after_all: [etcd]
     checks: [etcd-healthy]
-    gates: [etcd-in-step]
 
   - phase: packages             # before the binaries of nodes: dpkg waits for the disk at every step
     components: [packages]
@@ -45,7 +58,7 @@ phases:
     hosts: control-plane
     components: [admin, kube-apiserver]
     after: [deliver-control-plane, packages] # the check needs curl
-    after_all: [etcd]
+    after_all: [etcd, etcd-alarms]
     rolling: true
     around: [out-of-balancers]
     checks: [apiserver-ready]
@@ -59,6 +72,14 @@ phases:
     around: [out-of-balancers]
     checks: [apiserver-ready]
     gates: [etcd-in-step]
+
+  - phase: etcd-former          # the other members on hosts without the role, once no apiserver uses them
+    components: [former-etcd-member]
+    after_all: [backup, apiservers, token-issuer]
+    rolling: true
+    last: etcd-leader
+    around: [etcd-member-removed]
+    checks: [etcd-in-step]
 
   - phase: endpoint             # nginx, keepalived: the one address of the API
     hosts: node
@@ -191,7 +212,7 @@ phases:
   - phase: ready
     hosts: first-control-plane
     checks: [endpoint-ready, nodes-ready, dns-ready]
-    after_all: [nodes, controllers, cluster, labels, policies, retire, returns, pods, own-network]
+    after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, returns, pods, own-network]
     always: true
 
   - phase: addons               # what the inventory adds to the cluster
