@@ -118,7 +118,7 @@ def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
     six.run("up", "--limit", "etcd").expect(5, "also needs cp1, cp2, cp3")
 
     with under_probes(six):
-        for moment in ("join etcd as a learner", "restart kube-apiserver", "its etcd member is removed"):
+        for moment in ("start etcd.service", "restart kube-apiserver", "its etcd member is removed"):
             kill_after(six, ["up"], moment)
         six.run("up").expect(0, "is ready")
     require_members(six, DEDICATED)

@@ -1,8 +1,8 @@
 """Disarming of etcd's alarms."""
 
 from kbootstrap.components.binaries import LOCAL_BIN
+from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.components.site import Site
-from kbootstrap.facts.etcd import EtcdStatus
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
@@ -14,6 +14,6 @@ def disarmed_alarms(site: Site) -> list[Step]:
 
     Must follow the restart of all members: one that still has the old quota would raise NOSPACE again.
     """
-    status = site.facts.get(EtcdStatus(LOCAL_BIN / "etcdctl"), None)
+    status = site.facts.get(STATUS, None)
     kinds = sorted({alarm.kind for alarm in status.active_alarms}) if status else []
     return [Command(f"disarm etcd's {' and '.join(kinds)} alarm", DISARM, unless="false")] if kinds else []

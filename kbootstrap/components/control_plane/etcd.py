@@ -10,6 +10,7 @@ from kbootstrap.components.host.system import account
 from kbootstrap.components.service import CONFINED, CRITICAL_POD_OOM_SCORE, Service, flags, unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.components.wrapper import wrapper
+from kbootstrap.facts.etcd import EtcdStatus
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
@@ -26,6 +27,7 @@ MEMBER_MARKER = PurePosixPath("/var/lib/kbootstrap/etcd-member")
 """There as soon as this host has been a member: who takes its data away on purpose removes this too."""
 INITIAL_CLUSTER = PurePosixPath("/etc/etcd/initial-cluster.env")
 GUARD = LIBEXEC / "etcd-guard"
+STATUS = EtcdStatus(LOCAL_BIN / "etcdctl")
 
 CLIENT_PORT = 2379
 PEER_PORT = 2380

@@ -4,18 +4,21 @@ With its own host in a list of new members it would begin a cluster of its own b
 anywhere and be run again.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
+from typing import Any
 
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.minor import minor_release
 from kbootstrap.components.site import Site
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Step, write_file
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint, write_file
 from kbootstrap.steps.unit import Unit
 
 UNDER_WAY = f"grep -qs ^ETCD_INITIAL_CLUSTER_STATE=existing {etcd.INITIAL_CLUSTER}"
@@ -71,6 +74,22 @@ def joining(
     )
 
 
+@dataclass(frozen=True, slots=True)
+class Promotion:
+    """Makes the host's member a voter. `is_learner`: it is not known to be one already."""
+
+    script: str
+    is_learner: bool
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return ()
+
+    def diff(self, seen: Facts, touched: Paths) -> Change:
+        # A learner serves no clients. It must not wait behind other new members, which etcd admits only after it.
+        title, digest = "become a voter of etcd", fingerprint("command", self.script)
+        return Change(title, self.script, digest, diff=self.script, revives=self.is_learner)
+
+
 def member(site: Site) -> list[Step]:
     """etcd, as a member of a new cluster or of one that is there.
 
@@ -80,11 +99,12 @@ def member(site: Site) -> list[Step]:
     if site.host.name not in site.joining:
         return steps
     own = joining(site.cluster, site.host, site.joining, site.leaving.healthy)
+    status = site.facts.get(etcd.STATUS, None)
     return [
         *(step for step in steps if not (isinstance(step, Unit) or _is_initial(step))),
         Command("join etcd as a learner", own.shell("etcd/admission"), unless=f"[ -d {etcd.DATA}/member ]"),
         *(step for step in steps if isinstance(step, Unit)),
-        Command("become a voter of etcd", own.shell("etcd/promotion"), unless="false"),
+        Promotion(own.shell("etcd/promotion"), is_learner=status is None or status.learner),
     ]
 
 

@@ -4,11 +4,13 @@ from dataclasses import replace
 
 from kbootstrap.components.control_plane import etcd, joining
 from kbootstrap.components.control_plane.joining import member
+from kbootstrap.facts.fact import Facts
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.unit import Unit
 from tests.golden.sites import TOPOLOGIES, site
 from tests.local_host import shell
+from tests.unit.workflows.etcd import GOOD
 
 FIVE = TOPOLOGIES["five-etcd"]
 
@@ -20,8 +22,23 @@ def test_a_member_of_a_new_cluster_is_what_it_was() -> None:
 
 def test_a_newcomer_is_let_in_before_it_starts_and_votes_when_it_has_caught_up() -> None:
     steps = member(replace(site(FIVE, "cp4"), joining=frozenset({"cp4", "cp5"})))
-    assert [type(step) for step in steps[-3:]] == [Command, Unit, Command]
+    assert [type(step) for step in steps[-3:]] == [Command, Unit, joining.Promotion]
     assert not [step for step in steps if isinstance(step, File) and step.path == etcd.INITIAL_CLUSTER]
+
+
+def test_a_running_learner_does_not_wait_for_members_that_wait_for_it() -> None:
+    new = replace(site(FIVE, "cp4"), joining=frozenset({"cp4", "cp5"}))
+    for learner in (True, False):
+        facts = new.facts.merged(Facts({etcd.STATUS: replace(GOOD, learner=learner)}))
+        change = member(replace(new, facts=facts))[-1].diff(Facts(), frozenset())
+        assert change
+        assert change.revives == learner
+
+
+def test_members_on_hosts_without_the_role_let_new_ones_in() -> None:
+    moved = TOPOLOGIES["external-etcd"]
+    own = joining.joining(moved, moved.host("etcd1"), frozenset({"etcd1", "etcd2", "etcd3"}), frozenset({"cp1"}))
+    assert own.others == (etcd.client_url(moved.host("cp1")),)
 
 
 def test_only_members_that_are_there_let_anybody_in() -> None:
