@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.charts import Chart
 from kbootstrap.model.document import read_text
-from kbootstrap.model.manifests import RELATIVE
+from kbootstrap.model.manifests import RELATIVE, syntax_problems
 from kbootstrap.model.nodes import Malformed, MapNode, ScalarNode, parse_all
 
 _CHART_FILE = "Chart.yaml"
@@ -111,7 +111,7 @@ def _documents(text: str, file: Path) -> list[MapNode]:
     try:
         documents = parse_all(text, str(file))
     except Malformed as error:
-        raise InvalidInput(f"{file} cannot be read", error.problems) from None
+        raise InvalidInput(f"{file} cannot be read", syntax_problems(error, text)) from None
     mappings = [document for document in documents if isinstance(document, MapNode)]
     if len(mappings) != len(documents):
         raise _refusal(file, "it must hold `key: value` lines")

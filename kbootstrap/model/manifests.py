@@ -4,12 +4,12 @@ import json
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.model.document import read_text
+from kbootstrap.model.document import of_syntax, read_text
 from kbootstrap.model.nodes import ListNode, Malformed, MapNode, Mark, Node, Plain, ScalarNode, is_null, parse_all
 
 KUSTOMIZATIONS = ("kustomization.yaml", "kustomization.yml", "Kustomization")
@@ -114,7 +114,7 @@ class Reading:
         try:
             documents = parse_all(text, file, try_json=True)
         except Malformed as error:
-            self.problems += error.problems
+            self.problems += syntax_problems(error, text)
             return self
         for node in _flattened(documents):
             self._add(node, file)
@@ -136,6 +136,12 @@ class Reading:
 
     def _refuse(self, file: str, mark: Mark, message: str, hint: str | None = None) -> None:
         self.problems.append(Problem(message, file, mark.line, mark.column, hint))
+
+
+def syntax_problems(error: Malformed, text: str) -> list[Problem]:
+    """The reader's problems with hints at copy-and-paste damage, but without excerpts: any line may be a secret."""
+    lines = text.split("\n")
+    return [replace(of_syntax(problem, lines), excerpt=None) for problem in error.problems]
 
 
 def rendered_objects(text: str, source: str) -> list[Object]:
@@ -193,13 +199,13 @@ def _identity_faults(node: Node) -> Iterator[_Fault]:
         yield node.mark, "this is not a Kubernetes object", None
         return
     for key, hint in (("apiVersion", "such as apps/v1"), ("kind", "such as Deployment")):
-        yield from _text(node, key, hint)
+        yield from _required(node, key, hint)
     metadata = _entry(node, "metadata")
     if not isinstance(metadata, MapNode):
         yield node.mark, "'metadata' is missing", "its name belongs there"
         return
     if not _has_generated_name(metadata):
-        yield from _text(metadata, "name", "every object has one; quote a number")
+        yield from _required(metadata, "name", "every object has one; quote a number")
     if not is_null(_entry(metadata, "namespace")):
         yield from _text(metadata, "namespace", "quote it")
 
@@ -223,7 +229,7 @@ def _metadata_faults(metadata: Node) -> Iterator[_Fault]:
 
 
 def _has_generated_name(metadata: MapNode) -> bool:
-    return "generateName" in metadata.entries and "name" not in metadata.entries
+    return "generateName" in metadata.entries and _value(_entry(metadata, "name")) in (None, "")
 
 
 def _entry(node: Node, key: str) -> Node:
@@ -231,10 +237,14 @@ def _entry(node: Node, key: str) -> Node:
     return node.entries[key][1] if isinstance(node, MapNode) and key in node.entries else ScalarNode(node.mark, None)
 
 
-def _text(node: MapNode, key: str, hint: str) -> Iterator[_Fault]:
-    if key not in node.entries:
+def _required(node: MapNode, key: str, hint: str) -> Iterator[_Fault]:
+    if _value(_entry(node, key)) in (None, ""):
         yield node.mark, f"{key!r} is missing", hint
-        return
+    else:
+        yield from _text(node, key, hint)
+
+
+def _text(node: MapNode, key: str, hint: str) -> Iterator[_Fault]:
     mark, value = node.entries[key]
     if not isinstance(_value(value), str):
         yield mark, f"{key!r} must be text", hint

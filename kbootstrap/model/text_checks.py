@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator
 
-from kbootstrap.model.document import Location
+from kbootstrap.model.document import Location, is_secret
 from kbootstrap.model.finding import Finding
 from kbootstrap.model.manifests import resolved
 from kbootstrap.model.nodes import Plain
@@ -36,4 +36,8 @@ def text_findings(value: object, where: Location = ()) -> Iterator[Finding]:
 def _lost_digits(where: Location, text: str, number: object) -> Iterator[Finding]:
     """A version such as 1.10, or a commit such as 12345e6, that becomes a number which is spelled differently."""
     if type(number) in (int, float) and re.fullmatch(r"\d+(\.\d+|e\d+)", text) and str(number) != text:
-        yield Finding(where, f"{text} is read as the number {number}", f"if it is text, write '{text}'", warning=True)
+        if is_secret(where):
+            yield Finding(where, "this is read as a number", "if it is text, quote it", warning=True)
+        else:
+            hint = f"if it is text, write '{text}'"
+            yield Finding(where, f"{text} is read as the number {number}", hint, warning=True)

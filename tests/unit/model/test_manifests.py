@@ -78,6 +78,7 @@ def test_all_ways_to_write_the_same(tmp_path: Path, content: bytes) -> None:
     ("text", "message"),
     [
         ("just text", "f.yaml:1:1 this is not a Kubernetes object"),
+        (CONFIG.replace("ConfigMap", "''"), "f.yaml:1:1 'kind' is missing"),
         (CONFIG.replace("{name: a}", ""), "f.yaml:1:1 'metadata' is missing"),
         (CONFIG.replace("name", "generateName"), "f.yaml:3:12 'generateName' would make another object at every run"),
         (CONFIG.replace("a}", "a, labels: {on: true}}"), "f.yaml:3:30 'on' must be text"),
@@ -197,3 +198,9 @@ def test_rendered_charts_are_read_as_helm_sends_them() -> None:
 def test_an_unreadable_chart_is_not_an_empty_one(text: str) -> None:
     with pytest.raises(InvalidInput, match="chart cannot be read"):
         rendered_objects(f"{CONFIG}---\n{text}", "chart")
+
+
+def test_damage_from_copying_is_named_without_showing_the_line() -> None:
+    [problem] = read(CONFIG.replace("apiVersion: ", "apiVersion:\u00a0")).problems
+    assert "no-break space" in (problem.hint or "")
+    assert problem.excerpt is None

@@ -133,6 +133,7 @@ CHART = "charts: {a: {chart: 'oci://a/b', version: 1.0.0, values: VALUES}}"
         (CHART.replace("VALUES", "{a: ['x ${KEY:-y}']}"), "charts.a.values.a.0: the variable KEY"),
         (CHART.replace("VALUES", "{tag: 1.10}"), "1.10 is read as the number 1.1 (if it is text, write '1.10')"),
         (CHART.replace("VALUES", "{tag: 1.0}"), "1.0 is read as the number 1 "),
+        (CHART.replace("VALUES", "{password: 12e4}"), "password: this is read as a number"),
         ("groups: {all: {vars: {version: 2.10}}}", "2.10 is read as the number 2.1"),
         ("backup: {metrics: none}", "absolute path"),
     ],
