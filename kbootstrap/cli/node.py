@@ -146,6 +146,8 @@ class _Screen:
         for name in case.order.names:
             where = addresses.get(name, "no host of the inventory")
             self.say(f"[bold]{escape(name)}[/] ({where}): {'; '.join(_steps(cluster, case, name))}.")
+        for lost in case.lost:
+            self.say(f"[yellow]Warning: {escape(str(lost))}.[/]")
         for name, why in case.left_out.items():
             self.say(f"[yellow]{escape(name)} is left as it is: {escape(why)}[/]")
 

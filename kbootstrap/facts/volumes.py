@@ -18,6 +18,9 @@ class LocalVolume:
     namespace: str
     claim: str
     nodes: frozenset[str]
+    name: str = ""
+    path: str = ""
+    """Where its data are on those nodes; empty for the volume of a CSI driver."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,17 +42,19 @@ class LocalVolumes(Single[tuple[LocalVolume, ...] | None]):
             for one in lists["PersistentVolumeClaimList"]
             if "deletionTimestamp" not in one["metadata"]
         }
-        found = (_volume(one["spec"]) for one in lists["PersistentVolumeList"])
+        found = (_volume(one) for one in lists["PersistentVolumeList"])
         return tuple(volume for volume in found if volume.nodes and (volume.namespace, volume.claim) in staying)
 
 
-def _volume(spec: Mapping[str, Any]) -> LocalVolume:
+def _volume(volume: Mapping[str, Any]) -> LocalVolume:
+    spec = volume["spec"]
     claim = spec.get("claimRef") or {}
     terms = ((spec.get("nodeAffinity") or {}).get("required") or {}).get("nodeSelectorTerms") or ()
     nodes = [frozenset(_hostnames(term)) for term in terms]
     # One term is enough for a node: a volume with a term that names no host is not bound to any.
     bound = frozenset().union(*nodes) if all(nodes) else frozenset()
-    return LocalVolume(claim.get("namespace", ""), claim.get("name", ""), bound)
+    path = (spec.get("hostPath") or spec.get("local") or {}).get("path", "")
+    return LocalVolume(claim.get("namespace", ""), claim.get("name", ""), bound, volume["metadata"]["name"], path)
 
 
 def _hostnames(term: Mapping[str, Any]) -> Iterator[str]:

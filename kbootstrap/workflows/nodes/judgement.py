@@ -9,7 +9,7 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read
 from kbootstrap.facts.pki import ClusterRemains
 from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
-from kbootstrap.facts.volumes import LocalVolumes
+from kbootstrap.facts.volumes import LocalVolume, LocalVolumes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.membership import Condition, Member, Refusal, departures
 from kbootstrap.transport.connection import Connection
@@ -23,6 +23,7 @@ from kbootstrap.workflows.hosts.access import reached
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, members, read_members
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.remaining import remaining, with_stacked_etcd
+from kbootstrap.workflows.nodes.volumes import LostClaim, lost_claims
 from kbootstrap.workflows.status.diagnosis import degraded
 from kbootstrap.workflows.status.status import Status, status_through
 
@@ -88,6 +89,8 @@ class Case:
     """Workers that cannot be read, and why: they are no reason to wait."""
     corrupt: tuple[str, ...] | None = None
     """The hosts whose members must go before etcd's CORRUPT alarm is disarmed; None without such an alarm."""
+    lost: tuple[LostClaim, ...] = ()
+    """The claims whose data were only on hosts that are gone or bare."""
 
     @property
     def sequence(self) -> tuple[str, ...]:
@@ -172,11 +175,12 @@ def judge(
         *in_the_way(cluster, connections, Drains([{name} for name in drained], order.allowed), ignore),
         *_volumes(cluster, _serving(connections, order, alive), drained),
     ]
+    stale = tuple(name for name, facts in seen.items() if cluster.host(name).is_node and not _has_kubelet(facts))
     return Case(
         order=order,
         members=there,
         alive=alive,
-        stale=tuple(name for name, facts in seen.items() if cluster.host(name).is_node and not _has_kubelet(facts)),
+        stale=stale,
         problems=tuple(problems),
         left_out={
             name: str(failure)
@@ -184,6 +188,7 @@ def judge(
             if name not in order.names and cluster.host(name).is_only_worker
         },
         corrupt=corrupt if has_alarm else None,
+        lost=_lost(cluster, connections, order, stale),
     )
 
 
@@ -273,12 +278,28 @@ def _of_etcd(cluster: Cluster, there: tuple[Member, ...], order: Order) -> Itera
         yield Problem(f"etcd: {', '.join(sorted(lost))} has lost its data as well", hint="name it in the same command")
 
 
+def _local_volumes(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[LocalVolume, ...] | None:
+    api = next((connections[host.name] for host in cluster.control_planes if host.name in connections), None)
+    return read(api, (_VOLUMES,))[_VOLUMES] if api else None
+
+
+def _lost(
+    cluster: Cluster, connections: Mapping[str, Connection], order: Order, stale: Collection[str]
+) -> tuple[LostClaim, ...]:
+    """The claims whose data are gone already. They never keep a dead host from being removed or replaced."""
+    gone = order.names if order.gone else stale if order.removes else ()
+    replacements = {} if order.removes else {name: connections[name] for name in stale}
+    if not (gone or replacements):
+        return ()
+    volumes = _local_volumes(cluster, _serving(connections, order, ()))
+    return lost_claims(cluster, volumes or (), gone, replacements)
+
+
 def _volumes(cluster: Cluster, connections: Mapping[str, Connection], drained: Collection[str]) -> Iterator[Problem]:
     """Those that would go with their nodes. A pod that has one waits for it for good."""
     if not drained:
         return
-    api = next((connections[host.name] for host in cluster.control_planes if host.name in connections), None)
-    volumes = read(api, (_VOLUMES,))[_VOLUMES] if api else None
+    volumes = _local_volumes(cluster, connections)
     if volumes is None:
         yield Problem(
             "the API does not say which volumes would go", hint="`kbootstrap status` says what is wrong with it"

@@ -16,6 +16,7 @@ from kbootstrap.workflows.nodes.corruption import writable_case
 from kbootstrap.workflows.nodes.departure import depart
 from kbootstrap.workflows.nodes.forgotten import forget_nodes
 from kbootstrap.workflows.nodes.judgement import Case
+from kbootstrap.workflows.nodes.volumes import recreate_claims
 
 
 def remove(cluster: Cluster, case: Case, emit: Sink) -> Plan:
@@ -44,6 +45,7 @@ def remove(cluster: Cluster, case: Case, emit: Sink) -> Plan:
                 elif any(member.host == name for member in now.members):
                     take_out(cluster, connections, {name}, emit)
         forget_nodes(rest, others, now.forgotten(cluster), emit)
+        recreate_claims(rest, others, now.lost, emit)
         return rest
 
     return converge(rest, Goal(builtin("up"), limit=case.limit(rest)), emit, command=order.command, before=leave)

@@ -15,6 +15,7 @@ from kbootstrap.workflows.nodes.corruption import writable_case
 from kbootstrap.workflows.nodes.departure import depart
 from kbootstrap.workflows.nodes.forgotten import forget_nodes
 from kbootstrap.workflows.nodes.judgement import Case
+from kbootstrap.workflows.nodes.volumes import recreate_claims
 
 
 def replace(cluster: Cluster, case: Case, emit: Sink) -> Plan:
@@ -33,6 +34,7 @@ def replace(cluster: Cluster, case: Case, emit: Sink) -> Plan:
         if any(cluster.host(name).is_etcd for name in order.names):
             take_out(cluster, connections, (), emit)
         forget_nodes(cluster, connections, now.forgotten(cluster), emit)
+        recreate_claims(cluster, serving, now.lost, emit)
         return cluster
 
     return converge(

@@ -8,7 +8,8 @@ from kbootstrap.facts.volumes import LocalVolume, LocalVolumes
 
 def volume(claim: str, *terms: dict[str, Any]) -> dict[str, Any]:
     affinity = {"nodeAffinity": {"required": {"nodeSelectorTerms": list(terms)}}} if terms else {}
-    return {"spec": {"claimRef": {"namespace": "shop", "name": claim}, **affinity}}
+    spec = {"claimRef": {"namespace": "shop", "name": claim}, "hostPath": {"path": f"/srv/{claim}"}, **affinity}
+    return {"metadata": {"name": f"pv-{claim}"}, "spec": spec}
 
 
 def on(*nodes: str, key: str = "kubernetes.io/hostname") -> dict[str, Any]:
@@ -28,15 +29,15 @@ def test_only_those_that_a_claim_keeps_and_no_other_node_has() -> None:
         volume("wider", on("w1"), on("a", key="topology.kubernetes.io/zone")),
         volume("deleted", on("w1")),
         volume("released", on("w1")),
-        {"spec": {}},
+        {"metadata": {"name": "unbound"}, "spec": {}},
     ]
     claims = [claim(name) for name in ("local", "two", "nfs", "zone", "wider")]
     claims.append(claim("deleted", deletionTimestamp="2026-12-24T00:00:00Z"))
     lists = {"PersistentVolumeList": volumes, "PersistentVolumeClaimList": claims}
     said = "".join(json.dumps({"kind": kind, "items": items}) + "\n" for kind, items in lists.items())
     assert LocalVolumes().value(said.encode()) == (
-        LocalVolume("shop", "local", frozenset({"w1"})),
-        LocalVolume("shop", "two", frozenset({"w1", "w2"})),
+        LocalVolume("shop", "local", frozenset({"w1"}), "pv-local", "/srv/local"),
+        LocalVolume("shop", "two", frozenset({"w1", "w2"}), "pv-two", "/srv/two"),
     )
     assert LocalVolumes().value(b"") is None
     assert LocalVolumes().value(said.splitlines()[0].encode()) is None, "only half was told"

@@ -135,6 +135,15 @@ def test_volumes_that_only_the_host_has(order: Order, told: list[str], monkeypat
     assert [problem.message for problem in hosts.judge(order).problems] == told
 
 
+@pytest.mark.parametrize(("gone", "lost"), [(True, ["data-db-0"]), (False, [])])
+def test_the_claims_of_a_host_that_is_gone_are_named(
+    gone: bool, lost: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hosts = Hosts(monkeypatch, world())
+    hosts.volumes = [LocalVolume("shop", "data-db-0", frozenset({"w1"}))]
+    assert [one.volume.claim for one in hosts.judge(Order(("w1",), removes=True, gone=gone)).lost] == lost
+
+
 def test_a_bare_machine_is_not_asked_for_volumes(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world("cp1"))
     hosts.remains["cp1"] = ()

@@ -1,0 +1,95 @@
+"""Claims whose volumes were on the disks of lost hosts."""
+
+import shlex
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.manifests import patiently
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import at_scale, read, scaled
+from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.volumes import LocalVolume
+from kbootstrap.model.addons import chosen
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.converge.phases import phase
+
+DELETION_SECONDS = 120
+"""A claim goes when no pod on a node uses it; a new controller-manager may have to take the lead first."""
+
+
+@dataclass(frozen=True, slots=True)
+class LostClaim:
+    """A claim whose data are gone. That of an add-on is recreated, empty; any other is left to its owner."""
+
+    volume: LocalVolume
+    of_addon: bool
+
+    def __str__(self) -> str:
+        volume = self.volume
+        lost = f"the data of the claim {volume.namespace}/{volume.claim} were on {', '.join(sorted(volume.nodes))}"
+        if self.of_addon:
+            return f"{lost}: its add-on gets a new, empty volume"
+        return (
+            f"{lost}: its pod cannot work until you restore them, or delete the claim"
+            f" (`kubectl -n {volume.namespace} delete pvc {volume.claim} --wait=false`) and then the pod"
+        )
+
+
+def lost_claims(
+    cluster: Cluster, volumes: Sequence[LocalVolume], gone: Collection[str], replacements: Mapping[str, Connection]
+) -> tuple[LostClaim, ...]:
+    """The claims with a volume only on hosts that are `gone`, or whose replacements do not have its data."""
+    return tuple(
+        LostClaim(volume, _is_of_addon(cluster, volume))
+        for volume in volumes
+        if volume.nodes <= {*gone, *replacements}
+        and not any(_has_data(replacements[name], volume) for name in volume.nodes if name in replacements)
+    )
+
+
+def _has_data(host: Connection, volume: LocalVolume) -> bool:
+    """A reinstalled machine may have kept its data disk. A volume that names no path is taken to have survived."""
+    path = shlex.quote(volume.path)
+    is_empty = Guard(f'[ ! -e {path} ] || {{ [ -d {path} ] && files=$(ls -A {path}) && [ -z "$files" ]; }}')
+    return not volume.path or not read(host, (is_empty,))[is_empty]
+
+
+def _is_of_addon(cluster: Cluster, volume: LocalVolume) -> bool:
+    """Whether a StatefulSet of an add-on has created the claim, from its template `data`."""
+    owner, _, ordinal = volume.claim.removeprefix("data-").rpartition("-")
+    return (volume.claim.startswith("data-") and ordinal.isdigit()) and any(
+        one.addon.namespace == volume.namespace and f"statefulsets/{owner}" in one.addon.ready
+        for one in chosen(cluster.settings.addons)
+    )
+
+
+def recreate_claims(
+    cluster: Cluster, connections: Mapping[str, Connection], lost: Sequence[LostClaim], emit: Sink
+) -> None:
+    """Names the lost claims, and deletes those of add-ons: their StatefulSets create them again.
+
+    The nodes must have been deleted, with their pods. Raises CommandFailed.
+    """
+    for one in lost:
+        emit(Note(str(one), level="warning"))
+    own = [one.volume for one in lost if one.of_addon]
+    if not own:
+        return
+    asked = next(host.name for host in cluster.control_planes if host.name in connections)
+    api = connections[asked]
+    script = "\n".join((at_scale(api.scale), *(patiently(command) for volume in own for command in _deletion(volume))))
+    with phase(emit, "lost-volumes", asked):
+        done = api.run_script(script, timeout=len(own) * 2 * DELETION_SECONDS * api.scale)
+        done.require("the add-ons' lost claims cannot be deleted", hint="run the same command again")
+
+
+def _deletion(volume: LocalVolume) -> list[str]:
+    """The pod goes last: it waits for the lost volume, and its successor comes with a new claim."""
+    delete = f"--namespace={volume.namespace} delete --ignore-not-found"
+    return [
+        kubectl(f"{delete} pvc {volume.claim} --timeout={scaled(DELETION_SECONDS)}s", timeout=DELETION_SECONDS),
+        kubectl(f"delete --ignore-not-found pv {shlex.quote(volume.name)} --wait=false"),
+        kubectl(f"{delete} pod {volume.claim.removeprefix('data-')} --wait=false"),
+    ]
