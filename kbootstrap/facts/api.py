@@ -23,6 +23,8 @@ ANSWER_SECONDS = 10
 
 AS_TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 """What `kubectl get` prints, as JSON: a line of `cells` for each object."""
+AS_DISCOVERY = "application/json;as=APIGroupDiscoveryList;g=apidiscovery.k8s.io;v=v2"
+"""All groups with their versions and kinds in one response."""
 
 
 _OWN_GROUPS = frozenset(
@@ -60,13 +62,20 @@ def ask(
 
     Fails when no apiserver answers. A `patient` one asks again, a second later: refusals that pass are printed as
     well. All answers together may take so many `seconds`, scaled; curl's own limit would be for each.
-
-    The client's key is in memory, in a file without a name: curl reads it again for every connection, which a pipe
-    would allow once, and an apiserver may end a connection after any answer (--goaway-chance).
     """
     limit = scaled(seconds)
     again = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}" if patient else ""
     urls = " ".join(f'"$server"{shlex.quote(_compact(query))}' for query in queries)
+    options = f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
+    return with_credentials(f"timeout {limit} {CURL}{again} {options} {urls}", kubeconfig)
+
+
+def with_credentials(command: str, kubeconfig: PurePosixPath = ADMIN_CONF) -> str:
+    """Shell that runs a command with the API's URL in `$server`, and the client's certificate and key in /dev/fd/3.
+
+    The key is in memory, in a file without a name: curl reads it again for every connection, which a pipe would allow
+    once, and an apiserver may end a connection after any response (--goaway-chance).
+    """
     return f"""\
 of() {{ sed -n 's/^ *'"$1"': "\\{{0,1\\}}\\([^"]*\\)"\\{{0,1\\}}$/\\1/p' {kubeconfig}; }}
 server=$(of server) && [ -n "$server" ] || exit 1
@@ -74,8 +83,7 @@ key=$(mktemp /dev/shm/kbootstrap.XXXXXXXX) || exit 1
 {{
   rm "$key"
   {{ of client-certificate-data | base64 -d; of client-key-data | base64 -d; }} >&3
-  timeout {limit} {CURL}{again} --header {shlex.quote(f"Accept: {accept}")} \\
-    --cacert {CA_CERTIFICATE} --cert /dev/fd/3 {urls}
+  {command}
 }} 3<>"$key"
 """
 
@@ -88,12 +96,12 @@ def _compact(query: str) -> str:
 def answers(output: bytes) -> Iterator[Mapping[str, Any]]:
     """Each answer that came whole; refusals are none."""
     for line in output.splitlines(keepends=True):
-        answer = _whole(line.decode(errors="replace"))
+        answer = last_json(line.decode(errors="replace"))
         if isinstance(answer, dict) and answer.get("kind") != "Status":
             yield answer
 
 
-def _whole(line: str) -> object:
+def last_json(line: str) -> object:
     """What a line ends with: before it, curl may have printed a part of an answer that broke off, and asked again."""
     text = line.strip()
     again = _ANSWER.finditer(text, 1) if line.endswith("\n") else ()

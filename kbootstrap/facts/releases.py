@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 from urllib.parse import quote_plus
 
-from kbootstrap.facts.api import answers, ask, is_own, items
+from kbootstrap.facts.api import AS_DISCOVERY, answers, ask, is_own, items
 from kbootstrap.facts.fact import Facts, Single
 from kbootstrap.facts.packed import pack, unpack
 
@@ -16,7 +16,6 @@ CONTENT = "kbootstrap.io/chart-content"
 """The same for what it was made from, and the revision that was: Helm gives labels on to later ones."""
 
 _METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
-_DISCOVERY = "application/json;as=APIGroupDiscoveryList;g=apidiscovery.k8s.io;v=v2"
 
 DEPLOYED, FAILED, UNINSTALLED = "deployed", "failed", "uninstalled"
 _SETTLED = frozenset((DEPLOYED, FAILED, UNINSTALLED))
@@ -144,7 +143,7 @@ class ApiVersions(Single[Sequence[str]]):
 
     @property
     def command(self) -> str:
-        return ask(["/apis"], accept=_DISCOVERY, patient=True)
+        return ask(["/apis"], accept=AS_DISCOVERY, patient=True)
 
     def value(self, output: bytes) -> Sequence[str]:
         found: dict[str, None] = {}

@@ -64,7 +64,7 @@ def test_what_the_inventory_adds_and_takes_out(shared: Bed, shop: str) -> None:
     finally:
         shared.write({})
         planned = shared.plan()
-        shared.run("up").expect()
+        shared.run("up", "--allow-data-loss").expect()
     assert "delete Namespace shop with everything in it" in planned["cp1"][-1]
     assert shared.kubectl(OURS) == before
     shared.require_converged()

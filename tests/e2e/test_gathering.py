@@ -75,7 +75,7 @@ def gathering(shared: Bed) -> Iterator[Bed]:
         shared.ssh("w1", f"systemctl stop port-9999 port-2525; rm -f {HOOK} {HOOK}.said {MAILS} {MAILS}.said")
         shared.ssh("w2", "systemctl reset-failed shop 2>/dev/null || true")
         shared.write({})
-        shared.run("up").expect()
+        shared.run("up", "--allow-data-loss").expect()
 
 
 def test_what_happens_on_a_host_is_told(gathering: Bed) -> None:

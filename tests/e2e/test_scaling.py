@@ -69,7 +69,7 @@ def test_load_brings_pods_and_its_end_takes_them_away(shared: Bed) -> None:
         shared.ssh("w1", "systemctl stop users 2>/dev/null || true")
         shared.kubectl(f"delete --ignore-not-found {MADE}")
         shared.write({})
-        shared.run("up").expect()
+        shared.run("up", "--allow-data-loss").expect()
 
 
 def pods(bed: Bed) -> int:

@@ -35,7 +35,7 @@ def with_traefik(shared: Bed) -> Iterator[Bed]:
         yield shared
     finally:
         shared.write({})
-        shared.run("up").expect()
+        shared.run("up", "--allow-data-loss").expect()
 
 
 @pytest.fixture
@@ -93,4 +93,4 @@ def test_an_upgrade_and_the_way_back_go_unnoticed_through_it(shared: Bed, older:
             require_unnoticed(found, "ingress.traefik")
     finally:
         shared.write({})
-        shared.run("up").expect()
+        shared.run("up", "--allow-data-loss").expect()

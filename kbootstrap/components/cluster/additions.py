@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.cluster.addons import coredns, is_first, rbac
+from kbootstrap.components.cluster.charts import installed
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects, Memory
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.components.cluster.tenants import tenant_objects
@@ -43,20 +44,25 @@ def inventory_objects(site: Site) -> list[Step]:
 
 
 def custom_objects(site: Site) -> list[Step]:
-    """Objects of kinds that a chart may have brought, when charts were due: of add-ons, and of people's manifests.
+    """Objects of kinds that a chart may have brought: of add-ons, and of people's manifests.
 
     Healthy when `kubectl get` finds them.
     """
-    if not is_first(site) or not site.charts:
+    if not is_first(site) or not _has_charts(site):
         return []
     entries = {**_of_addons(site, {}), **site.manifests}
     late = _late(site, entries)
     return [InventoryObjects(entries, late, after_charts=True)] if late else []
 
 
+def _has_charts(site: Site) -> bool:
+    """Whether releases may be installed or repaired in this run."""
+    return bool(site.charts or installed(site))
+
+
 def _late(site: Site, entries: Mapping[str, tuple[Object, ...]]) -> frozenset[ObjectKey]:
     """Objects that wait for charts."""
-    items = (item for objects in entries.values() for item in objects if site.charts)
+    items = (item for objects in entries.values() for item in objects) if _has_charts(site) else ()
     return frozenset(ObjectKey.of(item) for item in items if not is_own(item["apiVersion"]))
 
 

@@ -8,21 +8,33 @@ import base64
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.checks.catalogue import not_running
 from kbootstrap.components.binaries import HELM
 from kbootstrap.components.cluster.addons import is_first
-from kbootstrap.components.cluster.inventory_objects import deletion, difference, losses
+from kbootstrap.components.cluster.changes import (
+    HOLDS_DATA,
+    STATEFUL_SET,
+    deletion,
+    deletion_loss,
+    difference,
+    update_loss,
+)
+from kbootstrap.components.cluster.chart_drift import ReleaseDrift
 from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.lookup import Lookup
+from kbootstrap.components.cluster.manifests import patiently
 from kbootstrap.components.site import Site
 from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.releases import CONTENT, DEPLOYED, OWNER, ReleaseKey, Revision
+from kbootstrap.facts.releases import CONTENT, DEPLOYED, OWNER, ReleaseKey, Revision, known_releases, newest
+from kbootstrap.grouping import grouped
 from kbootstrap.model.chart_files import Archive
-from kbootstrap.model.manifests import Object, ObjectKey
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.model.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
+from kbootstrap.steps.step import Change, Inquiring, Paths, Step, fingerprint, quote
 
 FOLDER = PurePosixPath("/run/kbootstrap/helm")
 """What Helm reads and writes on the host: in memory, and only while it runs, as there may be passwords in it."""
@@ -37,6 +49,18 @@ if [ -n "$({secrets})" ]; then
   echo 'somebody else has installed {release}: `kbootstrap plan` tells more' >&2; exit 1
 fi"""
 
+_NOT_INSTALLED = """\
+installed=$({revisions})
+case $installed in
+  '') ;;
+  '{deployed} {content}.'*[0-9]) exit 0 ;;
+  *) tell '{release} is not upgraded, as the API was down when the plan was made: run `kbootstrap up` again'; exit 0 ;;
+esac"""
+"""Nobody has seen what an upgrade of a release that the plan did not know of would delete."""
+
+POLICY, KEEP = "helm.sh/resource-policy", "keep"
+"""The annotation of an object that Helm does not delete."""
+
 REMOVAL_SECONDS = 300
 """For everything in a release to go."""
 
@@ -44,13 +68,21 @@ Objects = Mapping[ObjectKey, Object]
 
 
 def charts(site: Site) -> list[Step]:
-    """Releases of the inventory's charts, and an end to those that it no longer has.
+    """Releases of the inventory's charts, without drift, and an end to those that it no longer has.
 
     Healthy when `helm list --all-namespaces` has them as deployed.
     """
-    if not is_first(site) or not site.charts:
+    if not is_first(site):
         return []
-    return [*HELM.deliver(site), HELM.use(site), *site.charts]
+    due = {step.key for step in site.charts if isinstance(step, Release | Departure)}
+    drift = [ReleaseDrift(one) for one in installed(site) if one.key not in due]
+    return [*drift, *((*HELM.deliver(site), HELM.use(site), *site.charts) if site.charts else ())]
+
+
+def installed(site: Site) -> list[Revision]:
+    """The deployed revisions of the releases that kbootstrap has installed."""
+    known = newest(known_releases({site.host.name: site.facts})).values()
+    return [one for one in known if one.entry and one.status == DEPLOYED]
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +121,7 @@ class Packed:
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
+class Release(Inquiring):
     """A release that is not what the inventory wants.
 
     `stuck` is the Secret of a revision that was killed. `is_known` says whether the API was asked what is there.
@@ -102,32 +134,73 @@ class Release:
     stuck: Object | None = field(default=None, repr=False)
     is_known: bool = True
 
+    @property
+    def key(self) -> ReleaseKey:
+        return self.packed.key
+
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
+    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(seen, self.key.namespace)
+        self._change(lookup)
+        return lookup.unread
+
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        return self._change(Lookup(seen, self.key.namespace))
+
+    def _change(self, lookup: Lookup) -> Change:
         packed, chart = self.packed, self.packed.chart
-        gone = [key for key in _deleted(self.before) if key not in self.after]
+        dropped = {key: item for key, item in self.before.items() if key not in self.after}
+        staying = {lookup.path(item) for item in self.after.values()} - {None} if dropped else set()
+        # An upgrade heeds the live object's annotation, not that of the release.
+        gone = {
+            key: item
+            for key, item in dropped.items()
+            if lookup.path(item) not in staying and not _is_kept(_live(lookup, item) or item)
+        }
+        lost = [*filter(None, (*(deletion_loss(lookup, item) for item in gone.values()), *self._scalings(lookup)))]
         what = f"upgrade {packed.key} to" if self.newest and self.newest.is_there else f"install {packed.key} from"
         return Change(
-            title="; ".join((f"{what} {chart.name} {chart.version}", *losses(gone))),
-            script="\n".join((_PREPARED, *self._script())),
+            title="; ".join((f"{what} {chart.name} {chart.version}", *lost)),
+            script="\n".join((_PREPARED, *self._script(self._protected(lookup)))),
             fingerprint=fingerprint("release", packed.key, packed.content),
             diff="\n".join((*self._differences(), *map(deletion, gone))) or "its objects stay as they are",
             seconds=packed.seconds,
+            losses=tuple(f"upgrade the release {packed.key}, and so {loss}" for loss in lost),
         )
+
+    def _scalings(self, lookup: Lookup) -> Iterator[str | None]:
+        for key, item in self.after.items():
+            if key[:2] == STATEFUL_SET and key in self.before and (live := _live(lookup, item)):
+                yield update_loss(live, item)
+
+    def _protected(self, lookup: Lookup) -> list[ObjectKey]:
+        """The objects with data that the plan expects to stay, and that Helm would be free to delete.
+
+        A chart that uses `lookup` may render otherwise in the cluster than it did for the plan.
+        """
+        expected = (item for key, item in self.after.items() if key[:2] in HOLDS_DATA and key in self.before)
+        found = (_live(lookup, item) for item in expected if not _is_kept(item))
+        return [ObjectKey.of(live) for live in found if live and not _is_kept(live)]
 
     def _differences(self) -> Iterator[str]:
         for key, item in self.after.items():
             if item != self.before.get(key):
-                yield difference(key, self.before.get(key), item, is_there=key in self.before)
+                yield difference(key, self.before[key], item) if key in self.before else f"create {key}"
 
-    def _script(self) -> Iterator[str]:
+    def _script(self, protected: Sequence[ObjectKey]) -> Iterator[str]:
         packed = self.packed
         namespace = f"--namespace={packed.key.namespace}"
         if not self.is_known:
-            strangers = f"get secrets {namespace} --selector='owner=helm,name={packed.key.name},!{OWNER}' --output=name"
-            yield _NO_STRANGER.format(secrets=kubectl(strangers), release=packed.key)
+            secrets = f"get secrets {namespace} --selector=owner=helm,name={packed.key.name}"
+            yield _NO_STRANGER.format(secrets=kubectl(f"{secrets},'!{OWNER}' --output=name"), release=packed.key)
+            labels = (f"{{.metadata.labels.{name}}}" for name in ("status", CONTENT.replace(".", "\\.")))
+            output = quote(f"--output=jsonpath={{range .items[*]}}{' '.join(labels)}{{end}}")
+            revisions = kubectl(f"{secrets},'status notin (superseded,uninstalled)' {output}")
+            yield _NOT_INSTALLED.format(
+                revisions=revisions, deployed=DEPLOYED, content=packed.content, release=packed.key
+            )
         if self.stuck is not None:
             yield _file("stuck.json", json.dumps(self.stuck).encode())
             yield kubectl(f"replace --filename={FOLDER}/stuck.json >/dev/null")
@@ -140,35 +213,74 @@ class Release:
             f"--timeout={scaled(packed.seconds)}s {'--wait' if packed.wait else ''}",
         )
         command = " ".join((*map(quote, packed.arguments(FOLDER)), *options))
-        yield f"helm upgrade {command} || {{ {not_running(namespace)} >&2; exit 1; }}"
+        yield from _annotate(protected, f"{POLICY}={KEEP}")
+        yield f"failed=0; helm upgrade {command} || {{ failed=1; {not_running(namespace)} >&2 || :; }}"
+        yield from _annotate(protected, f"{POLICY}-")
+        yield "exit $failed"
 
 
 @dataclass(frozen=True, slots=True)
-class Departure:
-    """A release that the inventory no longer has."""
+class Departure(Inquiring):
+    """A release that the inventory no longer has.
+
+    `before` is None if its objects could not be read. `successors` are the releases that the same run installs.
+    """
 
     key: ReleaseKey
-    before: Objects = field(repr=False)
+    before: Objects | None = field(repr=False)
+    successors: tuple[Release, ...] = ()
 
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
+    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(seen, self.key.namespace)
+        self._change(lookup)
+        return lookup.unread
+
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        return self._change(Lookup(seen, self.key.namespace))
+
+    def _change(self, lookup: Lookup) -> Change:
         options = f"--namespace={self.key.namespace} --ignore-not-found --wait --timeout={scaled(REMOVAL_SECONDS)}s"
-        gone = _deleted(self.before)
+        gone = {key: item for key, item in (self.before or {}).items() if not _is_kept(item)}
+        lost = [*filter(None, (deletion_loss(lookup, item) or _orphaning(item) for item in gone.values()))]
+        lost += ["delete its objects, which could not be read"] if self.before is None else []
+        taken = {
+            Lookup(lookup.seen, one.key.namespace).path(item) for one in self.successors for item in one.after.values()
+        }
         return Change(
-            title="; ".join((f"uninstall {self.key}", *losses(gone))),
+            title="; ".join((f"uninstall {self.key}", *lost)),
             script=f"{_PREPARED}\nhelm uninstall {self.key.name} {options}",
             fingerprint=fingerprint("departure", self.key),
             diff="\n".join(map(deletion, gone)),
             seconds=REMOVAL_SECONDS,
+            losses=tuple(f"uninstall the release {self.key}, and so {loss}" for loss in lost),
+            required=any(lookup.path(item) in taken - {None} for item in gone.values()),
         )
 
 
-def _deleted(objects: Objects) -> Sequence[ObjectKey]:
-    """Those that Helm deletes when they are no longer in a release: charts may say of one that it stays."""
-    policies = {key: (item["metadata"].get("annotations") or {}) for key, item in objects.items()}
-    return [key for key, said in policies.items() if said.get("helm.sh/resource-policy") != "keep"]
+def _orphaning(item: Object) -> str | None:
+    """The claims of a StatefulSet outlive its release, but the passwords that the chart has generated do not."""
+    key = ObjectKey.of(item)
+    has_claims = key[:2] == STATEFUL_SET and (item.get("spec") or {}).get("volumeClaimTemplates")
+    return f"delete {key} and the release's Secrets, which the data in its claims may need" if has_claims else None
+
+
+def _live(lookup: Lookup, item: Object) -> Object | None:
+    response = lookup.get(item)
+    return response.body if response.status == HTTPStatus.OK else None
+
+
+def _is_kept(item: Object) -> bool:
+    return (item["metadata"].get("annotations") or {}).get(POLICY) == KEEP
+
+
+def _annotate(keys: Sequence[ObjectKey], annotation: str) -> Iterator[str]:
+    """Shell that sets or removes an annotation of objects that exist."""
+    for namespace, group in grouped(keys, lambda key: key.namespace or DEFAULT_NAMESPACE).items():
+        names = " ".join(quote(f"{key.kind}/{key.name}") for key in group)
+        yield patiently(kubectl(f"--namespace={quote(namespace)} annotate --overwrite {names} {annotation}"))
 
 
 def _file(name: str, content: bytes) -> str:

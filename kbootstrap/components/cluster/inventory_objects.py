@@ -7,21 +7,32 @@ may end anywhere.
 
 import base64
 import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from pathlib import PurePosixPath
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from http import HTTPStatus
 from typing import Any, ClassVar
 
-import yaml
-
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import ManagedObjects, applied, deleted, digest_of, marked, patiently
-from kbootstrap.facts.api import answers, ask, items
+from kbootstrap.components.cluster.changes import (
+    CRD,
+    HOLDS_DATA,
+    NAMESPACE,
+    deletion,
+    deletion_loss,
+    difference,
+    shown,
+    update_loss,
+)
+from kbootstrap.components.cluster.drift import expires, find_drift, immutable_fields
+from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
+from kbootstrap.components.cluster.lookup import Lookup
+from kbootstrap.components.cluster.manifests import ManagedObjects, apply_objects, deleted, digest_of, marked, patiently
+from kbootstrap.facts.api import answers, ask, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, Single, scaled
 from kbootstrap.facts.packed import pack, unpack
+from kbootstrap.grouping import grouped
 from kbootstrap.model.manifests import Object, ObjectKey
-from kbootstrap.steps.file import unified_diff
-from kbootstrap.steps.step import MASKED, Change, Paths, fingerprint, quote
+from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 
 OWNER = "kbootstrap.io/objects-of"
 """Label of an object: the entry of the inventory that it belongs to."""
@@ -36,18 +47,13 @@ DELETION_SECONDS = 300
 ESTABLISHED_SECONDS = 60
 """For the API to serve a new kind; it takes a second."""
 
-_NAMESPACE = ("", "Namespace")
-_DEFINITION = ("apiextensions.k8s.io", "CustomResourceDefinition")
-_FIRST = (_NAMESPACE, _DEFINITION)
+STARTED = "started.jobs"
+"""In place of an entry: the record that a Job was started, which outlives a Job with `ttlSecondsAfterFinished`."""
+
+_FIRST = (NAMESPACE, CRD)
 """What others need: applied before all others, and deleted after them."""
-_WITH_IT = {
-    _NAMESPACE: "everything in it, its volumes too",
-    _DEFINITION: "all objects of its kind",
-    ("", "PersistentVolumeClaim"): "its data",
-}
-"""What goes when such an object goes."""
 _PERMANENT = frozenset(
-    ObjectKey(*_NAMESPACE, "", name) for name in ("default", "kube-node-lease", "kube-public", "kube-system")
+    ObjectKey(*NAMESPACE, "", name) for name in ("default", "kube-node-lease", "kube-public", "kube-system")
 )
 """The namespaces that every cluster has; the API refuses to delete most of them."""
 
@@ -108,7 +114,31 @@ class AppliedObjects(ManagedObjects):
 
 
 @dataclass(frozen=True, slots=True)
-class InventoryObjects:
+class _Update:
+    """An object that is not as wanted. `body` is applied; None if nothing can be, which `diff` then explains."""
+
+    key: ObjectKey
+    entry: str
+    body: Object | None = field(repr=False)
+    diff: str
+    loss: str | None = None
+    is_drift: bool = False
+    record: Memory | None = None
+    """Of a Job that is applied only if the cluster does not have this record, which is written after it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Removal:
+    """An object that the inventory no longer has."""
+
+    key: ObjectKey
+    entry: str
+    item: Object = field(repr=False)
+    loss: str | None = None
+
+
+@dataclass(frozen=True)
+class InventoryObjects(Inquiring):
     """All objects that the inventory adds to the cluster, by their entry.
 
     Those that are `late` wait for charts, which may bring their kinds, and are a step of their own `after_charts`.
@@ -119,108 +149,205 @@ class InventoryObjects:
     after_charts: bool = False
 
     def needs(self) -> Sequence[Fact[Any]]:
-        return (Memories(), self._there())
+        return (Memories(), self._there)
+
+    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(seen)
+        self._updates(lookup)
+        self._removals(lookup)
+        return lookup.unread
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        there, memories = seen[self._there()], seen[Memories()]
-        wanted = {ObjectKey.of(item): marked(item, OWNER, entry) for entry, item in self._items()}
-        before = {ObjectKey.of(item): item for memory in memories.values() for item in memory.objects}
-        due = {
-            key: item
-            for key, item in wanted.items()
-            if there.get(key) != digest_of(item) and (key in self.late) is self.after_charts
+        lookup = Lookup(seen)
+        updates, removals = self._updates(lookup), self._removals(lookup)
+        change = self._change(seen, updates, removals)
+        if change is None or not change.losses:
+            return change
+        safe = [one for one in updates if not one.loss], [one for one in removals if not one.loss]
+        # What is not deleted now stays on record, so that the next plan lists it again.
+        pending = grouped((one for one in removals if one.loss), lambda one: one.entry)
+        records = [Memory(entry, tuple(one.item for one in reversed(ones))) for entry, ones in pending.items()]
+        return replace(change, otherwise=self._change(seen, *safe, records))
+
+    @cached_property
+    def _wanted(self) -> Mapping[ObjectKey, tuple[str, Object]]:
+        """Each object as it was written, with its entry."""
+        return {ObjectKey.of(item): (entry, item) for entry, objects in self.entries.items() for item in objects}
+
+    @cached_property
+    def _marked(self) -> Mapping[ObjectKey, Object]:
+        """The objects that this step applies, as it does."""
+        wanted = self._wanted.items()
+        return {
+            key: marked(item, OWNER, entry) for key, (entry, item) in wanted if (key in self.late) is self.after_charts
         }
-        gone = [key for key in reversed(before) if key not in wanted and key not in _PERMANENT]
-        memory = {one.name: one for one in (Memory(*entry) for entry in self.entries.items())}
-        new = [one for name, one in memory.items() if name not in memories]
-        old = [name for name in memories if name not in memory]
+
+    @cached_property
+    def _there(self) -> AppliedObjects:
+        return AppliedObjects.of(item for _, item in self._wanted.values())
+
+    def _updates(self, lookup: Lookup) -> list[_Update]:
+        before = _recorded(lookup.seen)
+        found = (self._update(lookup, key, before[key][1] if key in before else None) for key in self._marked)
+        return [one for one in found if one]
+
+    def _update(self, lookup: Lookup, key: ObjectKey, before: Object | None) -> _Update | None:
+        (entry, original), item = self._wanted[key], self._marked[key]
+        live = _live(lookup.seen[self._there], key)
+        if live is not None and digest_of(live) == digest_of(item):
+            repair = find_drift(lookup, item, live, FIELD_MANAGER)
+            return _Update(key, entry, repair.body, repair.diff, repair.loss, is_drift=True) if repair else None
+        record = Memory(STARTED, (original,)) if expires(original) else None
+        if record and record.name in lookup.seen[Memories()]:
+            if live is None and not self._has_lost_namespace(lookup, key):
+                return None
+            record = None
+        diff = difference(key, before, original)
+        if live is None:
+            response = lookup.get(item)
+            if response.status != HTTPStatus.OK:
+                return _Update(key, entry, item, f"create {key}", record=record)
+            live, diff = response.body, f"take over {key}"
+        if is_own(item["apiVersion"]) and (fields := immutable_fields(lookup.dry_run(item, FIELD_MANAGER))):
+            return _Update(key, entry, None, _immutable(key, fields))
+        return _Update(key, entry, item, diff, update_loss(live, item), record=record)
+
+    def _has_lost_namespace(self, lookup: Lookup, key: ObjectKey) -> bool:
+        """Whether the object's namespace was deleted and is created again: what a Job did there is gone with it."""
+        namespace = ObjectKey(*NAMESPACE, "", key.namespace)
+        if namespace not in self._wanted or namespace in lookup.seen[self._there]:
+            return False
+        return lookup.get(self._wanted[namespace][1]).status == HTTPStatus.NOT_FOUND
+
+    def _removals(self, lookup: Lookup) -> list[_Removal]:
+        """In the reverse order of their creation. Without those that are kept, or no longer have our label."""
+        gone = [one for one in self._gone(lookup.seen) if not _is_kept(one.item)]
+        # An object of a kind without namespaces is the same one, whatever namespace its manifest names.
+        wanted = {lookup.path(item) for _, item in self._wanted.values()} - {None} if gone else set()
+        return [
+            replace(one, loss=deletion_loss(lookup, one.item))
+            for one in gone
+            if lookup.path(one.item) not in wanted and not _is_released(lookup, one.item)
+        ]
+
+    def _gone(self, seen: Facts) -> list[_Removal]:
+        before = {} if self.after_charts else _recorded(seen)  # the step before has seen to them
+        return [
+            _Removal(key, *before[key]) for key in reversed(before) if key not in self._wanted and key not in _PERMANENT
+        ]
+
+    def _records(self, seen: Facts, pending: Sequence[Memory]) -> tuple[list[Memory], list[str]]:
+        """The records to write before any object is applied, and the names of those to delete at the end."""
         if self.after_charts:
-            gone, new, old = [], [], []  # the step before has seen to them
-        kept = [key for key in gone if KEPT in (before[key]["metadata"].get("annotations") or {})]
-        left = [key for key in gone if key not in kept]
-        if not (due or left or new or old):
+            return [], []
+        jobs = {key: Memory(STARTED, (item,)) for key, (_, item) in self._wanted.items() if expires(item)}
+        there, memories = seen[self._there], seen[Memories()]
+        started = (one for key, one in jobs.items() if key in there and digest_of(there[key]) == self._digest(key))
+        records = {one.name: one for one in (*(Memory(*entry) for entry in self.entries.items()), *pending, *started)}
+        current = {*records, *(one.name for one in jobs.values())}
+        return [one for name, one in records.items() if name not in memories], [*sorted(memories.keys() - current)]
+
+    def _digest(self, key: ObjectKey) -> str:
+        return digest_of(self._marked[key])
+
+    def _change(
+        self, seen: Facts, updates: Sequence[_Update], removals: Sequence[_Removal], pending: Sequence[Memory] = ()
+    ) -> Change | None:
+        new, old = self._records(seen, pending)
+        if not (updates or removals or new or old):
             return None
-        originals = {ObjectKey.of(item): item for _, item in self._items()}
+        kept = [one.key for one in self._gone(seen) if _is_kept(one.item)]
+        left = [one.key for one in removals]
+        originals = (shown(item) for _, item in self._wanted.values())
+        drifted = (one.diff for one in updates if one.is_drift)
         return Change(
-            title=_title({item["metadata"]["labels"][OWNER] for item in due.values()}, left, kept),
-            script="\n".join(self._script([one.secret() for one in new], due, left, old)),
-            fingerprint=fingerprint("inventory-objects", *map(_shown, originals.values()), *sorted(left)),
-            diff="\n".join(
-                (
-                    *(difference(key, before.get(key), originals[key], is_there=key in there) for key in due),
-                    *map(deletion, left),
-                    *map(_keeping, kept),
-                )
-            ),
+            title=_title(updates, removals, kept),
+            script="\n".join(_script(new, updates, left, old)),
+            fingerprint=fingerprint("inventory-objects", *originals, *sorted(left), *drifted),
+            diff="\n".join((*(one.diff for one in updates), *map(deletion, left), *map(_keeping, kept))),
+            losses=tuple(filter(None, (*(one.loss for one in updates), *(one.loss for one in removals)))),
         )
 
-    def _items(self) -> Iterator[tuple[str, Object]]:
-        return ((entry, item) for entry, objects in self.entries.items() for item in objects)
 
-    def _there(self) -> AppliedObjects:
-        return AppliedObjects.of(item for _, item in self._items())
-
-    def _script(
-        self, memories: Sequence[Object], due: Mapping[ObjectKey, Object], left: Sequence[ObjectKey], old: Sequence[str]
-    ) -> Iterator[str]:
-        """What was given up goes first, as others may need its port; but what takes others along goes last."""
-        yield from (deleted(key, OWNER, DELETION_SECONDS) for key in left if key[:2] not in _FIRST)
-        first = [item for key, item in due.items() if key[:2] in _FIRST]
-        yield from _apply((*memories, *first))
-        kinds = [f"crd/{key.name}" for key in due if key[:2] == _DEFINITION]
-        if kinds:
-            limit = f"--timeout={scaled(ESTABLISHED_SECONDS)}s"
-            yield patiently(kubectl(f"wait --for=condition=Established {' '.join(map(quote, kinds))} {limit}"))
-        yield from _apply(tuple(item for key, item in due.items() if key[:2] not in _FIRST))
-        yield from (deleted(key, OWNER, DELETION_SECONDS) for key in left if key[:2] in _FIRST)
-        if old:
-            names = " ".join(map(quote, old))
-            yield kubectl(f"--namespace={MEMORY_NAMESPACE} delete secret {names} --ignore-not-found >/dev/null")
+def _recorded(seen: Facts) -> dict[ObjectKey, tuple[str, Object]]:
+    """Each object that was applied, with its entry."""
+    records = (one for one in seen[Memories()].values() if one.entry != STARTED)
+    return {ObjectKey.of(item): (one.entry, item) for one in records for item in one.objects}
 
 
-def _apply(objects: Sequence[Object]) -> Iterator[str]:
-    """Shell that applies objects, in this order."""
-    if objects:
-        encoded = base64.encodebytes("\n".join(map(json.dumps, objects)).encode()).decode()
-        yield f"objects() {{ base64 -d <<'END_OF_OBJECTS'\n{encoded}END_OF_OBJECTS\n}}"
-        yield patiently(f"objects | {applied('-')}")
+def _live(there: Mapping[ObjectKey, Object], key: ObjectKey) -> Object | None:
+    """The live object. The API ignores the namespace that a manifest names for a kind without namespaces."""
+    found = there.get(key) or there.get(key._replace(namespace=""))
+    return found if key in there or (found and "namespace" not in found["metadata"]) else None
 
 
-def _title(entries: Iterable[str], left: Sequence[ObjectKey], kept: Sequence[ObjectKey]) -> str:
+def _is_kept(item: Object) -> bool:
+    return KEPT in (item["metadata"].get("annotations") or {})
+
+
+def _is_released(lookup: Lookup, item: Object) -> bool:
+    """Whether somebody has removed our label from the live object, to keep it."""
+    response = lookup.get(item)
+    return response.status == HTTPStatus.OK and OWNER not in (response.body["metadata"].get("labels") or {})
+
+
+def _immutable(key: ObjectKey, fields: Sequence[str]) -> str:
+    problem = f"{key} cannot be updated, as {', '.join(fields)} cannot change"
+    if key[:2] in HOLDS_DATA:
+        return f"{problem}: undo the edit, or give it a new name"
+    namespace = f" -n {quote(key.namespace)}" if key.namespace else ""
+    return f"{problem}: run `kubectl{namespace} delete {key.kind.lower()} {quote(key.name)}`, and `up` recreates it"
+
+
+def _script(
+    records: Sequence[Memory], updates: Sequence[_Update], left: Sequence[ObjectKey], old: Sequence[str]
+) -> Iterator[str]:
+    """What was given up goes first, as others may need its port; but what holds data or is needed goes last."""
+    yield from (deleted(key, OWNER, DELETION_SECONDS) for key in left if key[:2] not in HOLDS_DATA)
+    due = {one.key: one.body for one in updates if one.body and not one.record}
+    yield from apply_objects([*(one.secret() for one in records), *(due[key] for key in due if key[:2] in _FIRST)])
+    kinds = [f"crd/{key.name}" for key in due if key[:2] == CRD]
+    if kinds:
+        limit = f"--timeout={scaled(ESTABLISHED_SECONDS)}s"
+        yield patiently(kubectl(f"wait --for=condition=Established {' '.join(map(quote, kinds))} {limit}"))
+    yield from apply_objects([item for key, item in due.items() if key[:2] not in _FIRST])
+    for one in updates:
+        if one.body and one.record:
+            yield from _once(one.body, one.record)
+        elif one.body is None and one.is_drift:
+            yield f"tell {quote(one.diff)}"
+    if failures := [one.diff for one in updates if one.body is None and not one.is_drift]:
+        yield f"printf '%s\\n' {' '.join(map(quote, failures))} >&2; exit 1"
+    # A claim before its volume, which waits for it.
+    last = sorted((key for key in left if key[:2] in HOLDS_DATA), key=lambda key: key.kind != "PersistentVolumeClaim")
+    yield from (deleted(key, OWNER, DELETION_SECONDS) for key in last)
+    if old:
+        names = " ".join(map(quote, old))
+        yield kubectl(f"--namespace={MEMORY_NAMESPACE} delete secret {names} --ignore-not-found >/dev/null")
+
+
+def _once(job: Object, record: Memory) -> Iterator[str]:
+    """Shell that starts a Job unless it is on record. It looks itself: the API may have been down for the plan."""
+    find = kubectl(f"--namespace={MEMORY_NAMESPACE} get secret {record.name} --ignore-not-found --output=name")
+    yield f'started=$({find})\nif [ -z "$started" ]; then'
+    yield from apply_objects([job])
+    yield from apply_objects([record.secret()])
+    yield "fi"
+
+
+def _title(updates: Sequence[_Update], removals: Sequence[_Removal], kept: Sequence[ObjectKey]) -> str:
     """What a plan says in any case: what is applied, what is lost for good, and what is not."""
-    names = ", ".join(sorted(entries))
-    lost = losses(left)
-    others = "delete what the inventory no longer has" if len(left) > len(lost) else ""
-    said = [f"apply {names}" if names else "", others, *lost, *(_keeping(key) for key in kept if key[:2] in _WITH_IT)]
-    return "; ".join(filter(None, said)) or "remember which objects are the inventory's"
-
-
-def losses(left: Iterable[ObjectKey]) -> list[str]:
-    """What is said of objects that take others along when they are deleted."""
-    return [deletion(key) for key in left if key[:2] in _WITH_IT]
-
-
-def deletion(key: ObjectKey) -> str:
-    """What a plan says of an object that goes."""
-    along = _WITH_IT.get(key[:2])
-    return f"delete {key}{f' with {along}' if along else ''}"
+    applied = ", ".join(sorted({one.entry for one in updates if not one.is_drift}))
+    drifted = ", ".join(sorted({one.entry for one in updates if one.is_drift}))
+    parts = [
+        f"apply {applied}" if applied else "",
+        f"repair the drift of {drifted}" if drifted else "",
+        "delete what the inventory no longer has" if not all(one.loss for one in removals) else "",
+        *(one.loss for one in removals),
+        *(_keeping(key) for key in kept if key[:2] in HOLDS_DATA),
+    ]
+    return "; ".join(filter(None, parts)) or "remember which objects are the inventory's"
 
 
 def _keeping(key: ObjectKey) -> str:
-    return f"leave {key}{' with everything in it' if key[:2] == _NAMESPACE else ''} as it is"
-
-
-def difference(key: ObjectKey, before: Object | None, now: Object, *, is_there: bool) -> str:
-    """What a plan says of an object that comes or changes."""
-    if not is_there:
-        return f"create {key}"
-    changed = unified_diff(_shown(before).encode(), _shown(now).encode(), PurePosixPath(key.name)) if before else ""
-    return f"change {key}\n{changed}".rstrip()
-
-
-def _shown(item: Object) -> str:
-    """An object as YAML; of a Secret nothing that may be secret, which an annotation of kubectl repeats."""
-    if item["kind"] == "Secret":
-        metadata = {**item["metadata"], "annotations": MASKED}
-        item = {**item, "metadata": metadata, "data": MASKED, "stringData": MASKED}
-    return yaml.safe_dump(dict(item), sort_keys=False)
+    return f"leave {key}{' with everything in it' if key[:2] == NAMESPACE else ''} as it is"

@@ -1,7 +1,8 @@
 """Objects in the cluster: applied by the server, known again by a digest in an annotation."""
 
+import base64
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import Any, ClassVar, NamedTuple, Self
@@ -9,14 +10,16 @@ from urllib.parse import quote_plus
 
 import yaml
 
+from kbootstrap.components.cluster.drift import Repair, find_drift, reports
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
+from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.facts.api import answers, ask, collection, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, scaled
 from kbootstrap.facts.paths import PathState
 from kbootstrap.model.manifests import Object, ObjectKey
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Change, Paths, fingerprint, quote
+from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 
 FOLDER = PurePosixPath("/etc/kubernetes/addons")
 DIGEST = "kbootstrap.io/digest"
@@ -72,8 +75,8 @@ class ObjectKind(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class ManagedObjects(Fact[Mapping[ObjectKey, str]]):
-    """The digests of the objects of some kinds that have our label; none where no apiserver answers (a new cluster)."""
+class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
+    """The live objects of some kinds that have our label; none where no apiserver answers (a new cluster)."""
 
     waits = True
     selector: ClassVar[str] = OURS
@@ -97,25 +100,25 @@ class ManagedObjects(Fact[Mapping[ObjectKey, str]]):
         """Shell that prints those of somebody else's kind, as a line of JSON; kubectl finds out their path."""
         group, _, version = kind.api_version.rpartition("/")
         name = quote(f"{kind.kind}.{version}.{group}")
-        listed = kubectl(f"get {name} --all-namespaces --selector={cls.selector} --output=json")
+        listed = kubectl(f"get {name} --all-namespaces --selector={cls.selector} --show-managed-fields --output=json")
         return f"{listed} | tr -d '\\n'; echo"
 
     @classmethod
-    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Mapping[ObjectKey, str]]:
-        digests: dict[ObjectKey, str] = {}
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Mapping[ObjectKey, Object]]:
+        found: dict[ObjectKey, Object] = {}
         for answer in answers(output):
             kind = {"apiVersion": answer["apiVersion"], "kind": answer["kind"].removesuffix("List")}
-            digests |= {ObjectKey.of({**kind, **item}): digest_of(item) for item in items(answer)}
-        return dict.fromkeys(facts, digests)
+            found |= {ObjectKey.of(item): item for item in ({**kind, **one} for one in items(answer))}
+        return dict.fromkeys(facts, found)
 
 
 @dataclass(frozen=True, slots=True)
-class Manifests:
+class Manifests(Inquiring):
     """Objects that must be in the cluster, kept in a file on the host as well.
 
-    An object is applied when it is missing or its digest is not the wanted one. Server-side: what others add to an
-    object (replicas by an autoscaler, say, when we name none) stays theirs. What the file has from an earlier run, and
-    is no longer wanted, is deleted, unless somebody has taken our label off.
+    An object is applied when it is missing, its digest is not the wanted one, or it has drifted. Server-side: what
+    others add to an object stays theirs. What the file has from an earlier run, and is no longer wanted, is deleted,
+    unless somebody has taken our label off.
     """
 
     name: str
@@ -133,29 +136,48 @@ class Manifests:
     def needs(self) -> Sequence[Fact[Any]]:
         return (ManagedObjects.of(self.objects), *self.file.needs())
 
+    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(seen)
+        self._compare(lookup)
+        return lookup.unread
+
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         there = seen[ManagedObjects.of(self.objects)]
-        due = [item for item in self.objects if there.get(ObjectKey.of(item)) != digest_of(item)]
+        due, repairs = self._compare(Lookup(seen))
         written = self.file.diff(seen, touched)
-        if not due and written is None:
+        if not (due or repairs or written):
             return None
         wanted = {ObjectKey.of(item) for item in self.objects}
         left = [key for key in _kept(seen[PathState(self.file.path)].content) if key not in wanted]
-        apply = patiently(applied(self.file.path))
+        apply = apply_objects([*due, *(one.body for one in repairs if one.body)])
+        drifted = (one.diff for one in repairs)
         return Change(
-            title=f"apply {self.name}",
+            title=f"apply {self.name}" if due or written else f"repair the drift of {self.name}",
             # The file goes last of what is left: it tells a run after one that died.
-            script="\n".join([*map(deleted, left), *([written.script] if written else []), *([apply] if due else [])]),
-            fingerprint=fingerprint("manifests", self.name, *(digest_of(item) for item in self.objects)),
+            script="\n".join([*map(deleted, left), *([written.script] if written else []), *apply, *reports(repairs)]),
+            fingerprint=fingerprint("manifests", self.name, *map(digest_of, self.objects), *drifted),
             diff="\n".join(
                 [
                     *(f"{'change' if ObjectKey.of(item) in there else 'create'} {ObjectKey.of(item)}" for item in due),
+                    *(one.diff for one in repairs),
                     *(f"delete {key}" for key in left),
                     *([written.diff] if written else []),
                 ]
             ),
             paths=written.paths if written else frozenset(),
         )
+
+    def _compare(self, lookup: Lookup) -> tuple[list[Object], list[Repair]]:
+        """The objects that are missing or outdated, and the repairs of those that have drifted."""
+        there = lookup.seen[ManagedObjects.of(self.objects)]
+        due, repairs = [], []
+        for item in self.objects:
+            live = there.get(ObjectKey.of(item))
+            if live is None or digest_of(live) != digest_of(item):
+                due.append(item)
+            elif repair := find_drift(lookup, item, live, FIELD_MANAGER):
+                repairs.append(repair)
+        return due, repairs
 
     @property
     def file(self) -> File:
@@ -176,11 +198,19 @@ def patiently(command: str) -> str:
     return _PATIENTLY.format(apply=command, passing=_PASSING, tries=scaled(TRIES))
 
 
-def applied(file: PurePosixPath | str) -> str:
+def apply_objects(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[str]:
+    """Shell that applies objects, in this order."""
+    if objects:
+        encoded = base64.encodebytes("\n".join(map(json.dumps, objects)).encode()).decode()
+        yield f"objects() {{ base64 -d <<'END_OF_OBJECTS'\n{encoded}END_OF_OBJECTS\n}}"
+        yield patiently(f"objects | {applied('-', manager)}")
+
+
+def applied(file: PurePosixPath | str, manager: str = FIELD_MANAGER) -> str:
     """Shell that applies the objects in a file, or in what is piped in (`-`)."""
     # A server-side apply refuses unknown fields by itself. kubectl's own look at them would make a new apiserver write
     # down the schema of all its groups first, which takes an emulated one minutes.
-    options = f"--server-side --force-conflicts --validate=ignore --field-manager={FIELD_MANAGER}"
+    options = f"--server-side --force-conflicts --validate=ignore --field-manager={manager}"
     return kubectl(f"apply {options} --filename={file}", timeout=APPLY_SECONDS)
 
 
@@ -204,4 +234,4 @@ def marked(item: Object, label: str = MANAGED_BY, value: str = FIELD_MANAGER) ->
 
 def digest_of(item: Object) -> str:
     """Empty where somebody has taken it off."""
-    return str(item["metadata"].get("annotations", {}).get(DIGEST, ""))
+    return str((item["metadata"].get("annotations") or {}).get(DIGEST, ""))

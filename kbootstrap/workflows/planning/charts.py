@@ -1,6 +1,5 @@
 """What is due with the inventory's charts, and what it would change in the cluster."""
 
-import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -23,11 +22,11 @@ from kbootstrap.facts.releases import (
     newest,
 )
 from kbootstrap.model.addons import chosen
-from kbootstrap.model.chart_files import Archive, read_archive, values_text
+from kbootstrap.model.chart_files import Archive, inline_values_text, read_archive, values_text
 from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.images import ImageName, images_in
-from kbootstrap.model.manifests import ObjectKey, Reading
+from kbootstrap.model.manifests import ObjectKey, rendered_objects
 from kbootstrap.private import private_folder
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
@@ -63,9 +62,13 @@ class Planning:
         wanted = {ReleaseKey(chart.namespace, name): chart for name, chart in charts.items()}
         releases: list[Release] = []
         problems: list[Problem] = []
-        for key, chart in wanted.items():
+        left: dict[ReleaseKey, Objects | None] = {}
+        for key in (*wanted, *(key for key, one in self._newest.items() if one.entry and key not in wanted)):
             try:
-                releases += self._due(key, chart)
+                if key in wanted:
+                    releases += self._due(key, wanted[key])
+                else:
+                    left[key] = self._objects(self._newest[key]) if self.connection else None
             except InvalidInput as error:
                 problems += error.problems
             except CommandFailed as error:
@@ -73,8 +76,7 @@ class Planning:
                 problems.append(Problem(f"{section}.{key.name}: {error.message}", hint=error.hint))
         if problems:
             raise InvalidInput("the inventory's charts cannot be installed; nothing was done", problems)
-        left = (key for key, one in self._newest.items() if one.entry and key not in wanted)
-        return (*(Departure(key, self._before(key)) for key in left), *releases)
+        return (*(Departure(key, before, tuple(releases)) for key, before in left.items()), *releases)
 
     def images(self) -> Iterator[ImageName]:
         """Those of all charts, also of what Helm runs before and after an installation.
@@ -83,7 +85,7 @@ class Planning:
         """
         for name, chart in {**self.of_addons, **self.cluster.settings.charts}.items():
             packed = self._packed(ReleaseKey(chart.namespace, name), chart)
-            yield from images_in(objects(self._made(packed, crds=False, hooks=True)).values())
+            yield from images_in(rendered_objects(self._made(packed, crds=False, hooks=True), _source(packed.key)))
 
     def _due(self, key: ReleaseKey, chart: Chart) -> Iterator[Release]:
         """Raises InvalidInput, CommandFailed."""
@@ -105,7 +107,7 @@ class Planning:
         """Raises InvalidInput, CommandFailed."""
         values = [values_text(file).encode() for file in chart.values_files]
         if chart.values:
-            values.append(json.dumps(chart.values).encode())
+            values.append(inline_values_text(chart.values).encode())
         return Packed(key, self._archive(chart), tuple(values), chart.wait, chart.timeout_seconds)
 
     def _archive(self, chart: Chart) -> Archive:
@@ -118,23 +120,26 @@ class Planning:
             return read_archive(self.helm.package(chart.path, folder))
 
     def _release(self, packed: Packed, there: Revision | None) -> Release:
-        """Raises CommandFailed."""
+        """Raises InvalidInput, CommandFailed."""
+        is_upgrade = there is not None and there.is_there
         stuck = self._stored.get(there, {}) if there and there.is_stuck else {}
         return Release(
             packed,
             there,
             before=self._before(packed.key),
-            after=objects(self._made(packed, crds=there is None or not there.is_there)),
+            after=objects(self._made(packed, crds=not is_upgrade, is_upgrade=is_upgrade), _source(packed.key)),
             stuck=as_failed(stuck) if content_of(stuck) else None,
             is_known=self.connection is not None,
         )
 
-    def _made(self, packed: Packed, *, crds: bool, hooks: bool = False) -> str:
+    def _made(self, packed: Packed, *, crds: bool, hooks: bool = False, is_upgrade: bool = False) -> str:
         """What the chart makes of its values, as far as that can be known without its release (`lookup`)."""
         with private_folder() as folder:
             for name, content in packed.files.items():
                 (folder / name).write_bytes(content)
             options = [*([] if hooks else ["--no-hooks"]), f"--kube-version={self.cluster.kubernetes}"]
+            if is_upgrade:
+                options.append("--is-upgrade")
             if self._versions:
                 options.append(f"--api-versions={','.join(self._versions)}")
             if crds:  # Helm installs them with the release, and never again
@@ -142,10 +147,23 @@ class Planning:
             return self.helm.template((*packed.arguments(folder), *options))
 
     def _before(self, key: ReleaseKey) -> Objects:
-        """What the release has in the cluster, by its last revision that was installed."""
-        revisions = (one for one in self.known if one.key == key and one.status == DEPLOYED)
-        secret = next((self._stored[one] for one in revisions if one in self._stored), {})
-        return objects(content_of(secret).get("manifest", ""))
+        """The objects that Helm upgrades from: those of the deployed revision, or else of the last one."""
+        deployed = (one for one in self.known if one.key == key and one.status == DEPLOYED)
+        revision = next(deployed, self._newest.get(key))
+        return self._objects(revision) if revision and self.connection else {}
+
+    def _objects(self, revision: Revision) -> Objects:
+        """The objects of a revision. Raises InvalidInput, CommandFailed: unknown objects are not taken for none."""
+        if not revision.is_there:
+            return {}
+        content = content_of(self._stored.get(revision, {}))
+        if not content:
+            raise CommandFailed(
+                f"Helm's record of {revision.key} cannot be read, so it is unknown what would be deleted",
+                hint="run the command again; if the record is damaged, Helm forgets that revision after"
+                f" `kubectl -n {revision.key.namespace} delete secret {revision.secret}`",
+            )
+        return objects(content.get("manifest", ""), f"the Secret {revision.key.namespace}/{revision.secret}")
 
     @cached_property
     def _looked(self) -> Facts:
@@ -156,7 +174,8 @@ class Planning:
 
     @cached_property
     def _own(self) -> StoredRevisions:
-        return StoredRevisions(tuple(one for one in self.known if one.entry))
+        own = {one.key for one in self.known if one.entry}
+        return StoredRevisions(tuple(one for one in self.known if one.key in own))
 
     @property
     def _stored(self) -> Mapping[Revision, Mapping[str, Any]]:
@@ -167,6 +186,10 @@ class Planning:
         return self._looked.get(ApiVersions(), ())
 
 
-def objects(manifest: str) -> Objects:
-    """The objects in what Helm has made; none where they cannot be told."""
-    return {ObjectKey.of(item): item for item in Reading().take(manifest, "what Helm has made").objects}
+def _source(key: ReleaseKey) -> str:
+    return f"the output of `helm template` for {key}"
+
+
+def objects(manifest: str, source: str) -> Objects:
+    """The named objects in what Helm has rendered. Raises InvalidInput."""
+    return {ObjectKey.of(item): item for item in rendered_objects(manifest, source) if "name" in item["metadata"]}

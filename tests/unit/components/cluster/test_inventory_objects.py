@@ -15,7 +15,7 @@ from kbootstrap.components.cluster.inventory_objects import (
     Memories,
     Memory,
 )
-from kbootstrap.components.cluster.manifests import digest_of, marked
+from kbootstrap.components.cluster.manifests import marked
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
@@ -43,10 +43,10 @@ def change(
 ) -> Change | None:
     """What is due for an inventory with these objects, in a cluster with others."""
     step = InventoryObjects({entry: objects} if objects else {})
-    digests = {ObjectKey.of(item): digest_of(marked(item, OWNER, entry)) for item in there}
+    live = {ObjectKey.of(item): marked(item, OWNER, entry) for item in there}
     applied, remembered = AppliedObjects.of(objects), Memories()
     assert [*step.needs()] == [remembered, applied]
-    return step.diff(Facts({remembered: memories or {}, applied: digests}), frozenset())
+    return step.diff(Facts({remembered: memories or {}, applied: live}), frozenset())
 
 
 def due(*objects: Object, memories: dict[str, Memory] | None = None, there: tuple[Object, ...] = ()) -> Change:
@@ -94,6 +94,17 @@ def test_what_the_inventory_no_longer_has_goes() -> None:
     assert found.script.index("delete Namespace") < found.script.index("delete secret")
 
 
+def test_an_unconfirmed_deletion_stays_on_record() -> None:
+    found = due(memories=memory(SHOP, CONFIG))
+    assert found.losses == ("delete Namespace shop with everything in it, its volumes too",)
+    assert found.otherwise is not None
+    assert "delete ConfigMap" in found.otherwise.script
+    assert "delete Namespace" not in found.otherwise.script
+    assert sent(found.otherwise.script) == [["Secret"]]
+    again = due(memories=memory(SHOP))
+    assert (again.losses, again.otherwise) == (found.losses, None)
+
+
 def test_what_is_to_be_kept_stays() -> None:
     kept = {**SHOP, "metadata": {"name": "shop", "annotations": {KEPT: "true"}}}
     found = due(memories=memory(kept, CONFIG))
@@ -137,7 +148,7 @@ def test_kinds_of_others_are_asked_for_by_their_name() -> None:
     assert "/api/v1/configmaps?labelSelector=kbootstrap.io/objects-of&" in script
     answers = b'{"apiVersion":"v1","kind":"List","items":[' + json.dumps(marked(WIDGET)).encode() + b"]}\n"
     fact = AppliedObjects(())
-    assert AppliedObjects.parse([fact], answers)[fact] == {ObjectKey.of(WIDGET): digest_of(marked(WIDGET))}
+    assert AppliedObjects.parse([fact], answers)[fact] == {ObjectKey.of(WIDGET): marked(WIDGET)}
 
 
 @pytest.mark.parametrize(

@@ -5,11 +5,11 @@ import pytest
 import yaml
 
 from kbootstrap.components.cluster.addons import coredns, rbac
-from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, ObjectKind, patiently
+from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, ObjectKind, digest_of, patiently
 from kbootstrap.facts.api import collection
 from kbootstrap.facts.fact import Facts, at_scale
 from kbootstrap.facts.paths import ABSENT, PathStat, PathState
-from kbootstrap.model.manifests import ObjectKey
+from kbootstrap.model.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
 from tests.golden.sites import TOPOLOGIES, site
 from tests.local_host import shell
@@ -33,21 +33,21 @@ KINDS = ManagedObjects(
 )
 
 
-def digests(step: Manifests) -> dict[ObjectKey, str]:
-    return {ObjectKey.of(item): item["metadata"]["annotations"]["kbootstrap.io/digest"] for item in step.objects}
+def live(step: Manifests) -> dict[ObjectKey, Object]:
+    return {ObjectKey.of(item): item for item in step.objects}
 
 
-def change(there: dict[ObjectKey, str], *, written: bool = True, before: bytes = b"") -> Change | None:
+def change(there: dict[ObjectKey, Object], *, written: bool = True, before: bytes = b"") -> Change | None:
     stat = PathStat("file", 0o644, "root", "root", before or STEP.file.content) if written else ABSENT
     return STEP.diff(Facts({KINDS: there, PathState(STEP.file.path): stat}), frozenset())
 
 
 def test_nothing_to_do() -> None:
-    assert change(digests(STEP)) is None
+    assert change(live(STEP)) is None
 
 
 def test_an_object_that_is_missing_or_another_is_applied() -> None:
-    due = change({ONE: "old"})
+    due = change({ONE: {"metadata": {}}})
     assert due is not None
     assert due.diff == "change ConfigMap kube-system/one\ncreate ClusterRole two"
     assert "apply --server-side" in due.script
@@ -62,7 +62,7 @@ def test_a_new_cluster_has_nothing() -> None:
 
 
 def test_a_lost_file_is_written_without_applying() -> None:
-    due = change(digests(STEP), written=False)
+    due = change(live(STEP), written=False)
     assert due is not None
     assert "apply" not in due.script
 
@@ -71,7 +71,7 @@ def test_an_object_that_is_no_longer_wanted_is_deleted_before_the_file_forgets_i
     more = (
         b"\n---\nkind: Role\napiVersion: rbac.authorization.k8s.io/v1\nmetadata: {name: old, namespace: kube-system}\n"
     )
-    due = change(digests(STEP), before=STEP.file.content + more)
+    due = change(live(STEP), before=STEP.file.content + more)
     assert due is not None
     assert due.diff.startswith("delete Role kube-system/old\n")
     deletion = due.script.partition("base64 -d")[0]
@@ -81,7 +81,7 @@ def test_an_object_that_is_no_longer_wanted_is_deleted_before_the_file_forgets_i
 
 @pytest.mark.parametrize("damaged", [b"{", b"text", b"kind: Role", b"- a"])
 def test_a_damaged_file_is_written_anew(damaged: bytes) -> None:
-    due = change(digests(STEP), before=damaged)
+    due = change(live(STEP), before=damaged)
     assert due is not None
     assert "delete" not in due.script
 
@@ -93,8 +93,8 @@ def test_objects_keep_their_labels_and_are_marked() -> None:
 
 def test_any_change_changes_the_digest() -> None:
     changed = Manifests.from_yaml("both", YAML.replace(b"mine: x", b"mine: y"))
-    assert digests(changed)[ONE] != digests(STEP)[ONE]
-    assert digests(changed)[TWO] == digests(STEP)[TWO]
+    assert digest_of(live(changed)[ONE]) != digest_of(live(STEP)[ONE])
+    assert live(changed)[TWO] == live(STEP)[TWO]
 
 
 def test_all_manifests_are_asked_for_at_once() -> None:
@@ -114,7 +114,8 @@ def test_what_the_api_answers() -> None:
         b'{"kind":"Status","code":403}\n'
         b'{"kind":"ServiceList","ite'
     )
-    assert ManagedObjects.parse([KINDS], output) == {KINDS: {ONE: "abc", TWO: ""}}
+    found = ManagedObjects.parse([KINDS], output)[KINDS]
+    assert {key: digest_of(item) for key, item in found.items()} == {ONE: "abc", TWO: ""}
     assert ManagedObjects.parse([KINDS], b"") == {KINDS: {}}
 
 

@@ -158,6 +158,19 @@ def test_an_add_on_may_need_helm() -> None:
 
 
 def test_a_lone_equals_sign_is_text() -> None:
-    [item] = objects(f"{MADE}data: {{operator: =}}\n").values()
+    [item] = objects(f"{MADE}data: {{operator: =}}\n", "shop").values()
     assert item["data"] == {"operator": "="}
-    assert objects("a: [") == {}
+
+
+def test_a_chart_whose_output_cannot_be_read_is_refused(helm: Helm) -> None:
+    helm.program.write_text(HELM.replace(MADE, "a: ["))
+    with pytest.raises(InvalidInput) as caught:
+        planned(helm, {"web": archive(helm)})
+    assert caught.value.problems[0].file == "the output of `helm template` for shop/web"
+
+
+def test_a_release_whose_objects_are_unknown_counts_as_a_loss(helm: Helm) -> None:
+    [step] = planned(helm, {}, Revision(ReleaseKey("shop", "old"), 1, "deployed", "old", "x.1"))
+    change = step.diff(Facts(), frozenset())
+    assert change is not None
+    assert change.losses

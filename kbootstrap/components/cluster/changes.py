@@ -1,0 +1,83 @@
+"""How a plan describes the change of an object, and which changes lose data."""
+
+from http import HTTPStatus
+from pathlib import PurePosixPath
+
+import yaml
+
+from kbootstrap.components.cluster.lookup import Lookup
+from kbootstrap.facts.api import is_own
+from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.steps.file import unified_diff
+from kbootstrap.steps.step import MASKED
+
+NAMESPACE = ("", "Namespace")
+CRD = ("apiextensions.k8s.io", "CustomResourceDefinition")
+STATEFUL_SET = ("apps", "StatefulSet")
+SECRET = ("", "Secret")
+_VOLUME = ("", "PersistentVolume")
+
+HOLDS_DATA = {
+    NAMESPACE: "everything in it, its volumes too",
+    CRD: "all objects of its kind",
+    ("", "PersistentVolumeClaim"): "its data",
+    _VOLUME: "its data",
+}
+"""By group and kind, what is deleted along with such an object."""
+
+
+def deletion(key: ObjectKey) -> str:
+    """The line of a plan for an object that is deleted."""
+    along = HOLDS_DATA.get(key[:2])
+    return f"delete {key}{f' with {along}' if along else ''}"
+
+
+def deletion_loss(lookup: Lookup, item: Object) -> str | None:
+    """What is lost if the object is deleted: its own data, or the claims that it owns. Unknown counts as lost."""
+    key, response = ObjectKey.of(item), lookup.get(item)
+    if response.status == HTTPStatus.NOT_FOUND:
+        return None
+    live = response.body if response.status == HTTPStatus.OK else None
+    key = ObjectKey.of(live) if live else key
+    if key[:2] in HOLDS_DATA:
+        return deletion(key)
+    claims = lookup.claims()
+    if live is None or claims is None:
+        may_own = key[:2] == STATEFUL_SET or not is_own(item["apiVersion"])
+        return f"delete {key} with any claims that it owns" if may_own else None
+    owned = [
+        claim["metadata"]["name"]
+        for claim in claims
+        if any(owner["uid"] == live["metadata"]["uid"] for owner in claim["metadata"].get("ownerReferences") or ())
+    ]
+    return f"delete {key} with the claims that it owns: {', '.join(owned)}" if owned else None
+
+
+def update_loss(live: Object, wanted: Object) -> str | None:
+    """What is lost if the wanted fields are applied to the live object."""
+    key, now = ObjectKey.of(live), live.get("spec") or {}
+    if key[:2] == STATEFUL_SET:
+        then = {**now, **(wanted.get("spec") or {})}
+        deletes = (then.get("persistentVolumeClaimRetentionPolicy") or {}).get("whenScaled") == "Delete"
+        before, after = now.get("replicas"), then.get("replicas")
+        if deletes and isinstance(before, int) and isinstance(after, int) and after < before:
+            return f"scale {key} from {before} to {after}, which deletes the claims of the other pods"
+    if key[:2] == _VOLUME and (live.get("status") or {}).get("phase") == "Released":
+        policies = [spec.get("persistentVolumeReclaimPolicy") for spec in (now, wanted.get("spec") or {})]
+        if policies == ["Retain", "Delete"]:
+            return f"set the reclaim policy of the released {key} to Delete, which deletes its data"
+    return None
+
+
+def difference(key: ObjectKey, before: Object | None, now: Object, verb: str = "change") -> str:
+    """The lines of a plan for an object that changes."""
+    changed = unified_diff(shown(before).encode(), shown(now).encode(), PurePosixPath(key.name)) if before else ""
+    return f"{verb} {key}\n{changed}".rstrip()
+
+
+def shown(item: Object) -> str:
+    """An object as YAML. A Secret's values are masked, and so are its annotations, where kubectl repeats them."""
+    if item["kind"] == "Secret":
+        metadata = {**item["metadata"], "annotations": MASKED}
+        item = {**item, "metadata": metadata, "data": MASKED, "stringData": MASKED}
+    return yaml.safe_dump(dict(item), sort_keys=False)

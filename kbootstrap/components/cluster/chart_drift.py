@@ -1,0 +1,110 @@
+"""Drift of an installed release: its objects are compared with the manifest that Helm has stored.
+
+They are repaired in Helm's name, but without Helm: a new revision would run hooks and generate passwords again.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cache
+from http import HTTPStatus
+from typing import Any
+
+from kbootstrap.components.cluster.drift import Repair, expires, find_drift, reports
+from kbootstrap.components.cluster.lookup import Lookup
+from kbootstrap.components.cluster.manifests import MANAGED_BY, apply_objects
+from kbootstrap.errors import InvalidInput
+from kbootstrap.facts.api_requests import Resources
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.releases import Revision, StoredRevisions, content_of
+from kbootstrap.model.manifests import Object, ObjectKey, rendered_objects
+from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
+
+MANAGER = "helm"
+"""Helm's field manager, which is the name of its binary."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReleaseDrift(Inquiring):
+    """The objects of a deployed revision exist, and have the fields that the chart gave them."""
+
+    revision: Revision
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return (self._stored, Resources())
+
+    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(seen, self.revision.key.namespace)
+        for item in self._objects(seen) or ():
+            self._repair(lookup, item)
+        return lookup.unread
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        key, objects = self.revision.key, self._objects(seen)
+        if objects is None:
+            problem = f"the drift of {key} is unknown: the Secret {self.revision.secret} cannot be read"
+            return Change(f"check the release {key}", f"tell {quote(problem)}", fingerprint(problem), problem)
+        lookup = Lookup(seen, key.namespace)
+        repairs = [repair for item in objects if (repair := self._repair(lookup, item))]
+        change = self._change(repairs)
+        if change is None or not change.losses:
+            return change
+        return replace(change, otherwise=self._change([one for one in repairs if not one.loss]))
+
+    @property
+    def _stored(self) -> StoredRevisions:
+        return StoredRevisions((self.revision,))
+
+    def _objects(self, seen: Facts) -> Sequence[Object] | None:
+        """None if they cannot be read."""
+        content = content_of(seen[self._stored].get(self.revision, {}))
+        resources = seen[Resources()]
+        try:
+            return _parsed(content.get("manifest", "")) if content and resources else None
+        except InvalidInput:
+            return None
+
+    def _repair(self, lookup: Lookup, item: Object) -> Repair | None:
+        response, path = lookup.get(item), lookup.path(item)
+        if path is None:
+            return Repair(ObjectKey.of(item), None, f"{ObjectKey.of(item)} is missing, and so is its CRD: apply that")
+        wanted = self._as_applied(item, namespaced="/namespaces/" in path.rsplit("/", 2)[0])
+        key = ObjectKey.of(wanted)
+        if response.status == HTTPStatus.OK:
+            return find_drift(lookup, wanted, response.body, MANAGER)
+        if response.status != HTTPStatus.NOT_FOUND:
+            return Repair(key, None, f"the drift of {key} is unknown: it cannot be read")
+        return None if expires(item) else Repair(key, wanted, f"create {key}")
+
+    def _as_applied(self, item: Object, *, namespaced: bool) -> Object:
+        """The object with the namespace, label and annotations that Helm adds."""
+        release, metadata = self.revision.key, dict(item["metadata"])
+        namespace = metadata.pop("namespace", None) or release.namespace
+        owner = {"meta.helm.sh/release-name": release.name, "meta.helm.sh/release-namespace": release.namespace}
+        metadata |= {"namespace": namespace} if namespaced else {}
+        metadata["labels"] = {**(metadata.get("labels") or {}), MANAGED_BY: "Helm"}
+        metadata["annotations"] = {**(metadata.get("annotations") or {}), **owner}
+        return {**item, "metadata": metadata}
+
+    def _change(self, repairs: Sequence[Repair]) -> Change | None:
+        if not repairs:
+            return None
+        diff = "\n".join(one.diff for one in repairs)
+        return Change(
+            title=f"repair the drift of the release {self.revision.key}",
+            script="\n".join(_script(repairs)),
+            fingerprint=fingerprint("release-drift", self.revision.secret, diff),
+            diff=diff,
+            losses=tuple(one.loss for one in repairs if one.loss),
+        )
+
+
+def _script(repairs: Sequence[Repair]) -> Iterator[str]:
+    yield from apply_objects([one.body for one in repairs if one.body], MANAGER)
+    yield from reports(repairs)
+
+
+@cache
+def _parsed(manifest: str) -> Sequence[Object]:
+    """Parsed once, although each follow-up needs it. Of an object that is there twice, the last counts."""
+    named = (item for item in rendered_objects(manifest, "the release") if "name" in item["metadata"])
+    return tuple({ObjectKey.of(item): item for item in named}.values())

@@ -1,0 +1,104 @@
+"""Drift: fields of an applied object that somebody has changed or removed since.
+
+Only an object that has lost fields to others costs a request: a server-side dry run shows what applying it would do.
+"""
+
+import base64
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+
+from kbootstrap.components.cluster.changes import SECRET, difference, update_loss
+from kbootstrap.components.cluster.lookup import Lookup
+from kbootstrap.components.cluster.ownership import is_intact, without_foreign_fields
+from kbootstrap.facts.api_requests import Response
+from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.steps.step import quote
+
+_REFUSED = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY)
+_IMMUTABLE = ("immutable", "Forbidden: ", "may not change", "cannot change")
+"""How Kubernetes' validation words a field that cannot be updated."""
+_BOOKKEEPING = ("managedFields", "resourceVersion", "generation")
+_MESSAGE_LENGTH = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Repair:
+    """What is applied to end an object's drift, with the lines for the plan. `body` is None if nothing can be."""
+
+    key: ObjectKey
+    body: Object | None = field(repr=False)
+    diff: str
+    loss: str | None = None
+
+
+def find_drift(lookup: Lookup, wanted: Object, live: Object, manager: str) -> Repair | None:
+    """Compares a live object with what `manager` has applied. None if it has not drifted."""
+    key = ObjectKey.of(live)
+    if "deletionTimestamp" in live["metadata"]:
+        return None
+    body = without_foreign_fields(_as_stored(wanted), live, manager)
+    if is_intact(body, live, manager):
+        return None
+    response = lookup.dry_run(body, manager)
+    if response.status in _REFUSED:
+        fields = ", ".join(immutable_fields(response))
+        why = f"{fields} cannot be changed back" if fields else _message(response)
+        return Repair(key, None, f"{key} has drifted and cannot be repaired ({why}): update its source to match")
+    if response.status != HTTPStatus.OK:
+        diff = f"repair {key} (the dry run failed: {_message(response)})"
+    elif _content(response.body) != _content(live):
+        diff = difference(key, _content(live), _content(response.body), "repair")
+    else:
+        return None
+    return Repair(key, body, diff, _secret_loss(live, body) or update_loss(live, body))
+
+
+def immutable_fields(response: Response) -> list[str]:
+    """The fields for which the API has refused an update, because they cannot change."""
+    causes = (response.body.get("details") or {}).get("causes") or ()
+    refused = (one for one in causes if any(words in one.get("message", "") for words in _IMMUTABLE))
+    return [*dict.fromkeys(one["field"] for one in refused if one.get("field"))]
+
+
+def reports(repairs: Sequence[Repair]) -> Iterator[str]:
+    """Shell that reports the drift that cannot be repaired."""
+    return (f"tell {quote(one.diff)}" for one in repairs if one.body is None)
+
+
+def expires(item: Object) -> bool:
+    """Whether it is a Job that Kubernetes deletes once it has finished: that is not drift."""
+    is_job = ObjectKey.of(item)[:2] == ("batch", "Job")
+    return is_job and (item.get("spec") or {}).get("ttlSecondsAfterFinished") is not None
+
+
+def _as_stored(item: Object) -> Object:
+    """The object without its status, and with a Secret's `stringData` in `data`, where others change it."""
+    stored = {name: value for name, value in item.items() if name != "status"}
+    if ObjectKey.of(item)[:2] == SECRET and (texts := stored.pop("stringData", None)):
+        encoded = {name: base64.b64encode(str(text or "").encode()).decode() for name, text in texts.items()}
+        stored["data"] = {**(stored.get("data") or {}), **encoded}
+    return stored
+
+
+def _content(item: Object) -> Object:
+    metadata = {name: value for name, value in item["metadata"].items() if name not in _BOOKKEEPING}
+    return {name: metadata if name == "metadata" else item[name] for name in sorted(item) if name != "status"}
+
+
+def _secret_loss(live: Object, body: Object) -> str | None:
+    """A password or key that was rotated by hand may exist nowhere else."""
+    if ObjectKey.of(live)[:2] != SECRET:
+        return None
+    now = live.get("data") or {}
+    wanted = {name: "".join(str(value or "").split()) for name, value in (body.get("data") or {}).items()}
+    changed = [name for name, value in wanted.items() if now.get(name) and now[name] != value]
+    return f"overwrite the changed values of {ObjectKey.of(live)}: {', '.join(changed)}" if changed else None
+
+
+def _message(response: Response) -> str:
+    """The reason in a failed response. Not the message of a validation, which repeats values, secret ones too."""
+    causes = (response.body.get("details") or {}).get("causes") or ()
+    if fields := [one["field"] for one in causes if one.get("field")]:
+        return f"invalid: {', '.join(fields)}"
+    return " ".join(str(response.body.get("message", "no response")).split())[:_MESSAGE_LENGTH]

@@ -1,0 +1,62 @@
+"""Looks up single objects in the API while a plan is made, without any I/O of its own."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any, TypeVar
+from urllib.parse import quote
+
+from kbootstrap.facts.api import items
+from kbootstrap.facts.api_requests import Request, Resources, Response, dry_run
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.model.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
+
+T = TypeVar("T")
+
+
+@dataclass(slots=True)
+class Lookup:
+    """Gives the responses that have been read, and collects the requests for the others in `unread`.
+
+    A step runs the same code for its follow-up facts and for its change. What is unread looks like a request without a
+    response. `namespace` is that of objects which name none.
+    """
+
+    seen: Facts
+    namespace: str = DEFAULT_NAMESPACE
+    unread: list[Fact[Any]] = field(default_factory=list)
+
+    def get(self, item: Object) -> Response:
+        """The live object; status 404 if it does not exist, or its kind does not."""
+        if path := self.path(item):
+            return self.read(Request(path), Response())
+        return Response(HTTPStatus.NOT_FOUND) if self.read(Resources(), None) else Response()
+
+    def dry_run(self, item: Object, manager: str) -> Response:
+        """What a server-side apply would make of the live object."""
+        path = self.path(item)
+        return self.read(dry_run(path, item, manager), Response()) if path else Response()
+
+    def claims(self) -> Sequence[Object] | None:
+        """All PersistentVolumeClaims; None if they are unknown."""
+        response = self.read(Request("/api/v1/persistentvolumeclaims"), Response())
+        return items(response.body) if response.status == HTTPStatus.OK else None
+
+    def path(self, item: Object) -> str | None:
+        """The object's path in the API; None if its kind is not served, or that is unknown."""
+        key = ObjectKey.of(item)
+        resource = (self.read(Resources(), None) or {}).get((key.group, key.kind))
+        if resource is None:
+            return None
+        version = item["apiVersion"].rpartition("/")[2]
+        version = version if version in resource.versions else resource.versions[0]
+        base = f"/apis/{key.group}/{version}" if key.group else f"/api/{version}"
+        namespace = item["metadata"].get("namespace") or self.namespace
+        scope = f"/namespaces/{quote(namespace, safe='')}" if resource.namespaced else ""
+        return f"{base}{scope}/{resource.plural}/{quote(key.name, safe='')}"
+
+    def read(self, fact: Fact[T], default: T) -> T:
+        """The value of any fact; `default` until it has been read."""
+        if fact not in self.seen:
+            self.unread.append(fact)
+        return self.seen.get(fact, default)

@@ -1,0 +1,83 @@
+"""Who owns which field of an object, by its `managedFields`.
+
+The API takes a field away from its manager when somebody else changes or removes it. So an object whose fields we all
+still own has not drifted, whatever defaults the API has added and however it spells a quantity.
+"""
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from kbootstrap.model.manifests import Object
+
+Fields = Mapping[str, Any]
+"""A set of fields in the format FieldsV1: `f:NAME` is a key of a mapping, `k:KEYS` and `v:VALUE` an item of a list."""
+
+_MANUAL = re.compile(
+    "kubectl|k9s|curl|wget|python|openapi-generator|node-fetch|mozilla|dashboard|headlamp|unknown|before-first-apply",
+    re.IGNORECASE,
+)
+"""How the field managers of the tools that people use begin. Any other is a controller, and keeps its fields."""
+
+
+def without_foreign_fields(wanted: Object, live: Object, manager: str) -> Object:
+    """The wanted object without the fields that controllers have taken over, such as an autoscaler's replicas."""
+    owned = _owned(live, manager)
+    for entry in live["metadata"].get("managedFields") or ():
+        name = entry.get("manager", "unknown")
+        if name != manager and not _MANUAL.match(name) and entry.get("subresource") != "status":
+            wanted = _without(wanted, entry.get("fieldsV1") or {}, owned)
+    return wanted
+
+
+def is_intact(wanted: Object, live: Object, manager: str) -> bool:
+    """Whether each wanted field has its value, or still belongs to the manager. If not, a dry run has to decide."""
+    return _is_intact(wanted, live, _owned(live, manager))
+
+
+def _owned(live: Object, manager: str) -> Fields:
+    entries = live["metadata"].get("managedFields") or ()
+    applied = (one for one in entries if (one.get("manager"), one.get("operation")) == (manager, "Apply"))
+    return next((one.get("fieldsV1") or {} for one in applied), {})
+
+
+def _is_intact(wanted: object, live: object, owned: Fields | None) -> bool:
+    if wanted is None or wanted == live or not (wanted or live or isinstance(wanted, int)):
+        return True
+    if owned is None:
+        return False
+    if isinstance(wanted, dict):
+        there = live if isinstance(live, dict) else {}
+        return all(_is_intact(value, there.get(key), owned.get(f"f:{key}")) for key, value in wanted.items())
+    if isinstance(wanted, list) and owned:
+        by_key = {_key_of(one, owned): one for one in live} if isinstance(live, list) else {}
+        keys = [_key_of(one, owned) for one in wanted]
+        return all(key and _is_intact(one, by_key.get(key), owned[key]) for key, one in zip(keys, wanted, strict=True))
+    return True
+
+
+def _without(value: Any, theirs: Fields, ours: Fields) -> Any:  # noqa: ANN401 - any value of a JSON document
+    def is_theirs(key: str) -> bool:
+        return key in theirs and key not in ours and (not theirs[key] or (key[0] == "k" and "." in theirs[key]))
+
+    def rest(inner: object, key: str) -> object:
+        return _without(inner, theirs[key], ours.get(key, {})) if key in theirs else inner
+
+    if isinstance(value, dict):
+        return {key: rest(inner, f"f:{key}") for key, inner in value.items() if not is_theirs(f"f:{key}")}
+    if isinstance(value, list):
+        return [rest(inner, key) for inner in value if not is_theirs(key := _key_of(inner, theirs))]
+    return value
+
+
+def _key_of(item: object, fields: Fields) -> str:
+    """The key of a list's item in a set of fields; empty if the set does not have it."""
+    for key in fields:
+        if key.startswith("v:") and json.loads(key[2:]) == item:
+            return key
+        if key.startswith("k:") and isinstance(item, dict):
+            values = {"protocol": "TCP", **item}  # the one part of a key that Kubernetes' own kinds have a default for
+            if all(values.get(name) == value for name, value in json.loads(key[2:]).items()):
+                return key
+    return ""

@@ -1,0 +1,124 @@
+"""Requests for single objects of any kind, batched into one call of curl, and the discovery that gives their paths."""
+
+import json
+import re
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Self
+
+from kbootstrap.facts.api import AS_DISCOVERY, TRIES, answers, ask, items, last_json, with_credentials
+from kbootstrap.facts.curl import CURL
+from kbootstrap.facts.fact import Fact, Single, scaled
+from kbootstrap.pki.paths import CA_CERTIFICATE
+
+BATCH_SECONDS = 40
+"""For all requests together, scaled: less than a batch of facts may take."""
+
+_END = re.compile(r"^end of (\d+): (\d+)\n", re.MULTILINE)
+"""The line after each response: the request's number and the HTTP status."""
+
+_OPTIONS = f"""\
+silent
+noproxy = "*"
+retry = {TRIES - 1}
+retry-delay = 1
+cacert = "{CA_CERTIFICATE}"
+cert = "/dev/fd/3"
+"""
+"""`next` resets curl's options, so each request repeats them."""
+
+_DRY_RUN = """\
+request = "PATCH"
+header = "Content-Type: application/apply-patch+yaml"
+data-binary = "@{file}"
+"""
+
+
+class Resource(NamedTuple):
+    """How the API serves a kind; `versions` begin with the preferred one."""
+
+    plural: str
+    namespaced: bool
+    versions: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Resources(Single[Mapping[tuple[str, str], Resource] | None]):
+    """The kinds that the API serves, by group and kind; None if it does not respond."""
+
+    waits = True
+
+    @property
+    def command(self) -> str:
+        return ask(["/api", "/apis"], accept=AS_DISCOVERY, patient=True)
+
+    def value(self, output: bytes) -> Mapping[tuple[str, str], Resource] | None:
+        core_and_others = [*answers(output)]
+        if len(core_and_others) != len(("/api", "/apis")):
+            return None
+        found: dict[tuple[str, str], Resource] = {}
+        for group in (group for answer in core_and_others for group in items(answer)):
+            for version in group.get("versions") or ():
+                for one in version.get("resources") or ():
+                    key = (group.get("metadata", {}).get("name", ""), one.get("responseKind", {}).get("kind", ""))
+                    versions = (*(found[key].versions if key in found else ()), version["version"])
+                    found[key] = Resource(one["resource"], one["scope"] == "Namespaced", versions)
+        return found
+
+
+@dataclass(frozen=True, slots=True)
+class Response:
+    """An HTTP status with its JSON body; status 0 if there was no response."""
+
+    status: int = 0
+    body: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Request(Fact[Response]):
+    """A GET of a URL-encoded path, or, with `dry_run`, a server-side apply of that JSON which stores nothing."""
+
+    waits = True
+
+    path: str
+    dry_run: str = field(default="", repr=False)
+    manager: str = ""
+
+    @classmethod
+    def script(cls, facts: Sequence[Self]) -> str:
+        """Bodies may hold secrets: they are written by the shell's own printf, to memory."""
+        files = [f"printf %s {shlex.quote(one.dry_run)} >{number}" for number, one in enumerate(facts) if one.dry_run]
+        config = "next\n".join(one._config(number) for number, one in enumerate(facts))
+        curl = f'printf %s {shlex.quote(config)} | sed "s|SERVER|$server|" | timeout {scaled(BATCH_SECONDS)} {CURL}'
+        return "\n".join(
+            (
+                'bodies=$(mktemp -d /dev/shm/kbootstrap.XXXXXXXX) && cd "$bodies" || exit 1',
+                """trap 'rm -rf "$bodies"' EXIT; trap 'exit 1' HUP INT TERM PIPE""",
+                *files,
+                with_credentials(f"{curl} --config -"),
+            )
+        )
+
+    def _config(self, number: int) -> str:
+        query = f"&dryRun=All&force=true&fieldManager={self.manager}" if self.dry_run else ""
+        return (
+            f'url = "SERVER{self.path}?pretty=0{query}"\n'
+            f'write-out = "\\nend of {number}: %{{http_code}}\\n"\n'
+            f"{_OPTIONS}{_DRY_RUN.format(file=number) if self.dry_run else ''}"
+        )
+
+    @classmethod
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Response]:
+        found = dict.fromkeys(facts, Response())
+        parts = _END.split(output.decode(errors="replace"))
+        for text, number, status in zip(parts[::3], parts[1::3], parts[2::3], strict=False):
+            body = last_json(text.rstrip("\n").rpartition("\n")[2] + "\n")  # earlier lines are of failed tries
+            if isinstance(body, dict):
+                found[facts[int(number)]] = Response(int(status), body)
+        return found
+
+
+def dry_run(path: str, item: Mapping[str, Any], manager: str) -> Request:
+    """The request that shows what applying the object would make of it."""
+    return Request(path, json.dumps(item, ensure_ascii=False), manager)
