@@ -35,7 +35,7 @@ def step_text(step: Step) -> str:
     """What a step stands for. A kind of step that is not known here is an error."""
     match step:
         case File(path, content, mode, owner, group):
-            text = "(key material)\n" if b"-----BEGIN" in content else content.decode()
+            text = "(key material)\n" if b"-----BEGIN" in content or path.suffix == ".sha256" else content.decode()
             return f"=== file {path} {mode:04o} {owner}:{group}{' secret' if step.secret else ''}\n{text}"
         case Sysctls() | Manifests():
             return step_text(written_file(step))

@@ -1,5 +1,6 @@
 """Backups of etcd and of the cluster's keys: a program on every etcd host, and a timer for it."""
 
+import hashlib
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -11,8 +12,10 @@ from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_FOLDER, IMAGES
 from kbootstrap.components.service import CONFINED, unit_path
 from kbootstrap.components.site import Site
+from kbootstrap.facts.pki import RELOAD_FLAG
 from kbootstrap.model.backup import Backup, Target
 from kbootstrap.pki import paths
+from kbootstrap.pki.files import pki_files
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File
@@ -27,6 +30,7 @@ RETENTION = LIBEXEC / "etcd-backup-retention.awk"
 CONFIG = CONFIG_FOLDER / "backup"
 RECIPIENTS = CONFIG / "recipients"
 INVENTORY = CONFIG / "inventory.yml"
+KEY_DIGESTS = CONFIG / "keys.sha256"
 RCLONE = CONFIG / "rclone.conf"
 FOLDER = PurePosixPath("/var/lib/kbootstrap/backups")
 SEEN = FOLDER / ".targets"
@@ -98,6 +102,9 @@ class Program:
     inventory: PurePosixPath = INVENTORY
     rclone: PurePosixPath = RCLONE
     retention: PurePosixPath = RETENTION
+    key_digests: PurePosixPath = KEY_DIGESTS
+    encryption: PurePosixPath = paths.ENCRYPTION_CONFIG
+    running_encryption: PurePosixPath = paths.RUNNING_ENCRYPTION_CONFIG
     spare: int = 128 * 2**20
     answer_seconds: int = 5
     hash_seconds: int = 120
@@ -145,7 +152,7 @@ def backup(site: Site) -> list[Step]:
 
 def uninstalled() -> list[Step]:
     """Remove the backup timer, script and configuration from a host. Its backups stay."""
-    return [*_no_schedule(), *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, RETENTION)), _no_program()]
+    return [*_no_schedule(), *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, KEY_DIGESTS, RETENTION)), _no_program()]
 
 
 def _files(site: Site, wanted: Backup) -> list[Step]:
@@ -154,6 +161,7 @@ def _files(site: Site, wanted: Backup) -> list[Step]:
         Directory(FOLDER, 0o700),
         File(RECIPIENTS, "".join(f"{key}\n" for key in wanted.recipients).encode(), 0o600),
         File(INVENTORY, site.cluster.inventory.encode(), 0o600),
+        _key_digests(site),
         *(
             File(KNOWN / name, site.files[target.known_hosts], 0o600)
             for name, target in wanted.targets.items()
@@ -165,9 +173,19 @@ def _files(site: Site, wanted: Backup) -> list[Step]:
     ]
 
 
+def _key_digests(site: Site) -> Step:
+    """For `sha256sum --check`, so that a backup notices a damaged certificate or key without parsing it."""
+    if not site.host.is_control_plane:
+        return Absent(KEY_DIGESTS)
+    files = (file for file in pki_files(site.pki) if file.path != paths.ENCRYPTION_CONFIG)
+    lines = "".join(f"{hashlib.sha256(file.content).hexdigest()}  {file.path}\n" for file in files)
+    return File(KEY_DIGESTS, lines.encode(), 0o600, secret=True)  # masked: each plan for a new cluster has other keys
+
+
 def program(site: Site, wanted: Backup) -> Program:
     """What the program on the host must know."""
     cluster, keep = site.cluster, wanted.keep
+    reloads = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args
     return Program(
         cluster=cluster.name,
         host=site.host.name,
@@ -185,6 +203,7 @@ def program(site: Site, wanted: Backup) -> Program:
             if target.has_host_key
         },
         images=str(IMAGES) if site.host.is_control_plane and cluster.settings.registry.backed_up else "",
+        running_encryption=paths.ENCRYPTION_CONFIG if reloads else paths.RUNNING_ENCRYPTION_CONFIG,
     )
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from kbootstrap.components.binaries import LIBEXEC, VMAGENT
 from kbootstrap.components.certificates import own_apiserver
-from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.control_plane import backup, etcd
 from kbootstrap.components.host.system import CONFIG_FOLDER, STATE_FOLDER
 from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
 from kbootstrap.components.objects import yaml_file
@@ -50,6 +50,7 @@ _NO_IDLE_STATES = {
     "action": "drop",
 }
 """A unit has a series for each state; two of them tell enough."""
+_BACKUP_TIMER = unit_path(backup.TIMER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +60,7 @@ class Own:
     target: PurePosixPath
     journal: str | None
     folder: PurePosixPath = paths.KUBERNETES
+    backup_timer: PurePosixPath = _BACKUP_TIMER
 
 
 def metrics(site: Site) -> list[Step]:

@@ -2,13 +2,14 @@
 
 import json
 import os
+import re
 import subprocess
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from kbootstrap.components.control_plane.backup import Program
+from kbootstrap.components.control_plane.backup import BUSY, Program
 from kbootstrap.render.renderer import render
 from kbootstrap.resources import folder
 
@@ -29,7 +30,8 @@ case "$*" in
   *"snapshot save"*)
     [[ ! -e $WORLD/full ]] || { echo 'Error: no space left on device' >&2; exit 1; }
     [[ ! -e $WORLD/slow ]] || sleep 30
-    echo "a database" >"${!#}" ;;
+    { echo "a database"; cat "$WORLD"/{history,secrets} 2>/dev/null || :; } >"${!#}" ;;
+  *" get "*) cat "$WORLD/secrets" ;;
 esac
 """
 ETCDUTL = """#!/bin/bash
@@ -75,7 +77,7 @@ case $command in
   backend) echo '{"Features": {"BucketBased": false}}' ;;
   copyto) mkdir -p "${2%/*}" && cp "$1" "$2" && { [[ ! -e $WORLD/flips ]] || echo x >>"$2"; } ;;
   moveto) mv "$1" "$2" ;;
-  cat) cat "$1" ;;
+  cat) [[ ! -e $WORLD/resets ]] || { echo 'connection reset by peer' >&2; exit 1; }; cat "$1" ;;
   sync)
     [[ -d $1 ]] || exit 3
     for file in "$2"/${__include#/}; do [[ -e $1/${file##*/} ]] || rm "$file"; done
@@ -134,6 +136,9 @@ class World:
     def run(self, *arguments: str, said: str = "", **more: str) -> tuple[int, str, str]:
         process = self.start(*arguments, said=said, **more)
         out, errors = process.communicate(timeout=60)
+        assert "unbound variable" not in errors
+        if arguments == ("run",) and process.returncode != BUSY and (self.root / "metrics/etcd-backup.prom").exists():
+            assert self.metrics()["last_run_ok"] == (process.returncode == 0)
         return process.returncode, out, errors
 
     def made(self) -> str:
@@ -152,6 +157,13 @@ class World:
     def last(self) -> dict[str, Any]:
         found: dict[str, Any] = json.loads((self.folder / "last.json").read_text())
         return found
+
+    def metrics(self) -> dict[str, float]:
+        """The samples by name, without the common prefix. Fails at a line that node_exporter would reject."""
+        lines = (self.root / "metrics/etcd-backup.prom").read_text().splitlines()
+        samples = [line for line in lines if not re.fullmatch(r"# TYPE kbootstrap_backup_[a-z_]+ gauge", line)]
+        assert all(re.fullmatch(r'kbootstrap_backup_[a-z_]+(\{target="\w+"\})? [0-9.]+', line) for line in samples)
+        return {name.removeprefix("kbootstrap_backup_"): float(value) for name, value in map(str.split, samples)}
 
     def fault(self, name: str, text: str = "") -> Path:
         path = self.root / name
@@ -202,6 +214,9 @@ def make_world(tmp_path: Path) -> World:
         inventory=at / "inventory.yml",
         rclone=at / "rclone.conf",
         retention=at / "retention.awk",
+        key_digests=at / "keys.sha256",
+        encryption=at / "encryption.yaml",
+        running_encryption=at / "running.yaml",
         spare=1,
     )
     return World(tmp_path, program, {"PATH": f"{bin_}:{os.environ['PATH']}"}).write()

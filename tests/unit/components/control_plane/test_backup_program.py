@@ -1,5 +1,6 @@
 """`etcd-backup`, the program of etcd hosts, run here with an etcd, an age and an rclone of a few lines of shell."""
 
+import hashlib
 import json
 import os
 import shutil
@@ -65,6 +66,7 @@ def test_a_target_that_fails_is_named_and_keeps_what_it_had(world: World, fault:
     assert ("the credentials are refused" in errors) == ("Forbidden" in fault)
     assert not world.last()["ok"]
     assert world.last()["targets"]["vault"]["ok"], "the other target has its copy"
+    assert (world.metrics()['copy_ok{target="offsite"}'], world.metrics()['copy_ok{target="vault"}']) == (0, 1)
     broken.unlink()
     assert world.backups(world.remote("offsite")) == [before]
     assert len(world.backups()) == len(world.backups(world.remote("vault"))) == 2
@@ -283,3 +285,78 @@ def test_prune_can_say_what_it_would_do(world: World) -> None:
 def test_what_makes_no_sense_is_refused(world: World, arguments: tuple[str, ...]) -> None:
     assert world.run(*arguments)[0] in (1, 64)
     assert not world.folder.exists()
+
+
+def test_a_directory_that_cannot_be_written_shows_in_the_metrics(world: World) -> None:
+    world.folder.touch()
+    code, _, errors = world.run("run")
+    assert code == 1
+    assert f"{world.folder} cannot be created" in errors
+    assert world.metrics()["last_run_ok"] == 0
+
+
+def test_a_full_disk_does_not_empty_the_last_outcome(world: World) -> None:
+    backup = world.made()
+    (world.folder / "last.json.new").symlink_to("/dev/full")
+    world.fault("full")
+    assert "could not be noted" in world.run("run")[2]
+    assert not (world.folder / "last.json").is_symlink()
+    assert world.last()["id"] == backup
+    assert world.metrics()["last_run_ok"] == 0
+
+
+def test_metrics_that_cannot_be_written_are_removed(world: World) -> None:
+    world.made()
+    (world.root / "metrics/etcd-backup.prom.new").symlink_to("/dev/full")
+    assert "the metrics could not be written" in world.run("run")[2]
+    assert list((world.root / "metrics").iterdir()) == []
+
+
+def test_a_backup_that_cannot_be_pruned_fails_the_run(world: World) -> None:
+    (world.folder / f"{world.made()}.directory").mkdir()
+    world.made()
+    code, _, errors = world.run("run")
+    assert code == 1
+    assert f"{world.folder} cannot be pruned" in errors
+
+
+def test_a_failed_transfer_does_not_mark_a_copy_as_damaged(world: World) -> None:
+    backup = world.made()
+    world.fault("resets")
+    code, out, errors = world.run("verify", "offsite")
+    assert (code, out) == (1, "")
+    assert f"{backup} could not be verified: connection reset by peer" in errors
+
+
+def _with_keys(world: World) -> None:
+    key = world.fault("ca.key", "key")
+    world.fault("keys.sha256", f"{hashlib.sha256(b'key').hexdigest()}  {key}\n")
+    for name in ("encryption.yaml", "running.yaml"):
+        world.fault(name, "- name: key1\n")
+    world.fault("secrets", "k8s:enc:secretbox:v1:key1:data\n")
+
+
+@pytest.mark.parametrize(
+    ("file", "content", "problem"),
+    [
+        ("ca.key", "garbled", "ca.key is missing or was changed"),
+        ("encryption.yaml", "", "encryption.yaml is missing or empty"),
+        ("encryption.yaml", "- name: key1 {", "encryption.yaml is not what the apiserver runs with"),
+        ("secrets", "k8s:enc:aescbc:v1:key:data\n", "Secrets are encrypted with the key key, which"),
+    ],
+)
+def test_a_backup_with_unusable_keys_is_kept_and_fails(world: World, file: str, content: str, problem: str) -> None:
+    _with_keys(world)
+    good = world.made()
+    replace(world, program=replace(world.program, keep=("last=1",))).write()
+    world.fault(file, content)
+    code, _, errors = world.run("run")
+    assert code == 1
+    assert problem in errors
+    assert world.backups()[:-1] == [good]
+
+
+def test_a_retired_key_in_old_revisions_does_not_matter(world: World) -> None:
+    _with_keys(world)
+    world.fault("history", "\0k8s:enc:secretbox:v1:retired:data")
+    world.made()
