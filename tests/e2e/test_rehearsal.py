@@ -12,7 +12,7 @@ from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
-from kbootstrap.pki.encryption import ensure_key
+from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, ensure_key
 from kbootstrap.workflows.archives.faults import BackupDamaged, BackupUnusable, Unproven, WrongKey
 from kbootstrap.workflows.rehearsal.rehearse import Order, Rehearsal, rehearse
 from tests.e2e.observe import showing
@@ -109,6 +109,20 @@ def test_an_encryption_configuration_with_another_key(maker: Maker) -> None:
     broken = replace(maker, pki=replace(maker.pki, encryption=ensure_key()))
     broken.make()
     unproven(broken, Unproven, "cannot read the Secrets with these keys")
+
+
+def test_edited_keys_and_ca_bundles_are_proven(maker: Maker) -> None:
+    """Also that the apiserver tries the next key of a name when one fails, which merging relies on."""
+    pki, other = maker.pki, create_pki(CLUSTER, MADE, 3650)
+    own, secret = pki.encryption.providers("secrets")[0], other.encryption.providers("secrets")[0].secret
+    keys = (Provider("aescbc", "key1", secret), replace(own, secret=secret), own, IDENTITY)
+    bundles = {
+        name: replace(ca, certificate=getattr(other, name).certificate + ca.certificate)
+        for name, ca in (("kubernetes", pki.kubernetes), ("etcd", pki.etcd))
+    }
+    edited = replace(maker, pki=replace(pki, encryption=Encryption({"secrets": keys}), **bundles))
+    edited.make()
+    assert rehearsed(edited).objects["secrets"] == SECRETS
 
 
 def test_keys_that_do_not_fit_together(maker: Maker) -> None:

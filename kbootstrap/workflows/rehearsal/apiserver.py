@@ -11,6 +11,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import quote
 
+from kbootstrap.errors import CommandFailed
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki
 from kbootstrap.pki.issue import issue
@@ -18,7 +19,7 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.private import private_folder
 from kbootstrap.workflows.archives.faults import Unproven
 from kbootstrap.workflows.rehearsal.etcd import CERTIFICATE_DAYS, Member
-from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, Place, Scratch, wait
+from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, NO_VERDICT, Place, Scratch, wait
 
 USER = CertificateSpec("kbootstrap-rehearsal", ("system:masters",), client=True)
 
@@ -91,7 +92,7 @@ class Api:
         try:
             status, body = self.get(path)
         except (OSError, http.client.HTTPException) as error:
-            raise Unproven(f"the apiserver does not answer for {path}: {error}") from error
+            raise CommandFailed(f"the apiserver does not answer for {path}: {error}", hint=NO_VERDICT) from error
         if status != http.HTTPStatus.OK:
             raise Unproven(f"the apiserver cannot read {path}", output=_message(body))
         value: dict[str, Any] = json.loads(body)

@@ -13,7 +13,7 @@ from kbootstrap.pki.issue import issue
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.workflows.archives.faults import BackupDamaged, Unproven
 from kbootstrap.workflows.archives.manifest import Manifest
-from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, Place, wait
+from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, Place, Rejected, wait
 
 NAME = "rehearsal"
 CERTIFICATE_DAYS = 1
@@ -40,10 +40,13 @@ class Programs:
 
 
 def require_snapshot(scratch: Place, etcdutl: Path, database: Path, manifest: Manifest) -> None:
-    """The snapshot is the one that the manifest was written for. Raises BackupDamaged."""
+    """The snapshot is the one that the manifest was written for.
+
+    Raises BackupDamaged, or CommandFailed if it could not be checked.
+    """
     try:
         said = scratch.run((etcdutl, "snapshot", "status", database, "--write-out=json"), seconds=READ_SECONDS)
-    except CommandFailed as error:
+    except Rejected as error:
         raise BackupDamaged("etcd cannot read the snapshot", output=error.output) from error
     status = json.loads(said)
     wanted = {"revision": manifest.revision, "totalKey": manifest.keys, "hash": manifest.hash}
@@ -95,7 +98,7 @@ def start_member(scratch: Place, programs: Programs, database: Path, manifest: M
              f"--initial-cluster-token={manifest.id}-{NAME}"),
             seconds=READ_SECONDS,
         )  # fmt: skip
-    except CommandFailed as error:
+    except Rejected as error:
         raise Unproven("etcdutl cannot restore the snapshot", output=error.output) from error
     arguments = {
         "data-dir": data,

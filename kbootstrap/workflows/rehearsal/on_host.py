@@ -9,12 +9,10 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.private import KEEPER, PIDS
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, STOP_SECONDS, last_lines
+from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, STOP_SECONDS, failure, last_lines
 
 PARENT = "/var/lib/kbootstrap"
 """On a disk: what is restored may be larger than a host's memory."""
-SPARE_BYTES = 512 * 2**20
-"""Beside the database, twice: the programs, and etcd's log."""
 LOWEST_PORT, HIGHEST_PORT = 20_000, 29_999
 """Below what Services may use as NodePorts (30000 to 32767)."""
 SEND_SECONDS = 900.0
@@ -33,7 +31,7 @@ done | head --lines=COUNT"""
 
 
 @contextmanager
-def host_scratch(connection: Connection, database_bytes: int, parent: str = PARENT) -> Iterator["HostScratch"]:
+def host_scratch(connection: Connection, needed_bytes: int, parent: str = PARENT) -> Iterator["HostScratch"]:
     """A folder of a host, for root alone, and what runs in it; both are gone afterwards, also when this machine dies.
 
     Raises CommandFailed where there is no room.
@@ -44,7 +42,7 @@ def host_scratch(connection: Connection, database_bytes: int, parent: str = PARE
             raise CommandFailed(f"no folder can be made in {parent}", host=connection.name)
         place = HostScratch(connection, Path(folder), stack)
         stack.callback(place.stop)
-        place.require_room(2 * database_bytes + SPARE_BYTES)
+        place.require_room(needed_bytes)
         yield place
 
 
@@ -62,9 +60,9 @@ class HostScratch:
         free = int(self.connection.run(f"df --output=avail --block-size=1 {self.folder} | tail -n 1").require().text)
         if free < needed:
             raise CommandFailed(
-                f"{self.folder.parent} has {free >> 20} MiB free, and a rehearsal needs {needed >> 20} MiB",
+                f"{self.folder.parent} has {free >> 20} MiB free, and checking the backup needs {needed >> 20} MiB",
                 host=self.connection.name,
-                hint="rehearse on another host, or without --on here",
+                hint="free some space there; `backup rehearse` can use another host, with --on",
             )
 
     def bring(self, file: Path) -> Path:
@@ -85,23 +83,21 @@ class HostScratch:
         done = self.connection.run(f"cd {self.folder} && {given} nice -n 19 {words}", timeout=seconds)
         if not done.ok:
             shown = words.removeprefix(f"{self.folder}/")
-            raise CommandFailed(
-                "ended with a failure", host=done.host, command=shown, output=last_lines(done.errors or done.text)
-            )
+            raise failure(done.exit_code, shown, done.errors or done.text, done.host)
         return done.stdout.decode(errors="replace")
 
     def start(self, name: str, argv: Sequence[object]) -> None:
         words = " ".join(quote(word) for word in argv)
-        begin = f"echo $$ >{name}.pid; exec nice -n 19 {words}"
+        process = f"echo $$ >{name}.pid; exec nice -n 19 {words}"
+        begin = f"sh -c {quote(process)}; echo $? >{name}.exit"
         self.connection.run(
             f"cd {self.folder} && umask 077 && setsid sh -c {quote(begin)} >{name}.log 2>&1 </dev/null &"
         ).require(f"{name} cannot be started")
         self._running.append(name)
 
-    def ended(self, name: str) -> str:
-        pid = self.folder / f"{name}.pid"
-        alive = self.connection.run(f"[ ! -s {pid} ] || kill -0 $(cat {pid})").ok
-        return "" if alive else "ended"
+    def exit_code(self, name: str) -> int | None:
+        code = self.connection.run(f"cat {self.folder / name}.exit").text
+        return int(code) if code else None
 
     def said(self, name: str) -> str:
         return last_lines(self.connection.run(f"tail -n 40 {self.folder / name}.log").text)

@@ -14,14 +14,15 @@ from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.engine.journal import now
-from kbootstrap.errors import InvalidInput, KbootstrapError
+from kbootstrap.errors import CommandFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.pki.authority import Pki
 from kbootstrap.private import private_folder
 from kbootstrap.workflows.archives.archive import opened
 from kbootstrap.workflows.archives.backup_keys import backup_pki
 from kbootstrap.workflows.archives.export import exported_keys
-from kbootstrap.workflows.archives.faults import BackupUnusable, WrongCluster, WrongKey
+from kbootstrap.workflows.archives.faults import BackupUnusable, Unproven, WrongCluster, WrongKey
 from kbootstrap.workflows.archives.manifest import Manifest
 from kbootstrap.workflows.archives.sources import LATEST, Found, Source, found
 from kbootstrap.workflows.converge.phases import phase
@@ -30,7 +31,10 @@ from kbootstrap.workflows.planning.supplies import obtained
 from kbootstrap.workflows.rehearsal.apiserver import read_objects, start_apiserver
 from kbootstrap.workflows.rehearsal.etcd import Programs, require_contents, require_snapshot, start_member
 from kbootstrap.workflows.rehearsal.on_host import host_scratch
-from kbootstrap.workflows.rehearsal.scratch import Place, Scratch
+from kbootstrap.workflows.rehearsal.scratch import NO_VERDICT, Place, Scratch, why_not_runnable
+
+SPARE_BYTES = 512 * 2**20
+"""Needed on a host beside the database, twice: for the binaries, and etcd's log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +61,7 @@ class Order:
     """What is asked for: a backup (an id, or `latest`), and from where (as for `found`).
 
     `identity` is the age private key. `keys` is an export of the cluster's own keys, for a backup that lacks them.
-    `on` names a host to do it on; without it, it is done here.
+    `on` names a host to do it on; without it, it is done here if this machine can run the hosts' binaries.
     """
 
     identity: Path
@@ -106,20 +110,46 @@ def _prove(cluster: Cluster, backup: Found, order: Order, emit: Sink) -> dict[st
             manifest, pki = archive.manifest, backup_pki(archive.keys, cluster.name)
         with phase(emit, "programs"):
             here = _programs(cluster, manifest, emit)
-            scratch = stack.enter_context(_place(cluster, order.on, manifest))
+            on = order.on or _fallback_host(cluster, here, emit)
+            scratch = stack.enter_context(_place(cluster, on, manifest))
             programs, database = here.at(scratch), scratch.bring(archive.database)
+            if on and (reason := why_not_runnable(scratch, programs.etcdutl)):
+                raise CommandFailed(reason, host=on, hint=NO_VERDICT)
         with phase(emit, "snapshot"):
             require_snapshot(scratch, programs.etcdutl, database, manifest)
         with phase(emit, "etcd"):
             member = start_member(scratch, programs, database, manifest, pki)
             contents = require_contents(scratch, member, manifest)
-        with phase(emit, "apiserver"):
+        with phase(emit, "apiserver"), _kms_aware(pki):
             api = start_apiserver(scratch, programs.apiserver, archive.keys, pki, member)
-        with phase(emit, "objects"):
+        with phase(emit, "objects"), _kms_aware(pki):
             objects = read_objects(api)
     if not objects["secrets"]:
         emit(Note("there is no Secret in it, so encryption at rest was not tried", level="warning"))
     return {**asdict(contents), "objects": objects}
+
+
+def _fallback_host(cluster: Cluster, programs: Programs, emit: Sink) -> str | None:
+    """The host to rehearse on, a worker if there is one; None if this machine can run the binaries."""
+    with private_folder() as folder:
+        reason = why_not_runnable(Scratch(folder), programs.etcdutl)
+    if not reason:
+        return None
+    host = next((host for host in cluster.hosts if host.is_only_worker), cluster.control_planes[-1])
+    emit(Note(f"{reason}; rehearsing on {host.name} instead (--on names another host)", level="warning"))
+    return host.name
+
+
+@contextmanager
+def _kms_aware(pki: Pki) -> Iterator[None]:
+    """Values that cannot be decrypted are no verdict on a backup whose keys are in a KMS: its plugin may be missing."""
+    try:
+        yield
+    except Unproven as error:
+        if all(provider.kind != "kms" for providers in pki.encryption.rules.values() for provider in providers):
+            raise
+        hint = "the backup needs a KMS plugin: rehearse on a host that runs it, with --on"
+        raise CommandFailed(error.message, output=error.output, hint=hint) from error
 
 
 @contextmanager
@@ -136,7 +166,8 @@ def _place(cluster: Cluster, on: str | None, manifest: Manifest) -> Iterator[Pla
     host = next((host for host in cluster.hosts if host.name == on), None)
     if host is None:
         raise InvalidInput(f"--on: no host is called {on}")
-    with opened_hosts(cluster, [host]) as connections, host_scratch(connections[on], manifest.db_bytes) as place:
+    needed = 2 * manifest.db_bytes + SPARE_BYTES
+    with opened_hosts(cluster, [host]) as connections, host_scratch(connections[on], needed) as place:
         yield place
 
 

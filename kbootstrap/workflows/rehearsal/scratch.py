@@ -1,6 +1,7 @@
 """A scratch place: processes on loopback ports, in a folder that takes them with it; here, on this machine."""
 
 import os
+import re
 import socket
 import subprocess
 import time
@@ -14,11 +15,45 @@ from kbootstrap.workflows.archives.faults import Unproven
 
 LOOPBACK = "127.0.0.1"
 POLL_SECONDS = 0.1
+START_SECONDS = 60
 STOP_SECONDS = 10
 _LAST_LINES = 15
+NO_VERDICT = "this says nothing about the backup: try again, or on another machine with `backup rehearse --on HOST`"
 
 _RUN = 'echo $$ >"$1"; shift; exec "$@"'
 """The folder's keeper must know a process before that does anything."""
+
+_SHELL_CODES = 126
+"""From here on an exit code is the shell's: the program could not be run, or a signal ended it."""
+_MACHINE_TROUBLE = re.compile(
+    "no space left on device|disk quota exceeded|read-only file system|too many open files|out of memory"
+    "|cannot allocate memory|address already in use",
+    re.IGNORECASE,
+)
+
+
+class Rejected(CommandFailed):
+    """A program ran and rejected its input. No other failure of a program says anything about a backup."""
+
+
+def is_rejection(code: int, output: str) -> bool:
+    """Whether a program that ended like this failed because of its input, and not because of the machine."""
+    return 0 < code < _SHELL_CODES and not _MACHINE_TROUBLE.search(output)
+
+
+def failure(code: int, command: str, output: str, host: str | None = None) -> CommandFailed:
+    """The error for a program that ended with `code`."""
+    kind = Rejected if is_rejection(code, output) else CommandFailed
+    return kind(f"ended with exit code {code}", host=host, command=command, output=last_lines(output))
+
+
+def why_not_runnable(place: "Place", etcdutl: Path) -> str:
+    """Why the place cannot run the hosts' binaries (another architecture, a noexec mount); empty if it can."""
+    try:
+        place.run((etcdutl, "version"), seconds=START_SECONDS)
+    except CommandFailed as error:
+        return f"{etcdutl} {error.message}"
+    return ""
 
 
 class Place(Protocol):
@@ -37,15 +72,15 @@ class Place(Protocol):
         ...
 
     def run(self, argv: Sequence[object], *, seconds: float, environment: Mapping[str, str] | None = None) -> str:
-        """A program's output. Raises CommandFailed."""
+        """A program's output. Raises CommandFailed, which may be Rejected."""
         ...
 
     def start(self, name: str, argv: Sequence[object]) -> None:
         """A process that runs until it is stopped, or the folder goes."""
         ...
 
-    def ended(self, name: str) -> str:
-        """How a process ended, in words; nothing while it runs."""
+    def exit_code(self, name: str) -> int | None:
+        """How a process ended; None while it runs."""
         ...
 
     def said(self, name: str) -> str:
@@ -66,14 +101,19 @@ class Place(Protocol):
 
 
 def wait(place: Place, name: str, ready: Callable[[], bool], *, seconds: float) -> None:
-    """Until a process is ready. Raises Unproven with its last words when it ends, or is not in time."""
+    """Until a process is ready. Raises Unproven when it rejects the data; CommandFailed when it is killed or late."""
     deadline = time.monotonic() + seconds
     while not ready():
-        how = place.ended(name)
-        if how:
-            raise Unproven(f"{name} {how} on the restored data", output=place.said(name))
+        code = place.exit_code(name)
+        if code is not None:
+            log = place.said(name)
+            if is_rejection(code, log):
+                raise Unproven(f"{name} ended with exit code {code} on the restored data", output=log)
+            raise CommandFailed(f"{name} ended with exit code {code}", output=log, hint=NO_VERDICT)
         if time.monotonic() > deadline:
-            raise Unproven(f"{name} was not ready within {seconds:.0f} s", output=place.said(name))
+            raise CommandFailed(
+                f"{name} was not ready within {seconds:.0f} s", output=place.said(name), hint=NO_VERDICT
+            )
         time.sleep(POLL_SECONDS)
 
 
@@ -121,7 +161,7 @@ class Scratch:
         except OSError as error:
             raise CommandFailed(f"cannot be run: {error.strerror}", command=shown) from error
         if done.returncode != 0:
-            raise CommandFailed("ended with a failure", command=shown, output=last_lines(done.stderr or done.stdout))
+            raise failure(done.returncode, shown, done.stderr or done.stdout)
         return done.stdout
 
     def start(self, name: str, argv: Sequence[object]) -> None:
@@ -132,9 +172,8 @@ class Scratch:
                 words, cwd=self.folder, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
             )
 
-    def ended(self, name: str) -> str:
-        code = self._running[name].poll()
-        return "" if code is None else f"ended with exit code {code}"
+    def exit_code(self, name: str) -> int | None:
+        return self._running[name].poll()
 
     def said(self, name: str) -> str:
         return last_lines((self.folder / f"{name}.log").read_text(errors="replace"))

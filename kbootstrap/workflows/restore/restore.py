@@ -18,7 +18,7 @@ from kbootstrap.engine.journal import now
 from kbootstrap.engine.lock import Owner
 from kbootstrap.engine.runner import reach
 from kbootstrap.errors import CommandFailed
-from kbootstrap.events import Sink
+from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.authority import Pki
@@ -40,7 +40,8 @@ from kbootstrap.workflows.nodes.remaining import remaining
 from kbootstrap.workflows.planning.supplies import obtained, release_of
 from kbootstrap.workflows.planning.survey import FirstLook, first_look, make_survey
 from kbootstrap.workflows.rehearsal.etcd import require_snapshot
-from kbootstrap.workflows.rehearsal.scratch import Scratch
+from kbootstrap.workflows.rehearsal.on_host import host_scratch
+from kbootstrap.workflows.rehearsal.scratch import Scratch, why_not_runnable
 from kbootstrap.workflows.restore.judgement import (
     ETCD_FACTS,
     Loss,
@@ -119,11 +120,22 @@ def prepared(cluster: Cluster, order: Order, owner: Owner, emit: Sink) -> Iterat
 
 
 def _require_database(cluster: Cluster, archive: Archive, emit: Sink) -> None:
-    """etcdutl of the version that will restore it reads the same as when the backup was made."""
+    """etcdutl of the version that will restore it reads the same as when the backup was made.
+
+    It runs here, or on a host if this machine cannot run the hosts' binaries.
+    """
     wanted = release_of(cluster).ref("etcdutl")
     program = obtained(cluster, [wanted], emit)[wanted].path
-    with private_folder() as place:
-        require_snapshot(Scratch(place), program, archive.database, archive.manifest)
+    with private_folder() as folder:
+        reason = why_not_runnable(Scratch(folder), program)
+        if not reason:
+            require_snapshot(Scratch(folder), program, archive.database, archive.manifest)
+            return
+    host = cluster.etcd_members[0]
+    emit(Note(f"{reason}; checking the snapshot on {host.name} instead"))
+    needed = archive.manifest.db_bytes + program.stat().st_size
+    with opened_hosts(cluster, [host]) as connections, host_scratch(connections[host.name], needed) as place:
+        require_snapshot(place, place.bring(program), place.bring(archive.database), archive.manifest)
 
 
 def _more_facts(host: Host) -> tuple[Fact[Any], ...]:

@@ -7,14 +7,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from kbootstrap.errors import CommandFailed
 from kbootstrap.transport.connection import Result
 from kbootstrap.workflows.archives.faults import Unproven
+from kbootstrap.workflows.rehearsal.etcd import require_snapshot
 from kbootstrap.workflows.rehearsal.on_host import HIGHEST_PORT, LOWEST_PORT, host_scratch
-from kbootstrap.workflows.rehearsal.scratch import wait
+from kbootstrap.workflows.rehearsal.scratch import Rejected, Scratch, wait, why_not_runnable
 from tests.fakes import FakeConnection
 
 
@@ -72,7 +74,7 @@ def test_what_runs_there_ends_with_it(here: Here, tmp_path: Path) -> None:
         assert folder.stat().st_mode & 0o777 == 0o700
         place.start("sleeper", ("sleep", "60"))
         pid = pid_of(folder, "sleeper")
-        assert place.ended("sleeper") == ""
+        assert place.exit_code("sleeper") is None
     assert not folder.exists()
     deadline = time.monotonic() + 10
     while runs(pid):  # a busy machine takes a moment to end what is killed
@@ -88,7 +90,7 @@ def test_programs_and_files(here: Here, tmp_path: Path) -> None:
         secret = place.write("secret", b"it is")
         assert secret.stat().st_mode & 0o777 == 0o600
         assert place.run((there, secret), seconds=10, environment={"WHO": "me and you"}) == "me and you: it is\n"
-        with pytest.raises(CommandFailed, match="ended with a failure") as error:
+        with pytest.raises(Rejected, match="ended with exit code 3") as error:
             place.run(("sh", "-c", "echo no >&2; exit 3"), seconds=10)
         assert error.value.output == "no"
 
@@ -97,7 +99,7 @@ def test_a_process_that_ends_says_why(here: Here, tmp_path: Path) -> None:
     with host_scratch(here, 0, str(tmp_path)) as place:
         place.start("etcd", ("sh", "-c", "echo the disk is broken; exit 1"))
         pid_of(place.path("."), "etcd")
-        with pytest.raises(Unproven, match="etcd ended on the restored data") as error:
+        with pytest.raises(Unproven, match="etcd ended with exit code 1 on the restored data") as error:
             wait(place, "etcd", lambda: False, seconds=30)
         assert error.value.output == "the disk is broken"
 
@@ -110,6 +112,31 @@ def test_ports_are_free_and_differ(here: Here, tmp_path: Path) -> None:
 
 
 def test_without_room_nothing_is_begun(here: Here, tmp_path: Path) -> None:
-    with pytest.raises(CommandFailed, match="a rehearsal needs"), host_scratch(here, 2**60, str(tmp_path)):
+    with pytest.raises(CommandFailed, match="checking the backup needs"), host_scratch(here, 2**60, str(tmp_path)):
         pass
     assert list(tmp_path.iterdir()) == []
+
+
+NO_VERDICTS = {
+    "another architecture": (b"\x7fELF\0\0\0\0", 0o700),
+    "not executable": (b"#!/bin/sh\n", 0o600),
+    "killed": (b"#!/bin/sh\nkill -KILL $$\n", 0o700),
+    "disk full": (b"#!/bin/sh\necho 'write db: no space left on device' >&2; exit 1\n", 0o700),
+}
+
+
+@pytest.mark.parametrize("remote", [False, True], ids=["here", "on a host"])
+@pytest.mark.parametrize("case", NO_VERDICTS)
+def test_trouble_of_the_machine_is_no_verdict(here: Here, tmp_path: Path, case: str, remote: bool) -> None:
+    program = tmp_path / "etcdutl"
+    program.write_bytes(NO_VERDICTS[case][0])
+    program.chmod(NO_VERDICTS[case][1])
+    with host_scratch(here, 0, str(tmp_path)) as on_host:
+        place = on_host if remote else Scratch(tmp_path)
+        assert why_not_runnable(place, program)
+        with pytest.raises(CommandFailed):  # not BackupDamaged
+            require_snapshot(place, program, tmp_path / "etcd.db", Mock())
+        place.start("etcd", (program,))
+        with pytest.raises(CommandFailed, match="etcd ended"):  # not Unproven
+            wait(place, "etcd", lambda: False, seconds=30)
+        place.stop()
