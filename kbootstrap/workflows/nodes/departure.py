@@ -5,13 +5,18 @@ from contextlib import ExitStack, suppress
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.engine.lock import new_owner
+from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import read
+from kbootstrap.facts.paths import PathState
+from kbootstrap.pki import paths
+from kbootstrap.pki.rotation import exclusive_keys, parse_valid
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.scene import Scene
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, take_out
+from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.reset.reset import ready, take_off
 from kbootstrap.workflows.reset.steps import Removal
 
@@ -27,6 +32,7 @@ def depart(scene: Scene, connections: Mapping[str, Connection], *, gently: bool 
     Where a budget forbids to move a pod, the host stays as it is. It may be cut short anywhere and run again. If not
     `gently`, nobody waits for its pods and clients.
     """
+    _require_keys_elsewhere(scene, connections)
     with suppress(_Gone), ExitStack() as held:
         for guard in _guards(scene) if gently else ():
             held.enter_context(GUARDS[guard](scene))
@@ -35,6 +41,22 @@ def depart(scene: Scene, connections: Mapping[str, Connection], *, gently: bool 
         own = {scene.host.name: scene.own}
         take_off(ready(scene.cluster, own, builtin("reset"), Removal(), Run(new_owner("reset"), scene.emit)))
         raise _Gone
+
+
+def _require_keys_elsewhere(scene: Scene, connections: Mapping[str, Connection]) -> None:
+    """Raises PreflightFailed if resetting the host would delete the last copy of an encryption key."""
+    if not scene.host.is_control_plane:
+        return
+    file = PathState(paths.ENCRYPTION_CONFIG)
+    hosts = {host.name: connections[host.name] for host in scene.cluster.control_planes if host.name in connections}
+    configs = parse_valid(on_all(hosts, lambda _name, host: read(host, (file,))[file].content))
+    own = configs.pop(scene.host.name, None)
+    if own and (keys := exclusive_keys(own, [*configs.values()])):
+        raise PreflightFailed(
+            f"{scene.host.name} stays as it is: no other control-plane host has all its encryption keys",
+            [Problem(f"only {scene.host.name} has {key}", file=str(file.path)) for key in keys],
+            hint="`kbootstrap up` copies them to the other hosts in its first phase; then run this command again",
+        )
 
 
 def _guards(scene: Scene) -> tuple[str, ...]:

@@ -1,11 +1,15 @@
 """In which order a living host leaves, and what stays done when it has."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 
 import pytest
 
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import CheckFailed, PreflightFailed
+from kbootstrap.facts.paths import PathStat, PathState
+from kbootstrap.pki.encryption import ensure_key
+from kbootstrap.pki.rotation import add_readers
+from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.scene import Scene
 from kbootstrap.workflows.nodes import departure
@@ -14,6 +18,7 @@ from tests.unit.workflows.guards.stage import Stage
 from tests.unit.workflows.rollouts import site
 
 CLUSTER = site(3, 1)
+KEYS = ensure_key()
 
 
 class World:
@@ -22,13 +27,18 @@ class World:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, known: bool = True, drains: bool = True) -> None:
         self.done: list[str] = []
         self.drains = drains
+        self.keys = {host.name: KEYS for host in CLUSTER.control_planes}
         self.stage = Stage(CLUSTER)
         self.stage.expect(".* get node .* --ignore-not-found .*", "node/it\n" if known else "")
         monkeypatch.setattr(departure, "GUARDS", {name: self.guard(name) for name in GUARDS})
         monkeypatch.setattr(departure, "take_out", lambda _cluster, _hosts, leaving, _emit: self.done.append("etcd"))
-        monkeypatch.setattr(departure, "read", lambda _host, facts: dict.fromkeys(facts, False))
+        monkeypatch.setattr(departure, "read", self.read)
         monkeypatch.setattr(departure, "ready", lambda _cluster, own, *_rest: own)
         monkeypatch.setattr(departure, "take_off", lambda own: self.done.append(f"reset {' '.join(own)}"))
+
+    def read(self, host: Connection, facts: Sequence[object]) -> dict[object, object]:
+        file = PathStat("file", content=self.keys.get(host.name, KEYS).content)
+        return {fact: isinstance(fact, PathState) and file for fact in facts}
 
     def depart(self, host: str, *, gently: bool = True) -> None:
         scene = self.stage.scene(host)
@@ -70,3 +80,13 @@ def test_nobody_waits_for_a_host_that_is_gone(monkeypatch: pytest.MonkeyPatch) -
     world = World(monkeypatch)
     world.depart("cp3", gently=False)
     assert world.done == ["etcd", "reset cp3"]
+
+
+def test_a_host_with_the_last_copy_of_an_encryption_key_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(monkeypatch)
+    world.keys["cp3"] = add_readers(ensure_key(), KEYS)
+    with pytest.raises(PreflightFailed, match="no other control-plane host has all its encryption keys"):
+        world.depart("cp3")
+    assert world.done == []
+    world.keys["cp1"] = world.keys["cp3"]
+    world.depart("cp3")
