@@ -7,7 +7,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.document import BYTE_ORDER_MARK, encoding_of, parse_document, read_text
+from kbootstrap.model.document import BYTE_ORDER_MARK, Document, encoding_of, parse_document, read_text
 from kbootstrap.model.versions import Version
 
 _PLACE = ("cluster", "kubernetes")
@@ -23,19 +23,35 @@ def set_version(path: Path, version: Version) -> bool:
     Raises InvalidInput when the value does not stand in this file as plain text (an anchor, say).
     """
     document = parse_document(read_text(path), path)
+    head, lines = as_written(path)
+    changed = _set_version(document, lines, version)
+    if changed != lines:
+        replace_text(path, head + "\n".join(changed))
+    return changed != lines
+
+
+def text_with_version(text: str, version: Version) -> str:
+    """An inventory's text as it is read after `set_version`; unchanged where that fails."""
+    try:
+        return "\n".join(_set_version(parse_document(text, Path()), text.split("\n"), version))
+    except InvalidInput:
+        return text
+
+
+def _set_version(document: Document, lines: list[str], version: Version) -> list[str]:
     cluster = document.value.get("cluster")
     written = str(cluster["kubernetes"]) if isinstance(cluster, dict) and "kubernetes" in cluster else ""
     if written.removeprefix("v") == str(version):
-        return False
+        return lines
     mark = document.place(_PLACE)
-    head, lines = as_written(path)
     before, rest = lines[mark.line - 1][: mark.column - 1], lines[mark.line - 1][mark.column - 1 :]
     quote = rest[:1] if rest[:1] in ("'", '"') else ""
     if not written or not rest.startswith(f"{quote}{written}"):
-        raise InvalidInput(f"{path} does not have the version as plain text", hint=f"write kubernetes: {version}")
-    lines[mark.line - 1] = before + quote + str(version) + rest[len(quote) + len(written) :]
-    replace_text(path, head + "\n".join(lines))
-    return True
+        raise InvalidInput(
+            f"{document.path} does not have the version as plain text", hint=f"write kubernetes: {version}"
+        )
+    line = before + quote + str(version) + rest[len(quote) + len(written) :]
+    return [*lines[: mark.line - 1], line, *lines[mark.line :]]
 
 
 def set_schedule(path: Path, schedule: str | None) -> bool:

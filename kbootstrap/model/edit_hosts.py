@@ -16,9 +16,21 @@ def without_hosts(path: Path, names: Collection[str]) -> str:
 
     Raises InvalidInput when they do not stand there in lines of their own.
     """
-    text = read_text(path)
-    document = parse_document(text, path)
+    document = parse_document(read_text(path), path)
     head, lines = as_written(path)
+    return head + _remove_hosts(document, lines, names)
+
+
+def text_without_hosts(text: str, names: Collection[str]) -> str:
+    """An inventory's text as it is read after `without_hosts`; unchanged where that fails."""
+    try:
+        return _remove_hosts(parse_document(text, Path()), text.split("\n"), names) if text and names else text
+    except InvalidInput:
+        return text
+
+
+def _remove_hosts(document: Document, lines: list[str], names: Collection[str]) -> str:
+    path = document.path
     places = [*_entries(document, names), *_items(document, names)]
     for mark, name in sorted(places, key=lambda place: (place[0].line, place[0].column), reverse=True):
         _take_out(lines, mark, name)
@@ -29,7 +41,7 @@ def without_hosts(path: Path, names: Collection[str]) -> str:
         left = {}
     if left != _without(document.value, names):
         raise InvalidInput(f"{path} does not have {', '.join(names)} in lines of their own")
-    return head + changed
+    return changed
 
 
 def write_hosts(path: Path, text: str) -> None:

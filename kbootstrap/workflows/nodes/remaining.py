@@ -5,10 +5,11 @@ from dataclasses import replace
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster, Role
+from kbootstrap.model.edit_hosts import text_without_hosts
 
 
 def remaining(cluster: Cluster, without: Collection[str]) -> Cluster:
-    """The cluster without these hosts. Raises InvalidInput."""
+    """The cluster without these hosts, also in the inventory text that backups carry. Raises InvalidInput."""
     names = {host.name for host in cluster.hosts}
     if unknown := sorted(set(without) - names):
         raise InvalidInput(f"no host is called {', '.join(unknown)}", hint=f"hosts: {', '.join(sorted(names))}")
@@ -18,7 +19,7 @@ def remaining(cluster: Cluster, without: Collection[str]) -> Cluster:
             f"without {', '.join(without)} no control-plane host is left, or none for etcd",
             hint="a cluster that is lost as a whole comes back from a backup: `kbootstrap restore`",
         )
-    return left
+    return replace(left, inventory=text_without_hosts(cluster.inventory, without))
 
 
 def with_stacked_etcd(cluster: Cluster, without: Collection[str]) -> Cluster:

@@ -18,6 +18,7 @@ from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
 from kbootstrap.model import skew
 from kbootstrap.model.addons import misfits
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.edit import text_with_version
 from kbootstrap.model.versions import Version
 from kbootstrap.probes.recording import Observation
 from kbootstrap.transport.connection import Connection
@@ -137,7 +138,7 @@ def _prepared(
     _require_no_removed_apis(cluster, connections, way, order, emit)
     if not order.drain and way.origin.series != way.target.series:
         emit(Note(UNDRAINED, level="warning"))
-    target = replace(cluster, kubernetes=way.target)
+    target = replace(cluster, kubernetes=way.target, inventory=text_with_version(cluster.inventory, way.target))
     survey = make_survey(target, connections, looks, builtin(way.playbook), Path(), emit)
     rollout = Rollout(way, survey.plan, _stages(there, survey.plan, way.target))
     _require_skew(rollout)
