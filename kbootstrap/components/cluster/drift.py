@@ -16,7 +16,7 @@ from kbootstrap.model.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
 
 _REFUSED = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY)
-_IMMUTABLE = ("immutable", "Forbidden: ", "may not change", "cannot change")
+_IMMUTABLE = ("immutable", "Forbidden: updates to", "may not change", "cannot change")
 """How Kubernetes' validation words a field that cannot be updated."""
 _BOOKKEEPING = ("managedFields", "resourceVersion", "generation")
 _MESSAGE_LENGTH = 200

@@ -17,6 +17,7 @@ from kbootstrap.components.cluster.changes import (
     CRD,
     HOLDS_DATA,
     NAMESPACE,
+    STATEFUL_SET,
     deletion,
     deletion_loss,
     difference,
@@ -296,7 +297,9 @@ def _immutable(key: ObjectKey, fields: Sequence[str]) -> str:
     if key[:2] in HOLDS_DATA:
         return f"{problem}: undo the edit, or give it a new name"
     namespace = f" -n {quote(key.namespace)}" if key.namespace else ""
-    return f"{problem}: run `kubectl{namespace} delete {key.kind.lower()} {quote(key.name)}`, and `up` recreates it"
+    orphan = " --cascade=orphan" if key[:2] == STATEFUL_SET else ""  # its pods and claims stay
+    delete = f"kubectl{namespace} delete {key.kind.lower()} {quote(key.name)}{orphan}"
+    return f"{problem}: run `{delete}`, and `up` recreates it"
 
 
 def _script(

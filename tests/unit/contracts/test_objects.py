@@ -207,6 +207,20 @@ def test_a_job_that_expires_runs_once(api: Loopback) -> None:
     assert not api.has("job migrate")
 
 
+def test_deletion_is_advised_only_for_an_immutable_field_and_spares_data(api: Loopback) -> None:
+    def wanted(stateful: Object, deployment: Object) -> list[Step]:
+        return inventory(
+            made("StatefulSet", "fixed", APPS, spec={**WORKLOAD, **stateful}),
+            made("Deployment", "fixed", APPS, spec={**WORKLOAD, **deployment}),
+        )
+
+    api.up(wanted({}, {}))
+    invalid = {"strategy": {"type": "Recreate", "rollingUpdate": {"maxSurge": 1}}}
+    lines = diff(api.plan(wanted({"serviceName": "other"}, invalid))).splitlines()
+    assert "run `kubectl delete statefulset fixed --cascade=orphan`" in lines[0]
+    assert lines[1] == "change Deployment fixed"
+
+
 def test_built_in_objects_and_add_ons(api: Loopback) -> None:
     site = sites.site(sites.TOPOLOGIES["addons"], "cp1")
     [dns] = coredns(site)
