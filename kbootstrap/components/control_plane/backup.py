@@ -10,7 +10,7 @@ from types import MappingProxyType
 from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_FOLDER, IMAGES
-from kbootstrap.components.service import CONFINED, unit_path
+from kbootstrap.components.service import CONFINED, unit_path, unit_word
 from kbootstrap.components.site import Site
 from kbootstrap.facts.pki import RELOAD_FLAG
 from kbootstrap.model.backup import Backup, Target
@@ -160,7 +160,7 @@ def _files(site: Site, wanted: Backup) -> list[Step]:
         Directory(CONFIG, 0o700),
         Directory(FOLDER, 0o700),
         File(RECIPIENTS, "".join(f"{key}\n" for key in wanted.recipients).encode(), 0o600),
-        File(INVENTORY, site.cluster.inventory.encode(), 0o600),
+        File(INVENTORY, site.cluster.inventory.encode(), 0o600, secret=site.cluster.settings.has_inline_secrets),
         _key_digests(site),
         *(
             File(KNOWN / name, site.files[target.known_hosts], 0o600)
@@ -242,7 +242,7 @@ def _schedule(site: Site, wanted: Backup) -> list[Step]:
     if wanted.schedule is None:
         return _no_schedule()
     place = [member.name for member in site.cluster.etcd_members].index(site.host.name)
-    writes = f"{FOLDER} {' '.join(f'-{path}' for path in _written_paths(wanted))}"
+    writes = " ".join((str(FOLDER), *(unit_word(f"-{path}", dollar="$") for path in _written_paths(wanted))))
     # As root, for the keys; it reaches targets wherever they are, and writes nowhere but here.
     options = {**CONFINED, "CapabilityBoundingSet": "CAP_DAC_OVERRIDE", "ReadWritePaths": writes, "UMask": "0077"}
     service = _Service({**options, **LIMITS}, (FAILED, *wanted.on_failure), place * STAGGER_SECONDS)

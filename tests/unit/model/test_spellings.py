@@ -8,12 +8,14 @@ from typing import get_args
 import pytest
 
 from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.components.control_plane.backup import backup
+from kbootstrap.components.monitoring.metrics import OWN_UNIT, metrics
 from kbootstrap.components.node.registries import registries
-from kbootstrap.components.service import unit_word
 from kbootstrap.model.host_patterns import expand
 from kbootstrap.model.settings import Companion
 from kbootstrap.steps.file import File
 from tests.golden.sites import site
+from tests.unit.model.test_backup import KEY
 from tests.unit.model.test_daemon_settings import written
 from tests.unit.model.worlds import GOOD, HEAD, Desk
 
@@ -165,7 +167,24 @@ def test_a_login_in_a_mirror_is_sent_and_never_shown(desk: Desk) -> None:
 def test_flags_stay_one_word_of_one_line(desk: Desk) -> None:
     cluster = desk.load(GOOD + 'kubelet: {extra_args: {a: "b\\rUser=x\\n$(c) %n"}}\n')
     assert r'"--a=b\rUser=x\n$$(c) %%n"' in written(cluster, "kubelet", "kubelet.service")
-    assert unit_word("/a b/$c%d", dollar="$") == '"/a b/$c%%d"'
+
+
+def backed_up(more: str) -> str:
+    addons = "addons: {local-path: {}, monitoring: {}}"
+    return f"{GOOD}{addons}\nbackup: {{recipients: [{KEY}], schedule: daily, {more}}}\n"
+
+
+def test_paths_stay_one_word_in_units(desk: Desk) -> None:
+    cluster = desk.load(backed_up("metrics: '/a b/$(c)%d', targets: {t: {type: local, path: '/mnt/my disk'}}"))
+    assert ' "-/a b/$(c)%%d" "-/mnt/my disk"\n' in written(cluster, "backup", "etcd-backup.service")
+    [unit] = [step for step in metrics(site(cluster, "cp1")) if isinstance(step, File) and step.path.name == OWN_UNIT]
+    assert b'/bin/rm -f "/a b/$$(c)%%d/kbootstrap-host.prom"\n' in unit.content
+
+
+def test_an_inline_secret_reaches_rclone_and_no_diff(desk: Desk) -> None:
+    cluster = desk.load(backed_up("targets: {t: {type: s3, path: b, options: {secret_access_key: hunter2}}}"))
+    files = [step for step in backup(site(cluster, "cp1")) if isinstance(step, File) and b"hunter2" in step.content]
+    assert [(file.path.name, file.secret) for file in files] == [("inventory.yml", True), ("rclone.conf", True)]
 
 
 REPOSITORY = f"""{GOOD}\
