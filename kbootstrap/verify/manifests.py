@@ -14,6 +14,9 @@ APP = "web"
 PORT = 8080
 SERVICE_PORT = 80
 CLUSTER_SERVICE = "web"
+EGRESS_SERVICE = "egress"
+HOST_PORTS = range(24_000, 29_000)
+"""Below NodePorts and ephemeral ports. Each verification draws one, so that two can run at once."""
 NODE_PORT_SERVICE = "web-node-port"
 SECRET = "sealed"  # noqa: S105 - its name
 SECRET_TEXT = "what nobody should find in etcd"  # noqa: S105 - it hides nothing
@@ -51,16 +54,17 @@ def namespace() -> dict[str, Any]:
     """A new namespace with a name of its own."""
     metadata = {
         "name": f"{PREFIX}{secrets.token_hex(3)}",
-        "labels": {LABEL: "true", "pod-security.kubernetes.io/enforce": "restricted"},
+        # For a hostPort, which even the baseline level forbids. Apart from it the pods are restricted.
+        "labels": {LABEL: "true", "pod-security.kubernetes.io/enforce": "privileged"},
         "annotations": {OWNER: owner()},
     }
     return {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
 
 
-def web(image: str, name: str = APP) -> dict[str, Any]:
+def web(image: str, name: str = APP, host_port: int | None = None) -> dict[str, Any]:
     """A pod on every node that answers requests."""
     more = {
-        "ports": [{"containerPort": PORT}],
+        "ports": [{"containerPort": PORT, **({"hostPort": host_port} if host_port else {})}],
         "readinessProbe": {"httpGet": {"path": "/hostname", "port": PORT}, "periodSeconds": 1},
     }
     answering = _container(name, image, "netexec", f"--http-port={PORT}", "--udp-port=-1")
@@ -125,13 +129,14 @@ def _daemon_set(name: str, containers: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def service(name: str, kind: str) -> dict[str, Any]:
-    """A Service of the given type in front of all pods."""
+def service(name: str, kind: str, **more: str) -> dict[str, Any]:
+    """A Service of the given type in front of all pods; `more` are further fields of its spec."""
+    ports = [{"port": SERVICE_PORT, "targetPort": PORT}]
     return {
         "apiVersion": "v1",
         "kind": "Service",
         "metadata": {"name": name},
-        "spec": {"type": kind, "selector": {"app": APP}, "ports": [{"port": SERVICE_PORT, "targetPort": PORT}]},
+        "spec": {"type": kind, "selector": {"app": APP}, "ports": ports, **more},
     }
 
 

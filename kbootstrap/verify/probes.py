@@ -18,7 +18,9 @@ _PROBE = """\
 probe() {
   while :; do
     said=$(CURL --show-error --max-time "$seconds" ${4:+--header "Host: $4"} "$3" 2>&1)
-    case $said in *"$2"*) printf '%s\\tok\\n' "$1"; return;; esac
+    case $said in *"$2"*)
+      if [ -z "$5" ] || [ "${said#*"$5"}" = "$said" ]; then printf '%s\\tok\\n' "$1"; return; fi ;;
+    esac
     [ "$(date +%s)" -lt "$deadline" ] || break
     sleep 0.3
   done
@@ -36,6 +38,8 @@ class Probe:
     url: str
     expected: str
     host: str = ""
+    forbidden: str = ""
+    """What the response must not contain."""
 
     @property
     def key(self) -> str:
@@ -44,7 +48,9 @@ class Probe:
 
 def script(probes: Sequence[Probe], timeouts: Timeouts) -> str:
     """A script that makes all requests side by side."""
-    lines = [f"probe {shlex.join((probe.key, probe.expected, probe.url, probe.host))} &" for probe in probes]
+    lines = [
+        f"probe {shlex.join((probe.key, probe.expected, probe.url, probe.host, probe.forbidden))} &" for probe in probes
+    ]
     deadline = f"deadline=$(( $(date +%s) + {timeouts.scaled(DEADLINE_SECONDS)} ))"
     return "\n".join((f"seconds={timeouts.scaled(REQUEST_SECONDS)}", deadline, _PROBE, *lines, "wait"))
 

@@ -1,5 +1,6 @@
 """Where the live checks play: a namespace of their own, which is always taken away again."""
 
+import secrets
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -48,6 +49,10 @@ class Stage:
     namespace: str
     cluster_ip: str
     node_port: int
+    egress_port: int
+    """A NodePort whose pods see the address that a request came from."""
+    host_port: int | None
+    """None where an admission policy of the cluster forbids hostPorts."""
 
 
 def slowed(value: float, nodes: int) -> float:
@@ -89,11 +94,20 @@ def _stale(api: Kube) -> list[str]:
 
 def _filled(api: Kube, namespace: str, image: str) -> Stage:
     inside = f"{NAMESPACES}/{namespace}"
-    api.create(f"/apis/apps/v1/namespaces/{namespace}/daemonsets", manifests.web(image))
+    daemon_sets = f"/apis/apps/v1/namespaces/{namespace}/daemonsets"
+    host_port: int | None = secrets.choice(manifests.HOST_PORTS)
+    try:
+        api.create(daemon_sets, manifests.web(image, host_port=host_port))
+    except ApiRefused:
+        host_port = None
+        api.create(daemon_sets, manifests.web(image))
     inner = api.create(f"{inside}/services", manifests.service(manifests.CLUSTER_SERVICE, "ClusterIP"))
     outer = api.create(f"{inside}/services", manifests.service(manifests.NODE_PORT_SERVICE, "NodePort"))
+    local = manifests.service(manifests.EGRESS_SERVICE, "NodePort", externalTrafficPolicy="Local")
+    egress = api.create(f"{inside}/services", local)
     api.create(f"{inside}/secrets", manifests.secret())
-    return Stage(namespace, inner["spec"]["clusterIP"], outer["spec"]["ports"][0]["nodePort"])
+    node_port, egress_port = (service["spec"]["ports"][0]["nodePort"] for service in (outer, egress))
+    return Stage(namespace, inner["spec"]["clusterIP"], node_port, egress_port, host_port)
 
 
 def _remove(api: Kube, name: str, seconds: float) -> None:

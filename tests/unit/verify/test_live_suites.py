@@ -43,6 +43,8 @@ class PlayedCluster:
     def create(self, path: str, body: Object) -> Object:
         if body["kind"] == self.refuses:
             raise ApiRefused("POST", path, 403, json.dumps({"message": f"{body['kind']} is forbidden"}))
+        if self.refuses == "hostPort" and "hostPort" in json.dumps(body):
+            raise ApiRefused("POST", path, 400, json.dumps({"message": "host ports are disallowed"}))
         self.created.append(body)
         if body["kind"] == "Namespace":
             made = {"creationTimestamp": datetime.now(UTC).isoformat(), **body["metadata"]}
@@ -159,6 +161,8 @@ FAULTS: list[tuple[set[str], Callable[[], PlayedCluster], dict[str, Any]]] = [
     ({"test_host_to_pod[cp1]"}, PlayedCluster, {"silent": "host-to-pod w1"}),
     ({"test_host_to_service[cp1]"}, PlayedCluster, {"silent": "host-to-service"}),
     ({"test_node_port[cp1]"}, PlayedCluster, {"silent": "node-port the VIP"}),
+    ({"test_host_port[cp1]"}, PlayedCluster, {"silent": "host-port"}),
+    ({"test_egress[cp1]"}, PlayedCluster, {"silent": "egress w1"}),
     ({"test_ingress[cp1]"}, PlayedCluster, {"silent": "ingress traefik"}),
     ({"test_isolation[cp1]"}, PlayedCluster, {"leaks": "closed-cp1 reached web-w1"}),
     ({"test_volumes[w1]"}, lambda: PlayedCluster(full=("w1",), warnings=("no space left on device",)), {}),
@@ -208,6 +212,12 @@ def test_what_the_api_refuses_is_told_and_the_namespace_goes_away(monkeypatch: p
     assert failures
     assert all(o.finding and "DaemonSet is forbidden" in o.finding.message for o in failures)
     assert api.namespaces == {}
+
+
+def test_a_policy_against_host_ports_skips_only_their_test(monkeypatch) -> None:
+    outcomes = play(monkeypatch, PlayedCluster(refuses="hostPort"))
+    others = {outcome.test: outcome.verdict for outcome in outcomes if outcome.verdict is not Verdict.PASSED}
+    assert others == {"test_host_port[cp1]": Verdict.SKIPPED, "test_host_port[w1]": Verdict.SKIPPED}
 
 
 def test_a_namespace_that_stays_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -103,10 +103,20 @@ def _probes(cluster: Cluster, stage: Stage, ready: Mapping[str, Pod], host: Host
             Probe("node-port", f"{name} ({address})", f"http://{address}:{stage.node_port}/hostname", any_pod)
             for name, address in doors.items()
         ),
+        *(_cni_probes(cluster, stage, own, host, pods) if cluster.settings.network.cni == "flannel" else ()),
     ]
 
 
-def _dial(pod: Pod, host: str, port: int) -> str:
+def _cni_probes(cluster: Cluster, stage: Stage, own: Pod, host: Host, pods: Mapping[str, Pod]) -> Iterator[Probe]:
+    """The pod's hostPort, and its egress: another node must see the node's address as the source, not the pod's."""
+    if stage.host_port is not None:
+        yield Probe("host-port", str(stage.host_port), f"http://{host.address}:{stage.host_port}/hostname", own.name)
+    for name in [name for name in pods if name != host.name][:1]:
+        url = _dial(own, str(cluster.host(name).address), stage.egress_port, "clientip")
+        yield Probe("egress", name, url, '"responses"', forbidden=f'"{own.address}:')
+
+
+def _dial(pod: Pod, host: str, port: int, request: str = "hostname") -> str:
     """A request to a pod that makes it ask another; the answer holds the other's."""
-    target = f"host={host}&port={port}&protocol=http&request=hostname&tries=1"
+    target = f"host={host}&port={port}&protocol=http&request={request}&tries=1"
     return f"http://{pod.address}:{PORT}/dial?{target}"

@@ -48,3 +48,20 @@ def test_host_to_service(probed: "Probed", node: Host) -> None:
 def test_node_port(probed: "Probed", node: Host) -> None:
     """The node reaches a NodePort on every node, and on the VIP."""
     assert probed.failures(node.name, "node-port") == {}, "the NodePort does not answer there"
+
+
+def test_host_port(probed: "Probed", node: Host) -> None:
+    """The node's pod responds at its hostPort."""
+    _require(probed, node, "host-port", "the pod network is not flannel, or an admission policy forbids hostPorts")
+    assert probed.failures(node.name, "host-port") == {}, "on the node: iptables -t nat -S CNI-HOSTPORT-DNAT"
+
+
+def test_egress(probed: "Probed", node: Host) -> None:
+    """The node's pod reaches addresses outside of the pod network, masqueraded as its node."""
+    _require(probed, node, "egress", "the pod network is not flannel, or there is no other node to send to")
+    assert probed.failures(node.name, "egress") == {}, "`kbootstrap up` restores flannel's masquerade rules"
+
+
+def _require(probed: "Probed", node: Host, kind: str, otherwise: str) -> None:
+    if node.name in probed.probes and not any(probe.kind == kind for probe in probed.probes[node.name]):
+        pytest.skip(otherwise)
