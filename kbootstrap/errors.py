@@ -98,6 +98,14 @@ class CheckFailed(KbootstrapError):
     exit_code = 7
 
 
+class Unhealthy(CheckFailed):
+    """The cluster is not healthy at the end of a run; carries every problem."""
+
+    def __init__(self, message: str, problems: Sequence[Problem]) -> None:
+        super().__init__(message)
+        self.problems = tuple(problems)
+
+
 class ArtifactError(KbootstrapError):
     """A binary, image or package cannot be had, or is not what its digest says."""
 

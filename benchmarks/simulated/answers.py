@@ -21,6 +21,7 @@ from kbootstrap.components.endpoint import health
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
 from kbootstrap.components.host.packages import ALL
 from kbootstrap.components.host.system import HOSTS_FILE
+from kbootstrap.components.node import flannel
 from kbootstrap.components.node.images import DIGEST_LABEL, PINNED_LABEL, ImportedImages
 from kbootstrap.components.node.own_network import IN_OTHER
 from kbootstrap.engine.journal import HOST_JOURNAL
@@ -30,6 +31,7 @@ from kbootstrap.facts.flags import UnitFlags
 from kbootstrap.facts.identity import Identity
 from kbootstrap.facts.packages import InstalledPackages
 from kbootstrap.facts.paths import ABSENT
+from kbootstrap.facts.pod_network import Flannel
 from kbootstrap.facts.ports import Listeners
 from kbootstrap.facts.proxies import ProxiedServers
 from kbootstrap.facts.resolver import Resolver
@@ -178,6 +180,11 @@ def _routes(machine: Machine) -> str:
     return json.dumps([{"dst": part, "dev": "flannel.1"} for part in machine.api.ranges])
 
 
+def _flannel(machine: Machine) -> str:
+    own = machine.api.ranges[machine.cluster.nodes.index(machine.host)]
+    return f"subnet {own}\n" + "".join(f"route {cidr}\n" for cidr in machine.api.ranges)
+
+
 def _packages(_machine: Machine) -> str:
     return "".join(f"ii {name} 1.0-1\n" for name in (*ALL, *(f"package-{number}" for number in range(OTHER_PACKAGES))))
 
@@ -241,6 +248,7 @@ _SINGLES: Mapping[str, Callable[[Machine], str]] = MappingProxyType(
         ETCD.command: _versions(ETCD),
         kube_apiserver.FLAGS.command: _flags(kube_apiserver.FLAGS),
         kube_controller_manager.FLAGS.command: _flags(kube_controller_manager.FLAGS),
+        Flannel(flannel.SUBNET_FILE, flannel.LINK).command: _flannel,
         NAMED.command: _known_order,
         STATUS.command: _member,
         LISTED.command: _members,

@@ -8,6 +8,7 @@ from urllib.parse import quote_plus
 
 from benchmarks.simulated.recorded import from_api
 from kbootstrap.components.cluster.manifests import OURS
+from kbootstrap.facts.nodes import FLANNEL_LEASE
 from kbootstrap.model.cluster import Cluster
 
 _PATCH = re.compile(r"patch node (\S+) --type=merge --patch=('.*?')(?: 2>&1)? >/dev/null")
@@ -28,7 +29,7 @@ class Api:
         self._nodes: dict[str, Any] = {}
         for host, part in zip(cluster.nodes, ranges, strict=False):
             own = self._nodes[host.name] = json.loads(node)
-            own["metadata"] |= {"name": host.name, "labels": {}, "annotations": {}}
+            own["metadata"] |= {"name": host.name, "labels": {}, "annotations": {FLANNEL_LEASE: "{}"}}
             own["spec"] = {"podCIDR": str(part)}
         self.ranges = [own["spec"]["podCIDR"] for own in self._nodes.values()]
 

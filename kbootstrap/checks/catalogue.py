@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from math import ceil
 from shlex import quote
 
-from kbootstrap.checks import glance
+from kbootstrap.checks import endpoints, glance
 from kbootstrap.checks.check import Check
 from kbootstrap.checks.vip import vip_condition
 from kbootstrap.facts.curl import CURL
@@ -97,7 +97,7 @@ def _in_step(scope: Scope, name: str, health: str) -> Check:
 
 def apiserver_ready(scope: Scope) -> Check:
     """The host's own apiserver says that it is ready."""
-    url = f"https://{scope.host.address}:{scope.cluster.settings.endpoint.port}/readyz"
+    url = endpoints.apiserver(scope.cluster, scope.host)
     return Check(
         "apiserver-ready",
         f"{CURL} --show-error --fail --max-time 3 --cacert {CA} {url}",
@@ -121,8 +121,7 @@ def controllers_healthy(scope: Scope) -> Check:
     """The host's own controller-manager and scheduler say that they are."""
     return Check(
         "controllers-healthy",
-        f"{CURL} --show-error --fail --insecure --max-time 3 https://127.0.0.1:10257/healthz"
-        " https://127.0.0.1:10259/healthz",
+        f"{CURL} --show-error --fail --insecure --max-time 3 {endpoints.CONTROLLER_MANAGER} {endpoints.SCHEDULER}",
         deadline=60,
         hint="on the host: journalctl -u kube-controller-manager -u kube-scheduler",
     )
@@ -184,7 +183,7 @@ def kubelet_healthy(scope: Scope) -> Check:
     """The host's own kubelet and kube-proxy answer."""
     return Check(
         "kubelet-healthy",
-        f"{CURL} --show-error --fail --max-time 3 http://127.0.0.1:10248/healthz http://127.0.0.1:10256/livez",
+        f"{CURL} --show-error --fail --max-time 3 {endpoints.KUBELET} {endpoints.KUBE_PROXY}",
         deadline=60,
         hint="on the host: journalctl -u kubelet -u kube-proxy",
     )
@@ -194,7 +193,7 @@ def policies_enforced(_scope: Scope) -> Check:
     """The host's own kube-router answers."""
     return Check(
         "policies-enforced",
-        f"{CURL} --show-error --fail --max-time 3 http://127.0.0.1:20244/healthz",
+        f"{CURL} --show-error --fail --max-time 3 {endpoints.KUBE_ROUTER}",
         deadline=90,
         hint="on the host: journalctl -u kube-router",
     )

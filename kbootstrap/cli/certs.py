@@ -79,8 +79,6 @@ def renew(
 
 def show_certificates(found: "Certificates", console: Output, *, wide: bool = False) -> None:
     """Prints them, and what to do about those that need attention."""
-    from kbootstrap.workflows.certificates.check import remedy  # noqa: PLC0415 - heavy; not for --help
-
     columns = (
         "",
         "host",
@@ -98,7 +96,7 @@ def show_certificates(found: "Certificates", console: Output, *, wide: bool = Fa
     for one in found.faulty:
         line = f"[red]✗[/] {escape(one.host)}: {one.path}: {escape('; '.join(one.faults))}"
         console.print(line)
-        console.print(f"    [dim]next: {escape(remedy(one.path))}[/]")
+        console.print(f"    [dim]next: {escape(one.next)}[/]")
     need = "needs" if len(found.faulty) == 1 else "need"
     console.print(f"{counted(len(found.listed), 'certificate')}, {len(found.faulty)} {need} attention.")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from rich.markup import escape
 
 from kbootstrap.cli.output import Output
-from kbootstrap.errors import HostsFailed, InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.errors import HostsFailed, InvalidInput, KbootstrapError, PreflightFailed, Problem, Unhealthy
 
 SHOWN_OUTPUT_LINES = 40
 
@@ -27,7 +27,7 @@ def _lines(error: KbootstrapError) -> Iterator[str]:
     if isinstance(error, HostsFailed):
         for failure in error.failures:
             yield from (f"  {line}" for line in _lines(failure))
-    problems = error.problems if isinstance(error, InvalidInput | PreflightFailed) else ()
+    problems = error.problems if isinstance(error, InvalidInput | PreflightFailed | Unhealthy) else ()
     for number, problem in enumerate(problems, 1):
         yield from _problem_lines(number, problem)
     if error.command:
@@ -61,7 +61,7 @@ def _value(error: KbootstrapError) -> dict[str, object]:
     }
     if isinstance(error, HostsFailed):
         value["failures"] = [_value(failure) for failure in error.failures]
-    if isinstance(error, InvalidInput | PreflightFailed):
+    if isinstance(error, InvalidInput | PreflightFailed | Unhealthy):
         value["problems"] = [
             {
                 "message": problem.message,

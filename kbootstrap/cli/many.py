@@ -14,8 +14,8 @@ from kbootstrap.grouping import MOST_LINES, grouped, named
 
 if TYPE_CHECKING:
     from kbootstrap.facts.nodes import NodeState
-    from kbootstrap.workflows.status.diagnosis import Trouble
     from kbootstrap.workflows.status.status import Status
+    from kbootstrap.workflows.status.trouble import Trouble
 
 
 def are_many(found: "Status") -> bool:

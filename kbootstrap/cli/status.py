@@ -24,8 +24,8 @@ from kbootstrap.model.addons import is_service
 
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
-    from kbootstrap.workflows.status.diagnosis import Trouble
     from kbootstrap.workflows.status.status import Part, Status
+    from kbootstrap.workflows.status.trouble import Trouble
 
 INDENT = 15
 _WORD = re.compile(r"([✓✗?] )?\S+")

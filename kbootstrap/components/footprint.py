@@ -6,23 +6,21 @@ from types import MappingProxyType
 
 from kbootstrap.components.cluster.admin import KUBECTL_COMMAND
 from kbootstrap.components.control_plane import backup, etcd, kube_apiserver, kube_controller_manager, kube_scheduler
+from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint import edge, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
-from kbootstrap.components.host.packages import has_edge, has_proxy, has_registry
-from kbootstrap.components.monitoring import logs, metrics, reports
+from kbootstrap.components.monitoring import logs, metrics
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies
 from kbootstrap.components.registry import copies, registry
 from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.facts.api import ADMIN_CONF
-from kbootstrap.model.addons import enforce_policies
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import REPLACED, Step
 from kbootstrap.steps.unit import Retired
 
 CONTROL_PLANE_UNITS = (kube_apiserver.UNIT, kube_controller_manager.UNIT, kube_scheduler.UNIT)
-NODE_UNITS = (containerd.UNIT, kubelet.UNIT, kube_proxy.UNIT)
 
 ALL_UNITS = (
     *metrics.UNITS,
@@ -51,30 +49,7 @@ ALL_UNITS = (
 
 def units(cluster: Cluster, host: Host) -> tuple[str, ...]:
     """The services that should run on a host."""
-    found: list[str] = []
-    if host.is_etcd:
-        found += [etcd.UNIT]
-    if host.is_etcd and cluster.settings.backup.schedule is not None:
-        found += [backup.TIMER]
-    if host.is_control_plane:
-        found += CONTROL_PLANE_UNITS
-    if has_registry(cluster, host):
-        found += registry.UNITS
-    if has_proxy(cluster, host):
-        found += [nginx.UNIT, endpoint.UNIT]
-    if has_edge(cluster, host):
-        found += [edge.UNIT]
-    if host in cluster.vip_hosts:
-        found += [keepalived.UNIT]
-    if host.is_control_plane and cluster.lvs is not None and cluster.lvs.method != "nat":
-        found += [lvs.ADDRESS_UNIT]
-    if host.is_node:
-        found += NODE_UNITS
-    if host.is_node and cluster.settings.network.has_flannel:
-        found += [flannel.UNIT]
-    if host.is_node and enforce_policies(cluster.settings.addons):
-        found += [network_policies.UNIT]
-    return (*found, *reports.units(cluster))
+    return tuple(daemon.unit for daemon in daemons(cluster, host))
 
 
 _RETIRED: Mapping[str, tuple[PurePosixPath, ...]] = MappingProxyType(

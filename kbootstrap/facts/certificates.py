@@ -84,6 +84,6 @@ class Expiry:
 
 
 def first_to_expire(files: tuple[CertificateFile, ...]) -> Expiry | None:
-    """Of all certificates that can be read; None when there is none. A broken one is issued anew by the next run."""
+    """Of all certificates that can be read; None when there is none."""
     known = (Expiry(file.path, said.subject, said.not_after) for file in files for said in inspect_all(file.pem))
     return min(known, key=lambda expiry: (expiry.not_after, expiry.path), default=None)

@@ -15,6 +15,8 @@ ANSWER_SECONDS = 3
 CORDONED = "kbootstrap.io/cordoned"
 """Annotation of a node that we cordoned: the run that did. A cordon without it is somebody else's."""
 
+FLANNEL_LEASE = "flannel.alpha.coreos.com/backend-data"
+
 _NODES = "/api/v1/nodes"
 _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 _API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
@@ -35,6 +37,8 @@ class NodeState:
     """The run of ours that keeps new pods from it."""
     range: IPv4Network | None = None
     """The part of the pods' range that it has."""
+    has_flannel_lease: bool = False
+    """Whether flanneld has announced that CIDR to the other nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +112,7 @@ def _node(node: Mapping[str, Any]) -> NodeState:
         schedulable=not node["spec"].get("unschedulable", False),
         cordoned_by=node["metadata"].get("annotations", {}).get(CORDONED, ""),
         range=part_of(node),
+        has_flannel_lease=FLANNEL_LEASE in node["metadata"].get("annotations", {}),
     )
 
 

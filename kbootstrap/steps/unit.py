@@ -28,6 +28,8 @@ class Unit(Serving):
     on_change: Literal["restart", "reload"] = "restart"
     wait: bool = True
     """Whether starting waits for the unit's own report that it is up."""
+    faults: tuple[str, ...] = ()
+    """What is wrong with the state that the running unit has set up; a restart repairs it."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (self._state(),)
@@ -65,7 +67,7 @@ class Unit(Serving):
             return (f"changed: {' '.join(changed)}",)
         if now.running and now.stamp != now.inputs:
             return ("was started with other files than there are now",)
-        return ()
+        return self.faults if now.running else ()
 
     def _loaded(self, now: UnitStatus) -> str:
         """Shell after which systemd has the unit as it is on the disk, and starts it at boot.

@@ -1,10 +1,10 @@
 """Names outside of the cluster: which of them a host finds, and whether the cluster's DNS on it finds them, too."""
 
 import base64
-import struct
 from collections.abc import Iterable, Sequence
 from shlex import quote
 
+from kbootstrap.facts.dns import dns_query
 from kbootstrap.model.settings import Timeouts
 from kbootstrap.verify.queries import ANSWER_SECONDS
 
@@ -60,7 +60,4 @@ def answer(output: str) -> str:
 
 
 def _question(name: str) -> str:
-    """A query for a name's IPv4 addresses, in base64."""
-    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
-    packet = struct.pack("!6H", 1, 0x0100, 1, 0, 0, 0) + labels + b"\0" + struct.pack("!2H", 1, 1)
-    return base64.b64encode(packet).decode()
+    return base64.b64encode(dns_query(name)).decode()

@@ -20,6 +20,7 @@ from kbootstrap.verify.session import Job
 from kbootstrap.verify.workers import ENDING_SECONDS, Crew, prepare
 from kbootstrap.workflows.hosts.access import reached
 from kbootstrap.workflows.probing.image import Image, supplied
+from kbootstrap.workflows.status.ready import lasting_failures
 
 __all__ = ["Scope", "prepare", "scope", "verify", "verify_cluster"]
 
@@ -67,7 +68,23 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
     everywhere = scope.cluster or scope.live
     total = _Total(emit)
     with reached(cluster, None if everywhere else scope.hosts) as (connections, failures):
-        return verify(cluster, scope, connections, failures, lambda: supplied(cluster, emit), total)
+        # First, because the tests load the cluster and their pods come and go.
+        health = _health(cluster, connections) if scope.cluster else ()
+        for outcome in health:
+            total(outcome)
+        report = verify(cluster, scope, connections, failures, lambda: supplied(cluster, emit), total)
+    seconds = report.seconds + sum(outcome.seconds for outcome in health[:1])
+    return replace(report, outcomes=_ordered(cluster, (*health, *report.outcomes)), seconds=seconds)
+
+
+def _health(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[Outcome, ...]:
+    """The verdict of `status` on what has to work now: a failure for each problem, with the same advice."""
+    began = time.monotonic()
+    findings = [Finding(f"{one.where}: {one.what}", hint=one.next) for one in lasting_failures(cluster, connections)]
+    passed = Outcome(
+        CLUSTER, "health", "test_health", "`status` finds no failure", Verdict.PASSED, time.monotonic() - began
+    )
+    return tuple(replace(passed, verdict=Verdict.FAILED, finding=finding) for finding in findings) or (passed,)
 
 
 @dataclass(slots=True)

@@ -2,19 +2,25 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import cache
 from ipaddress import IPv4Address
 from typing import Any
+
+import yaml
 
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.components.control_plane.kube_apiserver import KUBELET_CLIENT_USER
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.components.site import Site
+from kbootstrap.facts.objects import object_path
 from kbootstrap.model.addons import enforce_policies
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.step import Step
 
 DNS_REPLICAS = 2
+DNS_PORT = 1053
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +43,7 @@ class CoreDns:
     replicas: int
     api_address: IPv4Address | None
     """Said only while Services move to another range: its pods keep the address that they were started with."""
-    port: int = 1053
+    port: int = DNS_PORT
     health_port: int = 8080
     ready_port: int = 8181
 
@@ -54,8 +60,7 @@ def rbac(site: Site) -> list[Step]:
     """
     if not is_first(site):
         return []
-    policies_user = network_policies.USER if enforce_policies(site.cluster.settings.addons) else None
-    return [Manifests.from_yaml("rbac", render("addons/rbac.yaml.j2", Rbac(policies_user)))]
+    return [Manifests.from_yaml("rbac", render("addons/rbac.yaml.j2", _rbac_settings(site.cluster)))]
 
 
 def coredns(site: Site) -> list[Step]:
@@ -64,6 +69,22 @@ def coredns(site: Site) -> list[Step]:
     Healthy when the Deployment kube-system/coredns has all its replicas.
     """
     return [_coredns(site)] if is_first(site) else []
+
+
+def core_objects(cluster: Cluster) -> tuple[str, ...]:
+    """The API paths of the objects of `rbac` and `coredns`."""
+    return _core_objects(_rbac_settings(cluster))
+
+
+@cache
+def _core_objects(settings: Rbac) -> tuple[str, ...]:
+    any_dns = CoreDns("", IPv4Address(0), (), 0, None)  # names do not depend on it
+    text = render("addons/rbac.yaml.j2", settings) + b"\n---\n" + render("addons/coredns.yaml.j2", any_dns)
+    return tuple(map(object_path, yaml.safe_load_all(text)))
+
+
+def _rbac_settings(cluster: Cluster) -> Rbac:
+    return Rbac(network_policies.USER if enforce_policies(cluster.settings.addons) else None)
 
 
 def dns_service(site: Site) -> Mapping[str, Any]:

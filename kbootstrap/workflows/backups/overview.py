@@ -63,6 +63,16 @@ class Overview:
         return next((kept for kept in self.backups if kept.good), None)
 
     @property
+    def unreplaced_damage(self) -> list[tuple[Kept, str]]:
+        """The damaged copies, each with its place, that no newer good copy in the same place makes up for."""
+        replaced: set[str] = set()
+        found = []
+        for kept in self.backups:
+            found += [(kept, place) for place in kept.damaged if place not in replaced]
+            replaced.update(kept.good)
+        return found
+
+    @property
     def overdue(self) -> bool:
         """Whether a timer should have made a newer good one."""
         point = self.recovery_point

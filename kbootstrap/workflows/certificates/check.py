@@ -12,10 +12,11 @@ from types import MappingProxyType
 
 from kbootstrap.components import reporting
 from kbootstrap.components.control_plane import etcd, kube_apiserver, kube_controller_manager, kube_scheduler
+from kbootstrap.components.daemons import daemons
 from kbootstrap.components.node import flannel, kube_proxy, kubelet, network_policies, registries
 from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.certificates import APPLICATIONS_FOLDER, CertificateFile, CertificateFiles
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.served_certificate import SOON
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Authority
@@ -60,6 +61,12 @@ class Judged:
     days_left: int | None
     issuer: str
     faults: tuple[str, ...]
+
+    @property
+    def next(self) -> str:
+        """What to do about its faults."""
+        is_lost = self.days_left is None and self.path in (*ISSUED, *_ISSUERS)
+        return "`kbootstrap up` restores it" if is_lost else remedy(self.path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +114,19 @@ def judge(
                 *(_strangeness(file, authorities) if number == 0 else ()),
             )
             judged.append(Judged(host, file.path, purpose(said.spec), left, said.issuer, faults))
+    for host, held in files.items():
+        absent = _credentials(cluster, cluster.host(host)) - {file.path for file in held}
+        judged += [Judged(host, path, "", None, "", ("it is missing or empty",)) for path in absent]
     return tuple(sorted(judged, key=lambda one: (not one.faults, one.days_left or 0, one.path, one.host)))
+
+
+def unusable_credentials(cluster: Cluster, host: Host, files: Sequence[CertificateFile]) -> list[PurePosixPath]:
+    """The certificates and kubeconfigs that the host's daemons need, and that are missing or hold no certificate."""
+    return sorted(_credentials(cluster, host) - {file.path for file in files if inspect_all(file.pem)})
+
+
+def _credentials(cluster: Cluster, host: Host) -> set[PurePosixPath]:
+    return {path for daemon in daemons(cluster, host) for path in daemon.credentials}
 
 
 def remedy(path: PurePosixPath) -> str:

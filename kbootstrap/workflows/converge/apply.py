@@ -17,6 +17,7 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.converge.baseline import baselined
 from kbootstrap.workflows.converge.losses import ALLOW_DATA_LOSS, Confirm, confirm_losses, decline
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.obstacles import NO_LOSSES, Losses
@@ -59,6 +60,7 @@ def execute(cluster: Cluster, connections: Mapping[str, Connection], survey: Sur
     with (
         delivering(survey.supplies.all, addresses, settings.delivery, settings.servers) as deliver,
         journalled(connections, survey.plan, run),
+        baselined(connections, survey),
     ):
         Runner(
             plan=survey.plan,

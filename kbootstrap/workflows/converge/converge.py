@@ -3,10 +3,11 @@
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
 from kbootstrap.engine.journal import now
 from kbootstrap.engine.lock import Owner, new_owner
 from kbootstrap.engine.plan import Plan
@@ -108,6 +109,9 @@ Before = Callable[[Cluster, Mapping[str, Connection], Owner], Cluster]
 """What is done to the hosts of the goal when they are locked, and nothing has been read yet; and what the
 cluster is to be then."""
 
+After = Callable[[Cluster, Mapping[str, Connection], Survey, Sink], None]
+"""What is checked after the last change, while the hosts are still locked."""
+
 Refused = Callable[[Mapping[str, Connection], Owner], None]
 """What is done to these hosts when the run is refused before its first change."""
 
@@ -120,6 +124,7 @@ def converge(
     command: str,
     only: SavedPlan | None = None,
     before: Before = lambda cluster, _connections, _owner: cluster,
+    after: After = lambda _cluster, _connections, _survey, _emit: None,
     refused: Refused = lambda _connections, _owner: None,
     allowed: Losses = NO_LOSSES,
     confirm: Confirm = decline,
@@ -144,7 +149,9 @@ def converge(
             refused(concerned, owner)
             raise
         run.allowed, run.confirm = allowed, confirm
-        return execute(cluster, connections, survey, run)
+        done = execute(cluster, connections, survey, run)
+        after(cluster, connections, replace(survey, plan=done), run.emit)
+        return done
 
 
 @contextmanager
@@ -185,7 +192,7 @@ def look_around(
 def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal: Goal, emit: Sink) -> Survey:
     """All that a run reads, and its plan. Raises PreflightFailed when it must not begin."""
     wanted = {host.name for host in limited(cluster, goal.limit)}
-    looks = look_around(cluster, connections, wanted, emit, _belonging)
+    looks = look_around(cluster, connections, wanted, emit, lambda h: (*_belonging(h), *data_path_facts(cluster, h)))
     seen = {name: look.facts for name, look in looks.items()}
     require_installed_version(cluster, seen)
     require_settled(cluster, seen)
@@ -203,7 +210,11 @@ def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal
     elif "kube-apiserver" in installs:
         require_no_move(cluster, seen)
     changing = {name: connection for name, connection in connections.items() if name in wanted}
-    survey = make_survey(cluster, changing, looks, goal.playbook, goal.folder, emit, joining=joining, leaving=leaving)
+    api = next(filter(None, (facts.get(NODES, None) for facts in seen.values())), None)
+    faults = data_path_faults(cluster, seen, api.nodes if api else None)
+    survey = make_survey(
+        cluster, changing, looks, goal.playbook, goal.folder, emit, faults=faults, joining=joining, leaving=leaving
+    )
     require_quorum_meanwhile(cluster, seen, survey.plan)
     warn_of_node_ports(cluster, connections, seen, emit)
     require_informed_controllers(cluster, seen, survey.plan)

@@ -2,9 +2,10 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
+from types import MappingProxyType
 from typing import Any
 
 from kbootstrap.artifacts.cache import default_cache
@@ -26,6 +27,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.manifests import Object
 from kbootstrap.model.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.pki.authority import Pki
+from kbootstrap.steps.fault import Fault, with_repairs
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.leaders import leaders_last
@@ -59,6 +61,7 @@ class Survey:
     sites: Mapping[str, Site]
     plan: Plan
     supplies: Supplies
+    steps: Mapping[str, HostSteps] = field(default_factory=dict, repr=False)
 
 
 INVENTORY_OBJECTS = "inventory-objects"
@@ -103,6 +106,7 @@ def make_survey(
     emit: Sink,
     *,
     pki: Pki | None = None,
+    faults: Mapping[str, Sequence[Fault]] = MappingProxyType({}),
     more: MoreSteps = lambda _phase, _site: (),
     joining: frozenset[str] = frozenset(),
     leaving: Leaving = NOBODY_LEAVING,
@@ -110,7 +114,7 @@ def make_survey(
     """The plan for the hosts in `connections`; `looks` may be of more. `folder` is where the playbook's files are.
 
     `pki` are the cluster's keys where they are not those of its hosts; `joining` are hosts whose etcd members join
-    others that are there, `leaving` those that have lost the etcd role.
+    others that are there, `leaving` those that have lost the etcd role. The plan repairs the `faults` of each host.
 
     Obtains the artifacts first, which may take long the first time.
     """
@@ -133,9 +137,12 @@ def make_survey(
     common = _Common(cluster, keys, supplies, manifests, charts, now, limit, joining, leaving)
     sites = {name: common.site(cluster.host(name), facts[name]) for name in connections}
     steps: dict[str, HostSteps] = {}
-    made = ((name, steps.setdefault(name, _steps(playbook, folder, site, more))) for name, site in sites.items())
+    made = (
+        (name, steps.setdefault(name, _steps(playbook, folder, site, more, faults.get(name, ()))))
+        for name, site in sites.items()
+    )
     seen = as_they_come(made, lambda name, own: _second_look(connections[name], facts[name], own))
-    return Survey(sites, leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections), supplies)
+    return Survey(sites, leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections), supplies, steps)
 
 
 def _second_look(connection: Connection, first: Facts, steps: HostSteps) -> Facts:
@@ -198,7 +205,7 @@ class _Common:
         )
 
 
-def _steps(playbook: Playbook, folder: Path, site: Site, more: MoreSteps) -> HostSteps:
+def _steps(playbook: Playbook, folder: Path, site: Site, more: MoreSteps, faults: Sequence[Fault]) -> HostSteps:
     def steps(phase: Phase) -> Sequence[Step] | None:
         if not selected(phase.hosts, site.cluster, site.host):
             return None
@@ -206,7 +213,7 @@ def _steps(playbook: Playbook, folder: Path, site: Site, more: MoreSteps) -> Hos
             to_step(step, f"{playbook.name}-{phase.phase}-{number}", folder, site.cluster, site.host)
             for number, step in enumerate(phase.steps)
         ]
-        of_components = (step for name in phase.components for step in COMPONENTS[name](site))
-        return [*of_components, *generic, *more(phase, site)]
+        of_components = [step for name in phase.components for step in COMPONENTS[name](site)]
+        return [*with_repairs(of_components, faults), *generic, *more(phase, site)]
 
     return host_steps(playbook, steps)

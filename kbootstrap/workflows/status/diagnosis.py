@@ -1,11 +1,10 @@
 """What is wrong with a cluster, judged from its status, and what to do next."""
 
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator
 from datetime import timedelta
 
-from kbootstrap.components.control_plane import backup, etcd, kube_apiserver
+from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.facts.certificates import APPLICATIONS_FOLDER
 from kbootstrap.facts.releases import DEPLOYED
@@ -15,40 +14,39 @@ from kbootstrap.model.settings import Settings
 from kbootstrap.workflows.certificates.check import remedy
 from kbootstrap.workflows.converge.members import way_out
 from kbootstrap.workflows.history import CUT_SHORT
-from kbootstrap.workflows.status.status import Status, said
+from kbootstrap.workflows.status.etcd_diagnosis import etcd_troubles
+from kbootstrap.workflows.status.host_diagnosis import (
+    broken_hosts,
+    drifted_files,
+    failed_queries,
+    stopped_units,
+    unhealthy_units,
+)
+from kbootstrap.workflows.status.status import Status
+from kbootstrap.workflows.status.trouble import Trouble
 
-RAFT_LAG = 1_000
-"""Entries behind the leader from which on a member is called late; etcd itself sends a snapshot at 5,000."""
-
-DATABASE_SHARE = 0.8
-"""Of the quota, from which on the database is called large: at 1 etcd takes no more writes."""
-
-LEAST_DISK_BYTES = 128 * 2**20
-"""Two segments of etcd's log: it makes each whole before it writes in it, and ends where it cannot."""
-
-BY_HAND = "`kbootstrap up` installs and starts what should run; on the host: journalctl -u {unit} -n 50"
-
-
-@dataclass(frozen=True, slots=True)
-class Trouble:
-    """Something wrong, where, and what to do about it."""
-
-    where: str
-    what: str
-    next: str
+_Source = Callable[[Status, Settings], Iterator[Trouble]]
 
 
 def troubles(status: Status, settings: Settings) -> list[Trouble]:
     """Everything that is not as it should be, what matters most first. Empty for a healthy cluster."""
-    return [
-        *degraded(status, settings),
-        *(trouble for source in _FURTHER for trouble in source(status, settings)),
-    ]
+    return [*failures(status, settings), *_from(_MAINTENANCE, status, settings)]
+
+
+def failures(status: Status, settings: Settings) -> list[Trouble]:
+    """What does not work now. Failed DNS queries are a symptom, and reported only where no cause is known."""
+    causes = [*degraded(status, settings), *_from((broken_hosts, _dns), status, settings)]
+    others = _from((_api_services, _addons, _charts), status, settings)
+    return [*(causes or failed_queries(status, settings)), *others]
 
 
 def degraded(status: Status, settings: Settings) -> list[Trouble]:
     """What keeps the cluster from serving as it should, or leaves it without what it has in reserve, now."""
-    sources = (_unreachable, _endpoint, _vip, _forwarding, _quorum, _members, _disks, _services, _health, _nodes)
+    sources = (_unreachable, _endpoint, _vip, _forwarding, etcd_troubles, stopped_units, unhealthy_units, _nodes)
+    return _from(sources, status, settings)
+
+
+def _from(sources: Iterable[_Source], status: Status, settings: Settings) -> list[Trouble]:
     return [trouble for source in sources for trouble in source(status, settings)]
 
 
@@ -92,83 +90,9 @@ def _vip(status: Status, _: Settings) -> Iterator[Trouble]:
 def _forwarding(status: Status, _: Settings) -> Iterator[Trouble]:
     for one in status.forwarding:
         if one.server is None and not any(service.host == one.host for service in status.stopped):
-            yield Trouble(one.host, f"IPVS forwards nothing for {one.address}", BY_HAND.format(unit=keepalived.UNIT))
-
-
-def _quorum(status: Status, _: Settings) -> Iterator[Trouble]:
-    """Members on hosts that cannot be read may be well; one that knows of a leader proves that there is a quorum."""
-    answering = [member for member in status.members.values() if member is not None]
-    unknown = sum(host in status.unreachable for host in status.members)
-    needed = len(status.members) // 2 + 1
-    if len(answering) + unknown < needed:
-        yield Trouble(
-            "etcd",
-            f"{len(answering)} of {len(status.members)} members answer, {needed} are a quorum: nothing can be written",
-            "bring the other members back; if they are lost for good, restore a backup",
-        )
-    elif answering and not any(member.leader for member in answering):
-        yield Trouble(
-            "etcd",
-            "no member knows of a leader: nothing can be written",
-            f"are enough members' hosts up? On them: journalctl -u {etcd.UNIT} -n 50",
-        )
-
-
-def _members(status: Status, settings: Settings) -> Iterator[Trouble]:
-    newest = max((member.raft_index for member in status.members.values() if member), default=0)
-    for host, member in status.members.items():
-        if host in status.unreachable:
-            continue
-        if member is None and any((host, etcd.UNIT) == (service.host, service.unit) for service in status.stopped):
-            continue  # said with the other services
-        if member is None:
-            yield Trouble(host, "its etcd member does not answer", BY_HAND.format(unit=etcd.UNIT))
-            continue
-        if member.learner:
             yield Trouble(
-                host, "its etcd member is on its way in, and has no vote yet", "`kbootstrap up` goes on with it"
+                one.host, f"IPVS forwards nothing for {one.address}", status.restart_advice(one.host, keepalived.UNIT)
             )
-        if host in status.astray:
-            yield Trouble(
-                host, "its etcd member counts on others that are gone", f"`kbootstrap node replace {host} --force`"
-            )
-        for alarm in member.alarms:
-            yield Trouble(
-                host, f"etcd: {alarm}", "NOSPACE: compact, `etcdctl defrag`, then `etcdctl alarm disarm` on the host"
-            )
-        if newest - member.raft_index > RAFT_LAG:
-            behind = newest - member.raft_index
-            yield Trouble(host, f"its etcd member is {behind} entries behind", "is its disk slow, or its network?")
-        if member.db_bytes > settings.etcd.quota_bytes * DATABASE_SHARE:
-            yield Trouble(
-                host,
-                f"its etcd database has {member.db_bytes / 2**20:.0f} MiB of {settings.etcd.quota_bytes / 2**20:.0f}",
-                "`etcdctl defrag` on the host, one member at a time; or raise etcd: {quota_bytes: …}",
-            )
-
-
-def _disks(status: Status, _: Settings) -> Iterator[Trouble]:
-    for host, space in status.disks.items():
-        if space.mount and space.free_bytes < LEAST_DISK_BYTES:
-            free = f"{space.free_bytes / 2**20:.0f} MiB are left on {space.mount}"
-            yield Trouble(
-                host, f"its disk with etcd's data is full: {free}", "make room there; etcd then starts by itself"
-            )
-
-
-def _services(status: Status, _: Settings) -> Iterator[Trouble]:
-    together: dict[tuple[str, str], list[str]] = {}
-    for service in status.stopped:
-        together.setdefault((service.host, service.state), []).append(service.unit)
-    for (host, state), units in together.items():
-        names = ", ".join(unit.removesuffix(".service") for unit in units)
-        yield Trouble(host, f"{state}: {names}", BY_HAND.format(unit=units[0]))
-
-
-def _health(status: Status, _: Settings) -> Iterator[Trouble]:
-    for part in status.parts:
-        if part.health is not None and part.active == "active" and not part.health.ok:
-            yield Trouble(part.host, f"{part.unit} is not healthy: {said(part.health)}", BY_HAND.format(unit=part.unit))
 
 
 def _nodes(status: Status, _: Settings) -> Iterator[Trouble]:
@@ -219,12 +143,18 @@ def _api_services(status: Status, _: Settings) -> Iterator[Trouble]:
 
 
 def _dns(status: Status, _: Settings) -> Iterator[Trouble]:
-    replicas = status.api.dns if status.api else None
-    if replicas is not None and replicas.ready < replicas.wanted:
+    replicas, runtime = status.api.dns if status.api else None, status.runtime
+    if runtime is not None and runtime.missing_objects:
+        what = f"objects of CoreDNS or RBAC were deleted: {', '.join(runtime.missing_objects)}"
+        yield Trouble("kube-system", what, "`kbootstrap up` creates them again")
+    elif replicas is not None and not replicas.wanted:
+        yield Trouble("CoreDNS", "it is scaled to 0", "`kbootstrap up` scales it up")
+    elif replicas is not None and replicas.ready < replicas.wanted:
         yield Trouble(
             "CoreDNS",
             f"{replicas.ready} of {replicas.wanted} pods are ready",
-            "kubectl -n kube-system describe pods -l k8s-app=kube-dns",
+            "`kbootstrap up` reverts changes to its objects; else: kubectl -n kube-system describe pods"
+            " -l k8s-app=kube-dns",
         )
 
 
@@ -234,6 +164,8 @@ def _addons(status: Status, _: Settings) -> Iterator[Trouble]:
             continue  # one that does not run is among the services
         if pods is None:
             yield Trouble(name, "the add-on is not in the cluster", "`kbootstrap up` installs it")
+        elif not pods.wanted:
+            yield Trouble(name, "the add-on is scaled to 0", "`kbootstrap up` scales it up")
         elif pods.ready < pods.wanted:
             what = f"{pods.ready} of {pods.wanted} pods are ready"
             yield Trouble(name, what, f"kubectl describe pods --all-namespaces --selector={PART_OF}={name}")
@@ -259,7 +191,8 @@ def _certificates(status: Status, settings: Settings) -> Iterator[Trouble]:
             yield Trouble(host, f"the certificate {first.path} {what}", remedy(first.path))
 
 
-def _backups(status: Status, settings: Settings) -> Iterator[Trouble]:
+def backup_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
+    """Backups that have failed, are damaged, or are overdue."""
     if status.backups is None:
         return
     for host, last in status.backups.runs.items():
@@ -269,11 +202,9 @@ def _backups(status: Status, settings: Settings) -> Iterator[Trouble]:
                 f"its last backup ({last.at}) failed: {last.error}",
                 f"`kbootstrap backup run --limit {host}`; on the host: journalctl -u {backup.SERVICE} -t etcd-backup",
             )
-    for kept in status.backups.backups:
-        for place, why in kept.damaged.items():
-            yield Trouble(
-                place, f"its copy of {kept.id} is damaged: {why}", "`kbootstrap backup list` shows the others"
-            )
+    for kept, place in status.backups.unreplaced_damage:
+        what = f"its copy of {kept.id} is damaged: {kept.damaged[place]}"
+        yield Trouble(place, what, f"`kbootstrap backup run --limit {kept.host}` makes a newer one")
     point = status.backups.recovery_point
     if status.backups.overdue and point is not None:
         old = timedelta(seconds=round((status.seen_at - point.made).total_seconds()))
@@ -312,5 +243,5 @@ def _goes_on(command: str, status: Status) -> str:
     return f"`kbootstrap {f'upgrade --to {upgrade[1]}' if upgrade else command}` goes on"
 
 
-_FURTHER = (_left_out, _cordons, _api_services, _dns, _addons, _charts, _certificates, _backups, _runs)
-"""What does not keep hosts from being replaced, or drills from being run."""
+_MAINTENANCE = (drifted_files, _left_out, _cordons, _certificates, backup_troubles, _runs)
+"""What needs attention although the cluster works."""

@@ -1,13 +1,14 @@
 """`status`: how a cluster is, part by part. It works on a broken one: what cannot be known says why."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from statistics import median
 from typing import Any
 
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.daemons import daemons
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, units
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import NOTE, Owner, parse_note
@@ -44,6 +45,7 @@ from kbootstrap.workflows.status.balancing import (
     not_forwarded_to,
     passed_over,
 )
+from kbootstrap.workflows.status.runtime import Runtime, runtime, runtime_facts
 
 _JOURNAL = LastLines(HOST_JOURNAL, 100)
 """The beginning and the end of each run: enough for two suites of drills."""
@@ -56,12 +58,6 @@ _DRILL = DrillMark()
 _REBOOT = RebootDue()
 _ETCD_DISK = DiskSpace(etcd.DATA)
 
-CONTROLLER_MANAGER_PORT = 10257
-SCHEDULER_PORT = 10259
-_LOOPBACK_HEALTH = {
-    "kube-controller-manager.service": f"https://127.0.0.1:{CONTROLLER_MANAGER_PORT}/healthz",
-    "kube-scheduler.service": f"https://127.0.0.1:{SCHEDULER_PORT}/healthz",
-}
 _LEASES = {"kube-controller-manager.service": "kube-controller-manager", "kube-scheduler.service": "kube-scheduler"}
 
 
@@ -141,17 +137,43 @@ class Status:
     the API does not say."""
     charts: Mapping[str, str] = field(default_factory=dict)
     """What Helm says of each chart of the inventory, such as "deployed"; empty where there is no release."""
+    runtime: Runtime | None = None
+    """None where the closer look was left out."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
         """The hosts that told what they know."""
         return tuple(host for host in self.hosts if host not in self.unreachable)
 
+    def has_damaged_files(self, host: str) -> bool:
+        """Whether managed files of a host are known to have been changed or lost."""
+        found = self.runtime.hosts.get(host) if self.runtime else None
+        return found is not None and bool(found.drifted or found.bad_credentials)
+
+    def restart_advice(self, host: str, unit: str) -> str:
+        """The next step for a unit that runs and does not work. With damaged files a restart would end it."""
+        if self.has_damaged_files(host):
+            return "`kbootstrap up` restores its files"
+        return f"on the host: `systemctl restart {unit}`; the cause is in journalctl -u {unit}"
+
 
 def read_status(cluster: Cluster) -> Status:
     """One round trip to every host that answers. Never raises because of the cluster's condition."""
-    answers = ask_all(cluster, lambda host: status_facts(cluster, host))
-    return condition(cluster, answers.seen, answers.unread, datetime.now(UTC))
+    answers = ask_all(cluster, lambda host: all_facts(cluster, host))
+    return full_condition(cluster, answers.seen, answers.unread, datetime.now(UTC))
+
+
+def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """What `full_condition` needs of a host."""
+    return (*status_facts(cluster, host), *runtime_facts(cluster, host))
+
+
+def full_condition(
+    cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, Unread], now: datetime
+) -> Status:
+    """The cluster's condition with the closer look."""
+    status = condition(cluster, seen, unreachable, now)
+    return replace(status, runtime=runtime(cluster, seen, status.api))
 
 
 def status_through(
@@ -160,7 +182,7 @@ def status_through(
     failures: Mapping[str, KbootstrapError] | None = None,
     at_once: int = MAX_PARALLEL,
 ) -> Status:
-    """The same through connections that are there already; `failures` says why there is none to other hosts."""
+    """The status without the closer look, through open connections; `failures` says why other hosts have none."""
     answers = ask_through(cluster, connections, lambda host: status_facts(cluster, host), failures, at_once)
     return condition(cluster, answers.seen, answers.unread, datetime.now(UTC))
 
@@ -186,8 +208,7 @@ def _endpoint(cluster: Cluster, host: Host) -> Health:
 
 
 def _healths(cluster: Cluster, host: Host) -> dict[str, Health]:
-    own = Health(f"https://{host.address}:{cluster.settings.endpoint.port}/readyz", paths.CA_CERTIFICATE)
-    return {"kube-apiserver.service": own, **{unit: Health(url) for unit, url in _LOOPBACK_HEALTH.items()}}
+    return {one.unit: one.health for one in daemons(cluster, host) if one.health and one.unit in CONTROL_PLANE_UNITS}
 
 
 def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, Unread], now: datetime) -> Status:

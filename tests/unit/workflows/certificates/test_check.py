@@ -101,8 +101,17 @@ def test_what_is_damaged() -> None:
 
 
 def test_without_any_authority_nothing_is_known_to_be_good() -> None:
-    [one] = judge(CLUSTER, {"cp1": [CertificateFile(SERVING, leaf(STRANGER))]}, NOW)
-    assert one.faults == ("it was not issued by the cluster's ca.crt",)
+    found = judge(CLUSTER, {"cp1": [CertificateFile(SERVING, leaf(STRANGER))]}, NOW)
+    assert [one.faults for one in found if one.path == SERVING] == [("it was not issued by the cluster's ca.crt",)]
+
+
+def test_files_that_are_missing_or_empty_need_attention() -> None:
+    lost = {paths.CA_CERTIFICATE, paths.KUBERNETES / "kubelet.conf"}
+    files = {"cp1": good(), "w1": {path: pem for path, pem in good().items() if path not in lost}}
+    found = judge(CLUSTER, {h: [CertificateFile(*one) for one in held.items()] for h, held in files.items()}, NOW)
+    assert {(one.host, one.path, one.faults) for one in found if one.faults} == {
+        ("w1", path, ("it is missing or empty",)) for path in lost
+    }
 
 
 def test_applications_and_their_chains_are_others_to_renew() -> None:

@@ -236,7 +236,7 @@ def test_a_lone_member_without_a_leader_tells_that_the_others_are_gone() -> None
 @pytest.mark.parametrize(
     ("changed", "words"),
     [
-        ({"alarms": ("memberID:13 alarm:NOSPACE ",)}, "alarm:NOSPACE"),
+        ({"leader": 0}, "cut off from the leader"),
         ({"learner": True}, "no vote yet"),
         ({"raft_index": 10}, "89990 entries behind"),
         ({"db_bytes": 7 * 2**30}, "7168 MiB of 8192"),

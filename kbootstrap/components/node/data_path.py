@@ -1,0 +1,142 @@
+"""The data path of a node: forwarding, NAT rules, routes, and attached pods. What can break, and what repairs it."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from kbootstrap.components.binaries import CRICTL
+from kbootstrap.components.node import flannel, kube_proxy, kubelet
+from kbootstrap.components.node.containerd import CNI_CONFIG
+from kbootstrap.components.node.other_networks import BRIDGE, without_remains
+from kbootstrap.components.node.pods import STOP_SECONDS, end_pods
+from kbootstrap.facts.fact import Fact, Facts, scaled
+from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.nodes import NodeState
+from kbootstrap.facts.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
+from kbootstrap.facts.sysctls import SysctlValue
+from kbootstrap.grouping import named
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.steps.fault import Fault, Repair
+from kbootstrap.steps.step import quote
+
+_NETWORK = flannel.CniScript().network
+_CONFLIST = CNI_CONFIG / flannel.CONFLIST
+
+_FORWARDING = (SysctlValue("net.ipv4.ip_forward"), SysctlValue("net.bridge.bridge-nf-call-iptables"))
+_HAS_CNI_CONFIG = Guard(f"""grep -q '"subnet": ' {_CONFLIST}""")
+_FLANNEL = Flannel(flannel.SUBNET_FILE, flannel.LINK)
+_DETACHED = DetachedPods(_NETWORK, BRIDGE, flannel.SUBNET_FILE)
+
+# Conditions that hold on a working node in every mode of kube-proxy, each with the fault that its failure means.
+_PROXY_INVARIANTS = {
+    Guard(
+        "nft list chain ip kube-proxy nat-prerouting | grep -q 'jump services' ||"
+        " iptables -w -t nat -S PREROUTING | grep -q KUBE-SERVICES"
+    ): Fault("kube-proxy's rules are missing: Services do not work here", (kube_proxy.UNIT,)),
+}
+_FLANNEL_INVARIANTS = {
+    Guard(
+        "nft list chain ip flannel-ipv4 postrtg | grep -q masquerade ||"
+        " iptables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
+    ): Fault("flannel's masquerade rules are missing: pods have no egress", (flannel.UNIT,)),
+    _HAS_CNI_CONFIG: Fault(f"{_CONFLIST} is missing or damaged: no pod can start", (flannel.UNIT,)),
+    Guard(f"flags=/sys/class/net/{BRIDGE}/flags; [ ! -e $flags ] || [ $(($(cat $flags) & 1)) = 1 ]"): Fault(
+        f"the bridge {BRIDGE} is down: pods have no network",
+        repair=Repair(f"set {BRIDGE} up", f"ip link set {BRIDGE} up", kubelet.UNIT),
+    ),
+}
+
+
+def data_path_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """What `data_path_faults` needs of a host."""
+    if not host.is_node:
+        return ()
+    own = (_FLANNEL, _DETACHED) if _flannel_is_settled(cluster) else ()
+    return (*_FORWARDING, *_invariants(cluster), *own)
+
+
+def data_path_faults(
+    cluster: Cluster, seen: Mapping[str, Facts], nodes: Sequence[NodeState] | None
+) -> dict[str, tuple[Fault, ...]]:
+    """The faults of each node in `seen`; `nodes` are those of the API, None where it did not respond."""
+    by_name = None if nodes is None else {node.name: node for node in nodes}
+    routable = {str(node.range): node.name for node in nodes or () if node.range and node.has_flannel_lease}
+    return {
+        host.name: (
+            *_local_faults(cluster, seen[host.name]),
+            *(() if by_name is None else _node_faults(cluster, seen[host.name], by_name.get(host.name), routable)),
+        )
+        for host in cluster.nodes
+        if host.name in seen
+    }
+
+
+def _flannel_is_settled(cluster: Cluster) -> bool:
+    """During a migration of the pod CIDR or the CNI, routes and addresses differ from the inventory on purpose."""
+    network = cluster.settings.network
+    return network.cni == "flannel" and not network.former_pods
+
+
+def _invariants(cluster: Cluster) -> Mapping[Guard, Fault]:
+    return {**_PROXY_INVARIANTS, **(_FLANNEL_INVARIANTS if _flannel_is_settled(cluster) else {})}
+
+
+def _local_faults(cluster: Cluster, facts: Facts) -> Iterator[Fault]:
+    for sysctl in _FORWARDING:  # the step that sets the host's sysctls repairs these
+        if facts[sysctl] == "0" and sysctl.key not in cluster.settings.host.sysctls:
+            yield Fault(f"{sysctl.key} is 0: pod traffic is not forwarded")
+    yield from (fault for guard, fault in _invariants(cluster).items() if not facts[guard])
+    if not _flannel_is_settled(cluster):
+        return
+    if facts[_FLANNEL].subnet is None:
+        yield Fault(f"{flannel.SUBNET_FILE} is missing or damaged", (flannel.UNIT,))
+    for reason, what in (
+        (Detachment.ADDRESS, "pods have addresses outside of the node's pod CIDR"),
+        (Detachment.LINK, f"pods are not attached to the bridge {BRIDGE}"),
+        (Detachment.HOST_PORT, "the hostPort rules of pods are missing"),
+    ):
+        # The CNI plugins cannot tear a sandbox down without their configuration.
+        if facts[_HAS_CNI_CONFIG] and (pods := [pod for pod in facts[_DETACHED] if pod.reason is reason]):
+            yield _recreate_sandboxes(what, pods)
+
+
+def _recreate_sandboxes(what: str, pods: Sequence[DetachedPod]) -> Fault:
+    """The kubelet replaces a stopped sandbox: the pod keeps its volumes, and its containers restart."""
+    crictl = f"{CRICTL.program()} --timeout={scaled(2 * STOP_SECONDS)}s"
+    script = f"""\
+for sandbox in {" ".join(quote(pod.sandbox) for pod in pods)}; do
+  {crictl} ps --quiet --pod="$sandbox" | xargs --no-run-if-empty {crictl} stop --timeout={STOP_SECONDS} >/dev/null &
+done
+wait
+{crictl} stopp {" ".join(quote(pod.sandbox) for pod in pods)} >/dev/null"""
+    return Fault(
+        f"{what}: {named(pod.name for pod in pods)}",
+        repair=Repair("restart pods without a network", script, kubelet.UNIT),
+    )
+
+
+def _node_faults(
+    cluster: Cluster, facts: Facts, node: NodeState | None, routable: Mapping[str, str]
+) -> Iterator[Fault]:
+    state = facts[_FLANNEL] if _flannel_is_settled(cluster) else None
+    if node is None:
+        what = "its Node object is missing, and a kubelet registers only when it starts"
+        yield _rejoin_network(what) if state and state.subnet else Fault(what, (kubelet.UNIT,))
+    elif state is None or state.subnet is None or node.range is None:
+        return
+    elif state.subnet != node.range:
+        yield _rejoin_network(f"flannel uses the pod CIDR {state.subnet}, and the node has {node.range}")
+    elif not node.has_flannel_lease:
+        yield Fault("the node lacks flannel's annotations: other nodes have no route to its pods", (flannel.UNIT,))
+    elif lost := [name for cidr, name in routable.items() if cidr not in state.routes and name != node.name]:
+        yield Fault(f"no route to the pods of {named(lost)}", (flannel.UNIT,))
+
+
+def _rejoin_network(what: str) -> Fault:
+    """A node that registers again gets another pod CIDR. No pod may start until flanneld has learned it."""
+    units = (kubelet.UNIT, flannel.UNIT)
+    script = (
+        f"systemctl stop {' '.join(units)}",
+        end_pods(),
+        without_remains(_CONFLIST, _NETWORK).script,
+    )
+    return Fault(what, units, Repair("stop the pods of the node's former pod CIDR", "\n".join(script), kubelet.UNIT))

@@ -1,0 +1,55 @@
+"""The baseline of a host's managed files, recorded by each `up`, and the files that have drifted from it since.
+
+It holds metadata only, so comparing costs one `find` and needs neither artifacts nor keys.
+"""
+
+import shlex
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+
+from kbootstrap.facts.fact import Single
+
+BASELINE = PurePosixPath("/var/lib/kbootstrap/baseline")
+
+_DESCRIBE = (
+    r"""xargs -r -d '\n' sh -c 'find "$@" -maxdepth 0 -printf "%p\t%y %m %U:%G %l" """
+    r"""\( -type f -printf " %s %T@\n" -o -printf "\n" \)' find"""
+)
+"""Shell that prints a line of metadata for each path on its standard input."""
+
+
+def record_baseline(paths: Iterable[PurePosixPath]) -> str:
+    """Shell that replaces the baseline with the present state of these paths."""
+    return f"{_lines(paths)} | {_DESCRIBE} >{BASELINE}.new\nmv {BASELINE}.new {BASELINE}"
+
+
+def drop_from_baseline(paths: Iterable[PurePosixPath]) -> str:
+    """Shell that removes paths from the baseline, before a run changes them."""
+    others = shlex.quote("NR == FNR { changed[$0]; next } !($1 in changed)")
+    return (
+        f"[ -f {BASELINE} ] || exit 0\n"
+        f"{_lines(paths)} | awk -F '\\t' {others} - {BASELINE} >{BASELINE}.new && mv {BASELINE}.new {BASELINE}"
+    )
+
+
+def _lines(paths: Iterable[PurePosixPath]) -> str:
+    return f"printf '%s\\n' {shlex.join(sorted(map(str, paths)))}"
+
+
+@dataclass(frozen=True, slots=True)
+class DriftedFiles(Single[Mapping[str, str]]):
+    """Paths that differ from the baseline, each "missing", "empty" or "modified". None without a baseline."""
+
+    @property
+    def command(self) -> str:
+        return f"""\
+[ -f {BASELINE} ] || exit 0
+cut -f1 {BASELINE} | {_DESCRIBE} | grep -vxFf - {BASELINE} | cut -f1 | while read -r path; do
+  if [ ! -e "$path" ]; then state=missing; elif [ -s "$path" ]; then state=modified; else state=empty; fi
+  printf '%s %s\\n' "$state" "$path"
+done"""
+
+    def value(self, output: bytes) -> Mapping[str, str]:
+        rows = (line.partition(" ") for line in output.decode(errors="replace").splitlines())
+        return {path: state for state, _, path in rows}

@@ -1,0 +1,108 @@
+"""DNS queries from a node to the cluster's DNS Service and to each of its pods: a test of the whole data path."""
+
+import shlex
+import struct
+from collections.abc import Mapping
+from dataclasses import dataclass
+from ipaddress import IPv4Address
+from pathlib import PurePosixPath
+
+from kbootstrap.facts.api import answers, ask, items
+from kbootstrap.facts.fact import Single, scaled
+from kbootstrap.facts.pod_network import CNI_RESULTS
+
+TIMEOUT_SECONDS = 2
+NOERROR = 0
+
+_ENDPOINTS = (
+    "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices"
+    "?labelSelector=kubernetes.io%2Fservice-name%3Dkube-dns"
+)
+
+_QUERY = """\
+use Socket;
+my ($source, $query, $seconds, %port) = @ARGV;
+socket(my $udp, PF_INET, SOCK_DGRAM, 0) or exit 1;
+for (1 .. 4 * $seconds) {
+  send($udp, pack("H*", $query), 0, pack_sockaddr_in($port{$_}, inet_aton($_))) for keys %port;
+  while (%port) {
+    vec(my $readable = "", fileno($udp), 1) = 1;
+    last unless select($readable, undef, undef, 0.25) > 0;
+    my $peer = recv($udp, my $response, 512, 0) or last;
+    my $address = inet_ntoa((unpack_sockaddr_in($peer))[1]);
+    print "$source $address ", ord(substr($response, 3, 1)) % 16, "\\n" if delete $port{$address};
+  }
+  exit unless %port;
+}
+print "$source $_ -\\n" for keys %port;
+"""
+"""Perl, which every Debian and Ubuntu has: repeats a query to all servers until each has responded."""
+
+
+def dns_query(name: str) -> bytes:
+    """A query for the IPv4 addresses of a name (RFC 1035)."""
+    labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
+    return struct.pack("!6H", 1, 0x0100, 1, 0, 0, 0) + labels + b"\0" + struct.pack("!2H", 1, 1)
+
+
+@dataclass(frozen=True, slots=True)
+class DnsResponse:
+    """The result of one query.
+
+    `source` is "host", or "pod" for the network namespace of a DNS pod on this node. `node` is where the queried pod
+    runs, None for the Service. `rcode` is None after a timeout.
+    """
+
+    source: str
+    address: str
+    node: str | None
+    rcode: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterDns(Single[tuple[DnsResponse, ...]]):
+    """Responses to a query for `name`; none where the API does not respond or names no ready DNS pod.
+
+    `kubeconfig` must be allowed to list EndpointSlices.
+    """
+
+    waits = True
+
+    name: str
+    service: IPv4Address
+    pod_port: int
+    kubeconfig: PurePosixPath
+
+    @property
+    def command(self) -> str:
+        arguments = f"{dns_query(self.name).hex()} {scaled(TIMEOUT_SECONDS)} {self.service} 53 $servers"
+        return f"""\
+slices=$(
+{ask([_ENDPOINTS], kubeconfig=self.kubeconfig, seconds=TIMEOUT_SECONDS)})
+printf '%s\\n' "$slices"
+pods=$(printf '%s\\n' "$slices" | grep -o '"addresses":."[0-9.]*".,"conditions":{{"ready":true' | cut -d'"' -f4)
+[ -n "$pods" ] || exit 0
+servers=$(printf '%s {self.pod_port} ' $pods)
+query={shlex.quote(_QUERY)}
+perl -e "$query" host {arguments} &
+for pod in $pods; do
+  netns=$(sed -n "\\|\\"address\\":\\"$pod/|s|.*\\"netns\\":\\"\\([^\\"]*\\).*|\\1|p" {CNI_RESULTS}/*)
+  [ ! -e "$netns" ] || nsenter --net="$netns" perl -e "$query" pod {arguments} &
+done
+wait"""
+
+    def value(self, output: bytes) -> tuple[DnsResponse, ...]:
+        first, _, rest = output.partition(b"\n")
+        nodes = _nodes(first)
+        rows = (line.split() for line in rest.decode(errors="replace").splitlines())
+        return tuple(
+            DnsResponse(row[0], row[1], nodes.get(row[1]), int(row[2]) if row[2].isdigit() else None)
+            for row in rows
+            if len(row) == 3
+        )
+
+
+def _nodes(slices: bytes) -> Mapping[str, str]:
+    """The node of each endpoint, by address."""
+    endpoints = (one for answer in answers(slices) for item in items(answer) for one in item.get("endpoints") or ())
+    return {endpoint["addresses"][0]: endpoint.get("nodeName", "") for endpoint in endpoints}

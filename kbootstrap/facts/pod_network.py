@@ -1,0 +1,117 @@
+"""What a node's kernel has of the flannel network: its subnet, routes to other nodes, and the pods attached to it."""
+
+import shlex
+from dataclasses import dataclass
+from enum import StrEnum
+from ipaddress import IPv4Network
+from pathlib import PurePosixPath
+
+from kbootstrap.facts.fact import Single
+
+CNI_RESULTS = PurePosixPath("/var/lib/cni/results")
+"""libcni's cache: one line of JSON for each pod sandbox, with the arguments and the result of its network setup."""
+
+_WORKING_ROUTES = """\
+$2 == "dst" { forwarded[$1] }
+$2 == "lladdr" && ($3 in forwarded) { resolved[$1] }
+$2 == "via" && ($5 != vxlan || ($3 in resolved)) { print "route", $1 }
+"""
+"""awk: a route over VXLAN works only with a neighbor entry for its gateway, and an FDB entry for that neighbor."""
+
+
+@dataclass(frozen=True, slots=True)
+class FlannelState:
+    """The node's pod CIDR as flanneld wrote it, and the pod CIDRs that the node has a working route to."""
+
+    subnet: IPv4Network | None
+    routes: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Flannel(Single[FlannelState]):
+    """The state of flannel on a node, with either backend."""
+
+    subnet_file: PurePosixPath
+    vxlan_link: str
+
+    @property
+    def command(self) -> str:
+        return f"""\
+sed -n 's|^FLANNEL_SUBNET=|subnet |p' {self.subnet_file}
+{{ bridge fdb show dev {self.vxlan_link}; ip -4 neigh show dev {self.vxlan_link}; ip -4 route show; }} |
+  awk -v vxlan={self.vxlan_link} {shlex.quote(_WORKING_ROUTES)}"""
+
+    def value(self, output: bytes) -> FlannelState:
+        rows = [line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines()]
+        try:
+            subnet = IPv4Network(dict(rows)["subnet"], strict=False)
+        except (KeyError, ValueError):
+            subnet = None
+        return FlannelState(subnet, frozenset(value for kind, value in rows if kind == "route"))
+
+
+class Detachment(StrEnum):
+    """How a running pod has lost its network."""
+
+    ADDRESS = "address"
+    """Its address is not in the node's pod CIDR."""
+    LINK = "link"
+    """Its veth is not in the bridge."""
+    HOST_PORT = "hostPort"
+    """The NAT rules of its hostPorts are gone."""
+
+
+@dataclass(frozen=True, slots=True)
+class DetachedPod:
+    """A pod sandbox whose network has to be set up again; `name` is NAMESPACE/NAME."""
+
+    sandbox: str
+    name: str
+    reason: Detachment
+
+
+_DETACHED = r"""
+function after(key) {
+  return match($0, key "[^\"]*") ? substr($0, RSTART + length(key), RLENGTH - length(key)) : ""
+}
+function has(list, word) { return index("\n" ENVIRON[list] "\n", "\n" word "\n") }
+{
+  netns = after("\"netns\":\""); sub(/.*\//, "", netns)
+  if (!has("namespaces", netns)) next
+  sandbox = after("\"containerId\":\""); reason = ""
+  if (/"HostPort":[1-9]/ && !index(ENVIRON["rules"], sandbox)) reason = "hostPort"
+  if (!has("ports", "veth" after("\"name\":\"veth"))) reason = "link"
+  if (ENVIRON["gateway"] != "" && after("\"gateway\":\"") != ENVIRON["gateway"]) reason = "address"
+  if (reason) print sandbox, after("\"K8S_POD_NAMESPACE\",\"") "/" after("\"K8S_POD_NAME\",\""), reason
+}
+"""
+"""awk over CNI_RESULTS. Results without a network namespace are left over from before a boot."""
+
+
+@dataclass(frozen=True, slots=True)
+class DetachedPods(Single[tuple[DetachedPod, ...]]):
+    """The pods of a CNI `network` that have lost their connection to it."""
+
+    network: str
+    bridge: str
+    subnet_file: PurePosixPath
+
+    @property
+    def command(self) -> str:
+        """A pod that is being deleted looks detached for a moment, so a finding has to be made twice."""
+        results = f"{CNI_RESULTS}/{self.network}-*"
+        return f"""\
+detached() {{
+  set -- {results}
+  [ -f "$1" ] || return 0
+  rules=$(! grep -q '"HostPort":[1-9]' "$@" ||
+    {{ iptables -w -t nat -S CNI-HOSTPORT-DNAT; nft list chain ip cni_hostport hostports; }}) \\
+  gateway=$(sed -n 's|^FLANNEL_SUBNET=\\([0-9.]*\\)/.*|\\1|p' {self.subnet_file}) \\
+  namespaces=$(ls /run/netns) ports=$(ls /sys/class/net/{self.bridge}/brif) awk {shlex.quote(_DETACHED)} "$@"
+}}
+first=$(detached)
+[ -z "$first" ] || {{ sleep 2; detached | grep -xF "$first"; }}"""
+
+    def value(self, output: bytes) -> tuple[DetachedPod, ...]:
+        rows = (line.split() for line in output.decode(errors="replace").splitlines())
+        return tuple(DetachedPod(row[0], row[1], Detachment(row[2])) for row in rows if len(row) == 3)

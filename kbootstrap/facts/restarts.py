@@ -1,0 +1,70 @@
+"""Units that systemd has restarted in the last minutes, and the error that each last exited with."""
+
+import re
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import pairwise
+
+from kbootstrap.facts.fact import Single
+
+WINDOW_MINUTES = 5
+LOOP_RESTARTS = 5
+"""Restarts within the window that make a crash loop. A daemon that waits for a peer at boot restarts as often, which is
+why a loop also has to be going on still."""
+
+_RESTART_SCHEDULED = "5eb03494b6584870a536b337290809b3"
+"""SD_MESSAGE_UNIT_RESTART_SCHEDULED of systemd's sd-messages.h."""
+_FATAL = (
+    r"^(panic|fatal error|[Ee]rror):|^F[0-9]{4} |command failed|flag provided but not defined"
+    r'|"level":"(panic|fatal)"|"msg":"failed to verify flags"|\[emerg\]|Failed (at step|to locate executable)'
+    "|has been permanently removed|^this host was an etcd member"
+)
+"""How Go's runtime, klog, zap, nginx, systemd and our own etcd guard log the error that ends a process."""
+_RESTART = re.compile(r"([\d.]+) .* (\S+): Scheduled restart job")
+
+
+@dataclass(frozen=True, slots=True)
+class Restarts:
+    """The automatic restarts of a unit: `ages` in seconds, oldest first; `error` is its last fatal log line, if any."""
+
+    ages: tuple[float, ...]
+    error: str = ""
+
+    @property
+    def looping(self) -> bool:
+        """Whether the unit keeps crashing: it has not yet outlived twice the interval of its last restarts."""
+        if len(self.ages) < LOOP_RESTARTS:
+            return False
+        interval = min(earlier - later for earlier, later in pairwise(self.ages[-LOOP_RESTARTS:]))
+        return self.ages[-1] < 2 * interval + 2
+
+
+@dataclass(frozen=True, slots=True)
+class RecentRestarts(Single[Mapping[str, Restarts]]):
+    """Those of `units` that were restarted automatically within the window, from the journal."""
+
+    units: tuple[str, ...]
+
+    @property
+    def command(self) -> str:
+        journal = f"journalctl --quiet --no-pager --boot --since=-{WINDOW_MINUTES}min"
+        matches = " ".join(shlex.quote(f"UNIT={unit}") for unit in self.units)
+        return f"""\
+restarts=$({journal} --output=short-unix MESSAGE_ID={_RESTART_SCHEDULED} {matches})
+[ -n "$restarts" ] || exit 0
+date +%s.%N
+printf '%s\\n' "$restarts"
+for unit in {shlex.join(self.units)}; do
+  case $restarts in *" $unit: "*) ;; *) continue ;; esac
+  {journal} --output=cat --lines=1000 --unit="$unit" | grep -E {shlex.quote(_FATAL)} | tail -n 1 |
+    cut -c1-400 | sed "s/^/error $unit /"
+done"""
+
+    def value(self, output: bytes) -> Mapping[str, Restarts]:
+        now, *lines = output.decode(errors="replace").splitlines() or [""]
+        errors = dict(line.split(" ", 2)[1:] for line in lines if line.startswith("error "))
+        ages: dict[str, list[float]] = {}
+        for match in filter(None, map(_RESTART.match, lines)):
+            ages.setdefault(match[2], []).append(float(now) - float(match[1]))
+        return {unit: Restarts(tuple(of_unit), errors.get(unit, "")) for unit, of_unit in ages.items()}

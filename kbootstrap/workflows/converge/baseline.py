@@ -1,0 +1,54 @@
+"""Keeps each host's baseline of managed files current, so that `status` can report drift."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from itertools import chain
+from pathlib import PurePosixPath
+
+from kbootstrap.errors import KbootstrapError
+from kbootstrap.facts.baseline import drop_from_baseline, record_baseline
+from kbootstrap.steps.certificate import Certificate
+from kbootstrap.steps.delivery import Delivery
+from kbootstrap.steps.file import Directory, File, Link
+from kbootstrap.steps.kubeconfig import Kubeconfig
+from kbootstrap.steps.step import Step
+from kbootstrap.steps.sysctl import Sysctls
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.planning.survey import Survey
+
+
+@contextmanager
+def baselined(connections: Mapping[str, Connection], survey: Survey) -> Iterator[None]:
+    """Around a run: what it writes is not drift. Only `up` knows all files, so only its success records a baseline."""
+    plan = survey.plan
+    written = {
+        name: {path for task in plan.tasks_on(name) for change in task.changes for path in change.paths}
+        for name in survey.sites
+    }
+    _run(connections, {name: drop_from_baseline(paths) for name, paths in written.items() if paths})
+    yield
+    if plan.playbook.name == "up":
+        paths = {name: managed_paths(chain(*phases.values())) for name, phases in survey.steps.items()}
+        _run(connections, {name: record_baseline(of_host) for name, of_host in paths.items()})
+
+
+def managed_paths(steps: Iterable[Step]) -> set[PurePosixPath]:
+    """The files, directories and links that the steps own entirely."""
+    paths: set[PurePosixPath] = set()
+    for step in steps:
+        if isinstance(step, Certificate):
+            paths |= {step.cert_path, step.key_path}
+        elif isinstance(step, File | Directory | Link | Kubeconfig | Delivery | Sysctls):
+            paths.add(step.path)
+    return paths
+
+
+def _run(connections: Mapping[str, Connection], scripts: Mapping[str, str]) -> None:
+    """A host that cannot keep its baseline, as with a full disk, does not stop a run."""
+
+    def run(name: str, connection: Connection) -> None:
+        with suppress(KbootstrapError):
+            connection.run_script(scripts[name])
+
+    on_all({name: connections[name] for name in scripts}, run)

@@ -1,0 +1,143 @@
+"""What is wrong with the daemons, the files and the data path of hosts, and what repairs it."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from operator import attrgetter
+
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.endpoint import keepalived
+from kbootstrap.components.node import kube_proxy
+from kbootstrap.facts.dns import NOERROR
+from kbootstrap.facts.restarts import WINDOW_MINUTES
+from kbootstrap.grouping import grouped, named
+from kbootstrap.model.settings import Settings
+from kbootstrap.workflows.status.etcd_diagnosis import replacement
+from kbootstrap.workflows.status.runtime import HostRuntime
+from kbootstrap.workflows.status.status import Status, said
+from kbootstrap.workflows.status.trouble import Trouble
+
+_DAMAGED_DATA = re.compile(
+    r'^(panic|fatal error):|"level":"panic"|corrupt|inconsisten|crc mismatch|\bwal(pb)?\b|\bsnap(shot)?\b|database'
+    r"|has already been bootstrapped|permanently removed|has no data any more",
+    re.IGNORECASE,
+)
+"""How etcd exits over its data directory."""
+_NOT_THE_DATA = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
+
+
+def stopped_units(status: Status, _: Settings) -> Iterator[Trouble]:
+    """Units that do not run, or keep crashing."""
+    crashing = dict(_crashing(status))
+    yield from crashing.values()
+    stopped = (service for service in status.stopped if (service.host, service.unit) not in crashing)
+    for (host, state), services in grouped(stopped, attrgetter("host", "state")).items():
+        names = ", ".join(service.unit.removesuffix(".service") for service in services)
+        advice = f"`kbootstrap up` installs and starts what should run; on the host: journalctl -u {services[0].unit}"
+        yield Trouble(host, f"{state}: {names}", f"{advice} -n 50")
+
+
+def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Trouble]]:
+    states = {(service.host, service.unit): service.state for service in status.stopped}
+    for host, found in _hosts(status).items():
+        for unit, restarts in found.restarts.items():
+            state = states.get((host, unit), "")
+            if state.startswith(("inactive", "not installed")) or not (restarts.looping or "auto-restart" in state):
+                continue
+            what = (
+                f"{unit.removesuffix('.service')} keeps crashing ({len(restarts.ages)} times in {WINDOW_MINUTES} min)"
+            )
+            what += f": {restarts.error}" if restarts.error else ""
+            yield (host, unit), Trouble(host, what, _crash_advice(status, host, unit, restarts.error))
+
+
+def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
+    if status.has_damaged_files(host):
+        return "`kbootstrap up` restores its files"
+    if unit == etcd.UNIT and _DAMAGED_DATA.search(error) and not _NOT_THE_DATA.search(error):
+        return replacement(status, host)
+    if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host):
+        return "it needs etcd: repair that first"
+    return f"`kbootstrap up`, after correcting the inventory if a setting is the cause; see journalctl -u {unit}"
+
+
+def _etcd_is_down_for(status: Status, host: str) -> bool:
+    """An apiserver uses the member on its own host, where there is one."""
+    members = [status.members[host]] if host in status.members else status.members.values()
+    return not any(member and member.leader and not member.active_alarms for member in members)
+
+
+def unhealthy_units(status: Status, _: Settings) -> Iterator[Trouble]:
+    """Units that run, and whose health endpoint fails."""
+    answers = [(part.host, part.unit, part.health) for part in status.parts if part.active == "active"]
+    answers += [(host, *one) for host, found in _hosts(status).items() for one in found.unhealthy.items()]
+    crashing = dict(_crashing(status))
+    for host, unit, answer in answers:
+        if answer is None or answer.ok or (host, unit) in crashing:
+            continue
+        needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
+        advice = "it needs etcd: repair that first" if needs_etcd else status.restart_advice(host, unit)
+        yield Trouble(host, f"{unit} is not healthy: {said(answer)}", advice)
+
+
+def broken_hosts(status: Status, _: Settings) -> Iterator[Trouble]:
+    """What fails now or at the next restart, although every unit runs."""
+    stopped = grouped(status.stopped, attrgetter("host"))
+    for host, found in _hosts(status).items():
+        for fault in found.faults:
+            yield Trouble(host, fault, "`kbootstrap up` repairs it")
+        is_bare = any(service.state == "not installed" for service in stopped.get(host, ()))
+        if found.bad_credentials and not is_bare:
+            what = f"missing or unreadable: {named(found.bad_credentials)}"
+            yield Trouble(host, what, "`kbootstrap up` restores them")
+        if found.vrrp and "FAULT" in found.vrrp.states.values():
+            yield _vrrp_fault(status, host, found.vrrp.failing_scripts)
+        if found.disabled:
+            names = ", ".join(unit.removesuffix(".service") for unit in found.disabled)
+            yield Trouble(host, f"would not start at boot: {names}", "`kbootstrap up` enables them")
+
+
+def _vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> Trouble:
+    what = "keepalived is in FAULT, and would not take the VIP"
+    if not failing_scripts:
+        return Trouble(host, what, status.restart_advice(host, keepalived.UNIT))
+    advice = "it recovers by itself when its proxy reaches a ready apiserver, and the host reaches its peers"
+    return Trouble(host, f"{what}: its check {', '.join(failing_scripts)} fails", advice)
+
+
+def drifted_files(status: Status, _: Settings) -> Iterator[Trouble]:
+    """Managed files that somebody changed: a daemon reads them at its next restart."""
+    for host, found in _hosts(status).items() if status.lock is None else ():
+        paths = [f"{path} ({how})" for path, how in found.drifted.items() if path not in found.bad_credentials]
+        if paths:
+            what = f"files changed since the last `up`: {named(paths)}"
+            yield Trouble(host, what, "`kbootstrap up` restores them; `kbootstrap plan` shows the differences first")
+
+
+def failed_queries(status: Status, settings: Settings) -> Iterator[Trouble]:
+    """DNS queries that fail. They show a broken path between nodes that no host knows of."""
+    for host, found in _hosts(status).items():
+        lost = [response for response in found.dns if response.rcode is None]
+        nodes = sorted({response.node for response in lost if response.node is not None})
+        if nodes:
+            sender = "its pods" if all(response.source == "pod" for response in lost) else "it"
+            what = f"{sender} cannot reach the CoreDNS pods on {named(nodes)}"
+            yield Trouble(host, what, _path_advice(settings, remote=nodes != [host]))
+        elif lost:
+            what = f"the DNS Service at {lost[0].address} does not respond here, though its pods do"
+            yield Trouble(host, what, status.restart_advice(host, kube_proxy.UNIT))
+    if any(response.rcode not in (None, NOERROR) for found in _hosts(status).values() for response in found.dns):
+        what = f"cannot resolve kubernetes.default.svc.{settings.network.domain}"
+        yield Trouble("CoreDNS", what, "`kbootstrap up` restores its configuration; its pods reload it within 2 min")
+
+
+def _path_advice(settings: Settings, *, remote: bool) -> str:
+    if not remote or settings.network.cni != "flannel" or settings.flannel.backend != "vxlan":
+        return "look for a firewall or a NetworkPolicy that drops traffic between pods"
+    return (
+        f"open UDP port {settings.flannel.port} between all nodes (`kbootstrap preflight` tests it);"
+        " on VMware, on each node: ethtool -K flannel.1 tx-checksum-ip-generic off"
+    )
+
+
+def _hosts(status: Status) -> Mapping[str, HostRuntime]:
+    return status.runtime.hosts if status.runtime else {}

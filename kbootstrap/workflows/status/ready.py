@@ -1,0 +1,118 @@
+"""The verdict of `status` at the end of `up` and in `verify`, with time for what is still settling."""
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from kbootstrap.errors import KbootstrapError, Problem, Unhealthy
+from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
+from kbootstrap.facts.fact import Facts
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.backups import program
+from kbootstrap.workflows.hosts.answers import LOG_IN_BY_HAND, Unread, ask_through
+from kbootstrap.workflows.planning.survey import Survey
+from kbootstrap.workflows.status.diagnosis import backup_troubles, failures, troubles
+from kbootstrap.workflows.status.status import Status, all_facts, full_condition
+from kbootstrap.workflows.status.trouble import Trouble
+
+PHASE = "health"
+
+SETTLE_SECONDS = 90
+"""After changes, before the timeouts' scale: for leases, endpoints and restarted pods."""
+RETRY_SECONDS = 10
+"""Without changes: a single timeout on a busy host is not a verdict."""
+PAUSE_SECONDS = 1
+
+_NOT_CONNECTED = Unread("there is no connection to it", LOG_IN_BY_HAND)
+
+
+def require_healthy(cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, emit: Sink) -> None:
+    """Raises Unhealthy unless `status` would find nothing wrong with the hosts of the survey, or with the cluster.
+
+    Makes a backup where one is missing or the last has failed: nothing else would clear that.
+    """
+    is_limited = len(survey.sites) < len(cluster.hosts)
+
+    def remaining(status: Status) -> list[Trouble]:
+        found = troubles(status, cluster.settings)
+        return [trouble for trouble in found if not is_limited or trouble.where in survey.sites]
+
+    def apart_from_backups(status: Status) -> list[Trouble]:
+        of_backups = set(backup_troubles(status, cluster.settings))
+        return [trouble for trouble in remaining(status) if trouble not in of_backups]
+
+    began, host = time.monotonic(), next(iter(survey.sites))
+    emit(PhaseStarted(PHASE, host))
+    unchanged = {} if survey.plan.changes else {name: site.facts for name, site in survey.sites.items()}
+    seconds = SETTLE_SECONDS if survey.plan.changes else RETRY_SECONDS
+    status = _settled(cluster, connections, apart_from_backups, seconds, unchanged)
+    if not is_limited and not apart_from_backups(status) and (due := _backups_due(cluster, status)):
+        _back_up({name: connections[name] for name in due}, emit)
+        status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS, {})
+    found = remaining(status)
+    message = "the inventory is applied, but the cluster is not healthy"
+    emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if found else None))
+    if found:
+        problems = [Problem(f"{one.where}: {one.what}", hint=f"next: {one.next}") for one in found]
+        raise Unhealthy(message, problems)
+
+
+def lasting_failures(cluster: Cluster, connections: Mapping[str, Connection]) -> list[Trouble]:
+    """What `status` finds broken for some seconds, apart from hosts that cannot be read."""
+
+    def broken(status: Status) -> list[Trouble]:
+        return [trouble for trouble in failures(status, cluster.settings) if trouble.where not in status.unreachable]
+
+    return broken(_settled(cluster, connections, broken, RETRY_SECONDS, {}))
+
+
+def _settled(
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    find: Callable[[Status], list[Trouble]],
+    seconds: int,
+    known: Mapping[str, Facts],
+) -> Status:
+    """The first status in which `find` finds nothing, or the last one before the deadline."""
+    deadline = time.monotonic() + cluster.settings.timeouts.scaled(seconds)
+    status = _read(cluster, connections, known)
+    while find(status) and time.monotonic() < deadline:
+        time.sleep(PAUSE_SECONDS)
+        status = _read(cluster, connections, {})
+    return status
+
+
+def _read(cluster: Cluster, connections: Mapping[str, Connection], known: Mapping[str, Facts]) -> Status:
+    """Facts in `known` are not read again. The lock and the last run are the caller's own, and left out."""
+
+    def of(host: str) -> Facts:
+        return known.get(host, Facts())
+
+    answers = ask_through(cluster, connections, lambda h: [f for f in all_facts(cluster, h) if f not in of(h.name)])
+    seen = {name: of(name).merged(facts) for name, facts in answers.seen.items()}
+    unread = {host.name: answers.unread.get(host.name, _NOT_CONNECTED) for host in cluster.hosts}
+    unread = {name: why for name, why in unread.items() if name not in seen}
+    return replace(full_condition(cluster, seen, unread, datetime.now(UTC)), lock=None, last_run=None)
+
+
+def _backups_due(cluster: Cluster, status: Status) -> list[str]:
+    """The etcd hosts whose last backup failed or is damaged; else the first one, if there is no current backup."""
+    backups = status.backups
+    if backups is None:
+        return []
+    is_missing = backups.overdue or (cluster.settings.backup.schedule is not None and backups.recovery_point is None)
+    failed = {host for host, last in backups.runs.items() if not last.ok}
+    failed |= {kept.host for kept, _ in backups.unreplaced_damage}
+    return [host.name for host in cluster.etcd_members if host.name in failed] or (
+        [cluster.etcd_members[0].name] if is_missing else []
+    )
+
+
+def _back_up(connections: Mapping[str, Connection], emit: Sink) -> None:
+    for name, connection in connections.items():
+        try:
+            emit(Note(f"made the backup {program.make(connection, emit)}", name))
+        except KbootstrapError as error:  # the host has recorded the cause, and the next status reports it
+            emit(Note(error.message, name, "warning"))

@@ -1,0 +1,12 @@
+"""A problem that `status` reports."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Trouble:
+    """What is wrong, where, and the next step. A command in `next` works in the state that `what` describes."""
+
+    where: str
+    what: str
+    next: str

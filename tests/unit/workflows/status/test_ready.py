@@ -1,0 +1,50 @@
+"""`up` ends with the verdict of `status`."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from kbootstrap.errors import Unhealthy
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.guard import Guard
+from kbootstrap.workflows.hosts.answers import Answers
+from kbootstrap.workflows.status import ready
+from tests.unit.workflows.status.test_runtime import CLUSTER, NOW, fact, seen
+
+BROKEN = {"w1": {fact("w1", Guard, "kube-proxy"): False}}
+
+
+def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1")):
+    """Ends a run with changes; the hosts give one reading after another, and the last one for ever."""
+    slept = []
+    monkeypatch.setattr(ready, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+    monkeypatch.setattr(ready, "datetime", SimpleNamespace(now=lambda _zone: NOW))
+    monkeypatch.setattr(ready, "PAUSE_SECONDS", 30)
+    monkeypatch.setattr(
+        ready, "ask_through", lambda *_: Answers(seen(readings[min(len(slept), len(readings) - 1)]), {})
+    )
+    sites = {name: SimpleNamespace(facts=Facts()) for name in hosts}
+    ready.require_healthy(CLUSTER, {}, SimpleNamespace(sites=sites, plan=SimpleNamespace(changes=1)), lambda _: None)
+    return sum(slept)
+
+
+def test_a_healthy_cluster_is_not_waited_for(monkeypatch):
+    assert finish(monkeypatch, [{}]) == 0
+
+
+def test_what_settles_is_waited_for(monkeypatch):
+    assert finish(monkeypatch, [BROKEN, BROKEN, {}]) == 60
+
+
+def test_what_stays_broken_fails_the_run_with_its_advice(monkeypatch):
+    with pytest.raises(Unhealthy) as raised:
+        finish(monkeypatch, [BROKEN])
+    [problem] = raised.value.problems
+    assert problem.message == "w1: kube-proxy's rules are missing: Services do not work here"
+    assert (problem.hint, raised.value.exit_code) == ("next: `kbootstrap up` repairs it", 7)
+
+
+def test_a_limited_run_answers_for_its_own_hosts(monkeypatch):
+    assert finish(monkeypatch, [BROKEN], hosts=("cp1",)) == 0
+    with pytest.raises(Unhealthy):
+        finish(monkeypatch, [BROKEN], hosts=("w1",))

@@ -1,0 +1,259 @@
+"""The closer look of `status`: each cause is named, with the command that repairs it."""
+
+from dataclasses import replace
+from ipaddress import IPv4Network
+
+import pytest
+
+from kbootstrap.components.daemons import daemons
+from kbootstrap.components.endpoint.keepalived import VRRP_STATES
+from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
+from kbootstrap.facts.baseline import DriftedFiles
+from kbootstrap.facts.certificates import CertificateFile, CertificateFiles
+from kbootstrap.facts.dns import ClusterDns, DnsResponse
+from kbootstrap.facts.etcd import EtcdHash, EtcdStatus, KeySpaceHash
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.health import Answer, Health
+from kbootstrap.facts.nodes import KubeNodes, Replicas
+from kbootstrap.facts.objects import MissingObjects
+from kbootstrap.facts.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState
+from kbootstrap.facts.restarts import RecentRestarts, Restarts
+from kbootstrap.facts.sysctls import SysctlValue
+from kbootstrap.facts.units import UnitState
+from kbootstrap.facts.vrrp import VrrpStates, VrrpStatus
+from kbootstrap.steps.fault import with_repairs
+from kbootstrap.steps.unit import Unit
+from kbootstrap.workflows.status.diagnosis import degraded, troubles
+from kbootstrap.workflows.status.status import all_facts, full_condition
+from tests.unit.workflows.status import test_status as base
+from tests.unit.workflows.status.test_status import CLUSTER, MEMBERS, NOW, RUNNING, member
+
+CIDRS = {host.name: IPv4Network(f"10.244.{number}.0/24") for number, host in enumerate(CLUSTER.hosts)}
+NODES = {name: base.node(name, range=cidr, has_flannel_lease=True) for name, cidr in CIDRS.items()}
+PEM = base.certificate("admin.conf", days=300)[0].pem
+LOOP = (9.0, 7.0, 5.0, 3.0, 1.0)
+CRASHED = replace(RUNNING, active="activating", sub="auto-restart")
+UP = "`kbootstrap up`"
+
+
+def good(host, fact):
+    match fact:
+        case RecentRestarts() | DriftedFiles():
+            return {}
+        case Guard():
+            return True
+        case SysctlValue():
+            return "1"
+        case Flannel():
+            return FlannelState(CIDRS[host.name], frozenset(str(c) for n, c in CIDRS.items() if n != host.name))
+        case DetachedPods() | MissingObjects():
+            return ()
+        case ClusterDns():
+            return (DnsResponse("host", "10.96.0.10", None, 0), DnsResponse("host", "10.244.0.2", "cp1", 0))
+        case EtcdHash():
+            return None
+        case VrrpStates():
+            return VrrpStatus({"api": "BACKUP"}, ())
+        case KubeNodes():
+            return base.view(*NODES.values())
+        case CertificateFiles():
+            return tuple(CertificateFile(path, PEM) for one in daemons(CLUSTER, host) for path in one.credentials)
+    return base.good(host, fact)
+
+
+def fact(name, kind, containing=""):
+    return next(f for f in all_facts(CLUSTER, CLUSTER.host(name)) if isinstance(f, kind) and containing in repr(f))
+
+
+def seen(changed):
+    return {
+        host.name: Facts({one: good(host, one) for one in all_facts(CLUSTER, host)} | changed.get(host.name, {}))
+        for host in CLUSTER.hosts
+    }
+
+
+def reported(**changed):
+    return [
+        (t.where, t.what, t.next) for t in troubles(full_condition(CLUSTER, seen(changed), {}, NOW), CLUSTER.settings)
+    ]
+
+
+def api(**changed):
+    return {name: {KubeNodes(): replace(base.view(*NODES.values()), **changed)} for name in MEMBERS}
+
+
+def test_a_healthy_cluster():
+    assert reported() == []
+
+
+DATA_PATH = {
+    "Services do not work here": ({fact("w1", Guard, "kube-proxy"): False}, ["restart kube-proxy.service"]),
+    "pods have no egress": ({fact("w1", Guard, "masquerade"): False}, ["restart flanneld.service"]),
+    "no pod can start": ({fact("w1", Guard, "conflist"): False}, ["restart flanneld.service"]),
+    "the bridge cni0 is down": ({fact("w1", Guard, "flags"): False}, ["set cni0 up"]),
+    "net.ipv4.ip_forward is 0": ({SysctlValue("net.ipv4.ip_forward"): "0"}, []),
+    "no route to the pods of cp2, cp3": (
+        {fact("w1", Flannel): FlannelState(CIDRS["w1"], frozenset({str(CIDRS["cp1"])}))},
+        ["restart flanneld.service"],
+    ),
+    "subnet.env is missing": ({fact("w1", Flannel): FlannelState(None, frozenset())}, ["restart flanneld.service"]),
+    "flannel uses the pod CIDR 10.244.9.0/24, and the node has 10.244.3.0/24": (
+        {fact("w1", Flannel): FlannelState(IPv4Network("10.244.9.0/24"), frozenset())},
+        ["stop the pods of the node's former pod CIDR", "restart kubelet.service", "restart flanneld.service"],
+    ),
+    "the hostPort rules of pods are missing: shop/web": (
+        {fact("w1", DetachedPods): (DetachedPod("ab12", "shop/web", Detachment.HOST_PORT),)},
+        ["restart pods without a network"],
+    ),
+}
+
+
+def planned(facts, nodes):
+    units = [Unit(f"{name}.service") for name in ("kubelet", "kube-proxy", "flanneld")]
+    steps = with_repairs(units, data_path_faults(CLUSTER, facts, nodes)["w1"])
+    return [change.title for step in steps if (change := step.diff(facts["w1"], frozenset()))]
+
+
+@pytest.mark.parametrize("words", DATA_PATH)
+def test_a_fault_of_the_data_path_is_named_and_up_repairs_it(words):
+    changed, repairs = DATA_PATH[words]
+    [(where, what, advice)] = reported(w1=changed)
+    assert (where, words in what, advice.startswith(UP)) == ("w1", True, True), what
+    assert planned(seen({"w1": changed}), list(NODES.values())) == repairs
+
+
+def test_a_deleted_node_is_registered_again_and_a_silent_api_is_no_reason_to():
+    others = [node for name, node in NODES.items() if name != "w1"]
+    assert "restart kubelet.service" in planned(seen({}), others)
+    assert planned(seen({}), None) == []
+
+
+def test_a_node_that_flannel_has_not_announced_is_at_fault_and_not_the_others():
+    nodes = (*(NODES[name] for name in MEMBERS), replace(NODES["w1"], has_flannel_lease=False))
+    changed = api(nodes=nodes)
+    changed["cp1"][fact("cp1", Flannel)] = FlannelState(CIDRS["cp1"], frozenset(str(CIDRS[n]) for n in MEMBERS))
+    assert [where for where, _, _ in reported(**changed)] == ["w1"]
+
+
+def test_routes_are_not_judged_while_the_pod_cidr_moves():
+    network = CLUSTER.settings.network.model_copy(update={"former_pods": (IPv4Network("10.200.0.0/16"),)})
+    moving = replace(CLUSTER, settings=CLUSTER.settings.model_copy(update={"network": network}))
+    assert not any(isinstance(one, Flannel | DetachedPods) for one in data_path_facts(moving, moving.host("w1")))
+
+
+def crashing(name, unit, error, state=CRASHED):
+    changed = {fact(name, RecentRestarts): {unit: Restarts(LOOP, error)}, UnitState(unit): state}
+    return changed | ({fact(name, EtcdStatus): None} if unit == "etcd.service" else {})
+
+
+@pytest.mark.parametrize(
+    ("error", "advice"),
+    [
+        ("panic: tocommit(911) is out of range [lastIndex(870)]", "`kbootstrap node replace cp3 --force`"),
+        ('{"level":"panic","msg":"failed to open database"}', "`kbootstrap node replace cp3 --force`"),
+        ("this host was an etcd member, and /var/lib/etcd has no data any more", "`kbootstrap node replace cp3"),
+        ('{"level":"panic","msg":"failed to open database","error":"permission denied"}', UP),
+        ("flag provided but not defined: -snapshot-cuont", UP),
+        ("", UP),
+    ],
+)
+def test_a_member_is_replaced_only_for_damaged_data(error, advice):
+    [(where, what, next_step)] = reported(cp3=crashing("cp3", "etcd.service", error))
+    assert (where, error in what, next_step.startswith(advice)) == ("cp3", True, True), next_step
+
+
+def test_no_member_is_replaced_without_a_quorum_of_others():
+    found = reported(**{name: crashing(name, "etcd.service", "panic: x") for name in ("cp2", "cp3")})
+    assert not any("node replace" in advice for _, _, advice in found)
+
+
+def test_a_crash_loop_is_seen_while_the_unit_is_briefly_active():
+    [(_, what, _)] = reported(cp2=crashing("cp2", "kube-controller-manager.service", "Error: two CAs", RUNNING))
+    assert what == "kube-controller-manager keeps crashing (5 times in 5 min): Error: two CAs"
+
+
+@pytest.mark.parametrize(("ages", "looping"), [(LOOP, True), (LOOP[1:], False), ((29, 27, 25, 23, 21), False)])
+def test_a_unit_that_has_recovered_is_not_in_a_crash_loop(ages, looping):
+    assert Restarts(ages).looping is looping
+
+
+def test_damaged_files_come_before_a_restart_or_a_replacement():
+    drift = {DriftedFiles(): {"/etc/systemd/system/etcd.service": "modified"}}
+    assert all(a.startswith(UP) for _, _, a in reported(cp3=crashing("cp3", "etcd.service", "panic: x") | drift))
+    hung = {fact("w1", Health, "10256"): Answer(0, 2.0, "timeout")}
+    assert "`systemctl restart kube-proxy.service`" in reported(w1=hung)[0][2]
+    assert all(advice.startswith(UP) for _, _, advice in reported(w1=hung | drift))
+
+
+def test_empty_credentials():
+    files = tuple(
+        f for f in good(CLUSTER.host("w1"), CertificateFiles()) if f.path.name not in ("ca.crt", "kubelet.conf")
+    )
+    [(_, what, _)] = reported(w1={CertificateFiles(): files})
+    assert what == "missing or unreadable: /etc/kubernetes/kubelet.conf, /etc/kubernetes/pki/ca.crt"
+
+
+def test_a_unit_that_would_not_start_at_boot():
+    [(_, what, _)] = reported(w1={UnitState("kubelet.service"): replace(RUNNING, enabled="disabled")})
+    assert what == "would not start at boot: kubelet"
+
+
+def test_drift_does_not_keep_a_host_from_being_replaced():
+    status = full_condition(CLUSTER, seen({"w1": {DriftedFiles(): {"/etc/crictl.yaml": "missing"}}}), {}, NOW)
+    assert (len(troubles(status, CLUSTER.settings)), degraded(status, CLUSTER.settings)) == (1, [])
+
+
+def test_coredns_deleted_or_scaled_to_zero():
+    [(_, what, advice)] = reported(cp2={fact("cp2", MissingObjects): ("deployments/coredns",)})
+    assert (what.endswith("deployments/coredns"), advice.startswith(UP)) == (True, True)
+    assert [what for _, what, _ in reported(**api(dns=Replicas(0, 0)))] == ["it is scaled to 0"]
+
+
+@pytest.mark.parametrize(
+    ("response", "words", "advice"),
+    [
+        (DnsResponse("host", "10.244.0.2", "cp1", None), "it cannot reach the CoreDNS pods on cp1", "UDP port 8472"),
+        (DnsResponse("pod", "10.244.0.2", "cp1", None), "its pods cannot reach", "UDP port 8472"),
+        (DnsResponse("host", "10.96.0.10", None, None), "DNS Service at 10.96.0.10", "systemctl restart kube-proxy"),
+        (DnsResponse("host", "10.96.0.10", None, 2), "cannot resolve kubernetes.default", UP),
+    ],
+)
+def test_failed_dns_queries(response, words, advice):
+    [(_, what, next_step)] = reported(w1={fact("w1", ClusterDns): (response,)})
+    assert (words in what, advice in next_step) == (True, True)
+
+
+def test_failed_queries_are_not_reported_beside_their_cause():
+    lost = {fact("w1", ClusterDns): (DnsResponse("host", "10.96.0.10", None, None),)}
+    assert len(reported(w1=lost | {fact("w1", Guard, "kube-proxy"): False})) == 1
+
+
+def test_keepalived_stuck_in_fault():
+    [(where, what, advice)] = reported(cp2={VRRP_STATES: VrrpStatus({"api": "FAULT"}, ())})
+    assert (where, "FAULT" in what) == ("cp2", True)
+    assert "`systemctl restart kube-endpoint-keepalived.service`" in advice
+
+
+def alarmed(kind, hashes=(1, 1, 1), **changed):
+    return {
+        name: {
+            fact(name, EtcdStatus): member(name, alarms=(f"memberID:12 alarm:{kind} ",), **changed),
+            fact(name, EtcdHash): KeySpaceHash(9, 1, value),
+        }
+        for name, value in zip(MEMBERS, hashes, strict=True)
+    }
+
+
+def test_a_corrupt_alarm_names_the_diverged_member_alone():
+    [(where, _, advice)] = reported(**alarmed("CORRUPT", (1, 1, 2)))
+    assert (where, advice) == ("cp3", "`kbootstrap node replace cp3 --force`")
+    [(_, _, advice)] = reported(**alarmed("CORRUPT", (1, 2, 3)))
+    assert "restore a backup" in advice
+
+
+def test_a_full_database_is_reported_once():
+    [(_, _, advice)] = reported(**alarmed("NOSPACE", db_bytes=CLUSTER.settings.etcd.quota_bytes))
+    assert advice.startswith(f"set `etcd: {{quota_bytes: {2 * CLUSTER.settings.etcd.quota_bytes}}}`")
+    [(_, _, advice)] = reported(**alarmed("NOSPACE"))
+    assert advice.startswith(UP)
