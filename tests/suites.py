@@ -82,6 +82,10 @@ SUITES = {
         "A running cluster gets another pod CIDR and CNI", 18, "pod_range own_network", packages=("iptables",)
     ),
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
+    "damage": Suite(
+        "A seeded walk over damage by hand and edits of roles; SEED=7 STEPS=30 for another", 25, "damage_walk"
+    ),
+    "repairs": Suite("Known kinds of damage: `status` names each, and its advice repairs it", 22, "repairs"),
     "takeover": Suite("Clusters, backups and plans of the first release", 7, "takeover"),
     "upgrades": Suite("An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,)),
     "upgrade-path": Suite(

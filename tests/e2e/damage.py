@@ -1,0 +1,156 @@
+"""Damage that people and machines do to a cluster, and an operator who follows the advice of `status` literally."""
+
+import json
+import random
+import re
+import shlex
+import time
+from dataclasses import dataclass
+
+from kbootstrap.components.cluster.addons import core_objects
+from kbootstrap.components.footprint import units
+from kbootstrap.facts.baseline import BASELINE
+from kbootstrap.model.load import load_inventory
+from tests.e2e import applications
+from tests.e2e.bed import Bed
+
+UNHEALTHY = 7
+ROUNDS = 5
+"""Of advice, after which the cluster has to be healthy."""
+MEMBER = "/var/lib/etcd/member"
+
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """A command that root runs on a host. After a `reboot` the daemons have read what it changed."""
+
+    host: str
+    command: str
+    reboot: bool = False
+
+    def do(self, bed: Bed) -> None:
+        bed.ssh(self.host, self.command, timeout=180)
+        if self.reboot:
+            with bed.without_power(self.host):
+                pass
+
+    def __str__(self) -> str:
+        return f"{self.host}: {self.command}{', then a power cycle' if self.reboot else ''}"
+
+
+ROLL_BACK = (
+    f"systemctl stop etcd && cp -a {MEMBER} /var/tmp/member && systemctl start etcd && etcdctl put /walk 1 && sleep 12"
+    f" && systemctl stop etcd && rm -r {MEMBER} && mv /var/tmp/member {MEMBER} && systemctl start --no-block etcd"
+)
+GARBLE_DATABASE = (
+    f"systemctl stop etcd && dd if=/dev/urandom of={MEMBER}/snap/db bs=4096 count=64 conv=notrunc status=none"
+    " && systemctl start --no-block etcd"
+)
+EMPTY_MEMBER = f"systemctl stop etcd && rm -r {MEMBER} && systemctl start --no-block etcd"
+REMOVE_MEMBER = "etcdctl member remove $(etcdctl endpoint status | cut -d, -f2) || :"
+
+
+def damage_file(bed: Bed, choose: random.Random) -> Damage:
+    """Any file or link that the components manage on a host."""
+    host = choose.choice(list(bed.spec.hosts))
+    rows = [line.split("\t") for line in bed.ssh(host, f"cat {BASELINE}").splitlines()]
+    path, kind = choose.choice([(path, about[0]) for path, about in rows if about[0] != "d"])
+    replace = "cp --attributes-only --preserve {0} {0}.new && {1} >{0}.new && mv {0}.new {0}"  # a binary may be running
+    ways = [f"rm {path}"]
+    if kind == "f":
+        ways += [replace.format(path, ":"), replace.format(path, "seq 200"), f"chmod 666 {path}"]
+    return Damage(host, choose.choice(ways), reboot=choose.random() < 0.3)
+
+
+def damage_unit(bed: Bed, choose: random.Random) -> Damage:
+    cluster = load_inventory(bed.inventory)
+    host = choose.choice(cluster.hosts)
+    verb = choose.choice(("stop", "disable", "disable --now", "mask --runtime --now"))
+    return Damage(host.name, f"systemctl {verb} {choose.choice(units(cluster, host))}")
+
+
+def damage_network(bed: Bed, choose: random.Random) -> Damage:
+    commands = (
+        "ip link set flannel.1 down && ip link set flannel.1 up",
+        "ip link delete flannel.1",
+        "! ip link show cni0 || ip link set cni0 down",
+        "! ip link show cni0 || ip link delete cni0",
+        "ip route flush dev flannel.1",
+        "ip neigh flush dev flannel.1 nud permanent",
+        "nft flush ruleset",
+        "nft delete table ip kube-proxy",
+        "nft flush table ip flannel-ipv4",
+        "sysctl --write net.ipv4.ip_forward=0",
+        "rm /etc/cni/net.d/10-flannel.conflist",
+        "rm /run/flannel/subnet.env",
+        f"ip address delete {bed.spec.vip}/32 dev eth0 || :",
+    )
+    return Damage(choose.choice(bed.nodes), choose.choice(commands))
+
+
+def damage_object(bed: Bed, choose: random.Random) -> Damage:
+    commands = (
+        *(f"kubectl delete --raw {path}" for path in core_objects(load_inventory(bed.inventory))),
+        *(f"kubectl delete node {name}" for name in bed.nodes),
+        "kubectl -n kube-system scale deployment coredns --replicas=0",
+        "kubectl -n kube-system set image deployment/coredns coredns=registry.invalid/none",
+    )
+    return Damage("cp1", choose.choice(commands))
+
+
+def damage_member(bed: Bed, choose: random.Random) -> Damage:
+    commands = (ROLL_BACK, GARBLE_DATABASE, EMPTY_MEMBER, REMOVE_MEMBER)
+    return Damage(choose.choice(bed.control_planes), choose.choice(commands))
+
+
+def problems(bed: Bed) -> list[dict[str, str]]:
+    """What `status` reports."""
+    outcome = bed.run("status", "--json")
+    found = json.loads(outcome.out)["problems"]
+    outcome.expect(UNHEALTHY if found else 0)
+    return found
+
+
+def follow_advice(bed: Bed) -> list[str]:
+    """Runs the first command that `status` advises, until it is healthy. Returns the commands."""
+    done: list[str] = []
+    log: list[str] = []
+    for _ in range(ROUNDS):
+        found, deadline = problems(bed), time.monotonic() + 90
+        while found and not _command(found) and time.monotonic() < deadline:  # its advice is to wait
+            found = problems(bed)
+        if not found:
+            return done
+        log.append(json.dumps(found, indent=1))
+        advised = _command(found)
+        assert advised, "no advice names a command:\n" + "\n".join(log)
+        host, command = advised
+        done.append(command)
+        if command.startswith("kbootstrap "):
+            asks = ("--yes",) if command.startswith("kbootstrap node") else ()
+            outcome = bed.run(*shlex.split(command)[1:], *asks)
+            log.append(f"$ {command}: exit {outcome.code}\n{outcome.text[-3000:]}")
+            assert outcome.code in (0, UNHEALTHY), "the advised command is refused, or fails:\n" + "\n".join(log)
+        else:
+            bed.ssh(host, command, timeout=180)
+            time.sleep(5)
+    assert not problems(bed), "the advice does not lead back to healthy:\n" + "\n".join(log)
+    return done
+
+
+def _command(found: list[dict[str, str]]) -> tuple[str, str] | None:
+    commands = ((one["where"], re.match(r"(?:on the host: )?`([^`]+)`", one["next"])) for one in found)
+    return next(((where, match[1]) for where, match in commands if match), None)
+
+
+def write_data(bed: Bed) -> None:
+    bed.kubectl("create secret generic precious --from-literal=value=kept")
+    applications.deploy(bed)
+
+
+def require_working(bed: Bed) -> None:
+    """The data of `write_data` can be read through every apiserver, the application responds, and `verify` passes."""
+    read = "kubectl get secret precious --output=jsonpath={.data.value} | base64 -d"
+    assert set(bed.on_all(read, bed.control_planes).values()) == {"kept"}
+    applications.wait_for_answers(bed)
+    bed.run("verify").expect()
