@@ -17,7 +17,7 @@ from kbootstrap.facts.paths import ABSENT, PathStat
 from kbootstrap.model.cluster import Cluster, Host
 
 _FILE = re.compile(
-    r"<<'END_OF_FILE'\n(.*?)END_OF_FILE\nchown (\S+?):(\S+) \S+\nchmod (\d+) \S+\nmv -fT \S+ (\S+)", re.DOTALL
+    r"<<'END_OF_FILE'\n(.*?)END_OF_FILE\nchown (\S+?):(\S+) \S+\nchmod (\d+) \S+\n.*?mv -fT \S+ (\S+)", re.DOTALL
 )
 _FOLDER = re.compile(r"^mkdir -p (\S+)\nchown (\S+?):(\S+) \1\nchmod (\d+) \1$", re.MULTILINE)
 _LINK = re.compile(r"^ln -sfT (\S+) \S+\nmv -fT \S+ (\S+)$", re.MULTILINE)
