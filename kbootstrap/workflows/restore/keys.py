@@ -22,10 +22,10 @@ def restored_keys(
 ) -> Pki:
     """The keys with which the restored cluster goes on.
 
-    On bare hosts they are the backup's. Where hosts have keys these have to be the same; only of the encryption at
-    rest there may be newer ones, which go on writing while those of the backup read. What the backup lacks may be on
-    hosts. Raises PkiUnusable when they belong to another cluster, BackupIncomplete when some are nowhere, BackupDamaged
-    when the backup's own do not fit together.
+    On bare hosts they are the backup's. Where hosts have newer CAs or encryption keys, those stay in use, and the
+    backup's encryption keys are added to decrypt with. What the backup lacks may be on hosts. Raises PkiUnusable when
+    they belong to another cluster, BackupIncomplete when some are nowhere, BackupDamaged when the backup's own do not
+    fit together.
     """
     files = key_files(cluster, seen)
     there = {path for found in files.values() for path, content in found.items() if content.strip()}
@@ -33,7 +33,7 @@ def restored_keys(
     on_hosts = parse_valid({host: found[paths.ENCRYPTION_CONFIG] for host, found in files.items()})
     of_backup = {path: content for path, content in kept.items() if path != paths.ENCRYPTION_CONFIG or not on_hosts}
     try:
-        found = recover_pki(Survey({**files, BACKUP: of_backup}), cluster.name, now, 1)
+        found = _recovered(files, of_backup, cluster.name, now)
     except PkiUnusable as error:
         if kept.keys() >= set(PKI_PATHS):
             backup_pki(kept, cluster.name)
@@ -49,3 +49,16 @@ def restored_keys(
     for older in parse_valid({BACKUP: kept.get(paths.ENCRYPTION_CONFIG, b"")}).values():
         encryption = add_readers(encryption, older)
     return replace(found, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again
+
+
+def _recovered(
+    files: Mapping[str, Mapping[PurePosixPath, bytes]], kept: Mapping[PurePosixPath, bytes], name: str, now: datetime
+) -> Pki | None:
+    """From hosts and backup together; from the hosts alone if a CA of the same cluster was replaced since."""
+    try:
+        return recover_pki(Survey({**files, BACKUP: kept}), name, now, 1)
+    except PkiUnusable:
+        shared = any(content and own[path] == content for own in files.values() for path, content in kept.items())
+        if not shared:
+            raise
+    return recover_pki(Survey(files, remains={BACKUP: ("its data",)}), name, now, 1)  # so that nothing is created

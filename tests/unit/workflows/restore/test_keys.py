@@ -89,6 +89,11 @@ def test_a_file_that_is_damaged_in_the_backup_is_taken_from_the_hosts(path: Pure
         restored_keys(cluster(), on_hosts(None, None, None), damaged, MADE)
 
 
+def test_a_backup_from_before_a_ca_was_replaced_restores_with_the_new_one() -> None:
+    rotated = replace(OLD, kubernetes=OTHER.kubernetes)
+    assert restored_keys(cluster(), on_hosts(rotated, rotated, None), files(OLD), MADE) == rotated
+
+
 def test_keys_of_another_cluster_are_not_replaced() -> None:
     with pytest.raises(PkiUnusable, match="not those of the backup") as error:
         restored_keys(cluster(), on_hosts(OTHER, OTHER, OTHER), files(OLD), MADE)
