@@ -31,6 +31,9 @@ QUEUEING_SECONDS = 0.01
 HEADROOM = 2.0
 """Probes keep to this fraction of what was sustained: a fault takes capacity away, and recovery needs some."""
 
+OVERLOADED = 4
+"""Load average per CPU from which this machine is named as a possible cause."""
+
 UNSENT_SHARE = 0.01
 """Of a probe's requests: more that were never sent hide how long an outage was."""
 
@@ -88,6 +91,7 @@ def ramp_up(recording: Recording, ceiling: float) -> None:
     start = recording.limit
     if start >= ceiling:
         return
+    time.sleep(STEP_SECONDS)  # the first requests also open the connections that are kept
     deadline = time.monotonic() + SETTLE_SECONDS
     while (best := _try_rate(recording, start)) == math.inf:
         if time.monotonic() > deadline:
@@ -131,7 +135,7 @@ def too_busy(slowest: Jitter) -> str:
 def local_load() -> str:
     """A clause about this machine if it is overloaded, which slows the probes and the hosts of a lab; else empty."""
     load, cpus = os.getloadavg()[0], os.cpu_count() or 1
-    return f"; this machine has a load average of {load:.1f} on {cpus} CPUs" if load > cpus else ""
+    return f"; this machine has a load average of {load:.1f} on {cpus} CPUs" if load > OVERLOADED * cpus else ""
 
 
 def held_up(seen: Observation) -> bool:

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import random
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Coroutine
@@ -13,7 +14,7 @@ from kbootstrap.probes.census import ready_replicas
 from kbootstrap.probes.exchange import Kept, Outcome, Way, ask_anew, way_to
 from kbootstrap.probes.samples import census_line, cut_line, limit_line, sample_line, seen_line
 from kbootstrap.probes.spec import Census, Probe, Spec
-from kbootstrap.probes.throttle import BUSY_SECONDS, OVERDUE_SECONDS, Throttle, next_slot
+from kbootstrap.probes.throttle import BUSY_SECONDS, OVERDUE_SECONDS, SCATTER, Throttle, next_slot
 from kbootstrap.probes.watch import Watching
 
 FLUSH_SECONDS = 0.5
@@ -58,16 +59,9 @@ class Prober:
     async def run(self) -> None:
         """Until `stop`. Raises what nobody foresaw in a request."""
         start = time.monotonic()
-        probes = self.spec.probes
-        grids = [
-            asyncio.create_task(
-                # Side by side, not all at the same moment.
-                self._grid(start, number / len(probes), partial(self._interval, probe), self._probing(number, probe))
-            )
-            for number, probe in enumerate(probes)
-        ]
+        grids = [asyncio.create_task(self._send(start, number, probe)) for number, probe in enumerate(self.spec.probes)]
         if (census := self.spec.census) is not None:
-            grids.append(asyncio.create_task(self._grid(start, 0.0, lambda _: census.interval, self._counting(census))))
+            grids.append(asyncio.create_task(self._grid(start, lambda _: census.interval, self._counting(census))))
         grids.append(asyncio.create_task(self._flush()))
         watching = asyncio.create_task(self._watching())
         await self._stop.wait()
@@ -81,6 +75,14 @@ class Prober:
         if self._broken is not None:
             raise self._broken
 
+    async def _send(self, start: float, number: int, probe: Probe) -> None:
+        """Probes that open connections take the start of each interval, in random order; the others share the rest."""
+        interval, act = partial(self._interval, probe), self._probing(number, probe)
+        if probe.kept:
+            await self._grid(start, interval, act, phase=SCATTER + (1 - SCATTER) * number / len(self.spec.probes))
+        else:
+            await self._grid(start, interval, act, scatter=SCATTER)
+
     def _interval(self, probe: Probe, serial: int) -> float:
         """Seconds until the probe's next request. Records each change of the limit: it decides the resolution."""
         now = time.monotonic()
@@ -89,11 +91,14 @@ class Prober:
             self.file.write(limit_line(now, limit))
         return probe.interval(serial, limit)
 
-    async def _grid(self, start: float, phase: float, interval: Callable[[int], float], act: Act) -> None:
+    async def _grid(
+        self, start: float, interval: Callable[[int], float], act: Act, phase: float = 0.0, scatter: float = 0.0
+    ) -> None:
         due = start + phase * interval(0)
         for serial in itertools.count():
-            await asyncio.sleep(due - time.monotonic())
-            late = time.monotonic() - due
+            delay = random.uniform(0, scatter * interval(serial))  # noqa: S311 - not a secret
+            await asyncio.sleep(due + delay - time.monotonic())
+            late = time.monotonic() - due - delay
             self.late = max(self.late, late)
             if late > STALL_SECONDS:
                 missed = int(late / interval(serial))

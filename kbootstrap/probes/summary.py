@@ -10,6 +10,7 @@ from statistics import median
 from kbootstrap.probes.ledger import Verdict
 from kbootstrap.probes.recording import Account, Observation, Span
 from kbootstrap.probes.samples import Failure, Move, Samples, Track
+from kbootstrap.probes.throttle import longest_gap
 
 SAME_OUTAGE_SECONDS = 1.0
 """Failures no further apart belong to one outage, although good requests may have come between: to other nodes."""
@@ -146,7 +147,7 @@ def resolution(samples: Samples, since: float) -> float | None:
     An outage is measured to within this time, and a shorter one may be missed. None if nothing was sent.
     """
     gaps = [spacing([at for at in track.began if at >= since]) for track in samples.tracks]
-    return round(max(*gaps, 1 / samples.lowest_limit(since)), 3) if any(gaps) else None
+    return round(longest_gap(max(gaps), samples.lowest_limit(since)), 3) if any(gaps) else None
 
 
 def spacing(began: Sequence[float]) -> float:

@@ -15,6 +15,10 @@ OVERDUE_SECONDS = 2 * BUSY_SECONDS
 BACKOFF_SECONDS = 5.0
 """How long the rate stays low after the last slow response."""
 
+SCATTER = 0.25
+"""Share of an interval by which a request on a new connection is delayed at random. In a fixed order, three such probes
+behind a round-robin proxy would each always reach the same one of three apiservers."""
+
 
 @dataclass(slots=True)
 class Throttle:
@@ -30,6 +34,14 @@ class Throttle:
     def rate(self, now: float) -> float:
         """The limit that applies now."""
         return min(self.limit, LEAST_RATE) if now < self._low_until else self.limit
+
+
+def longest_gap(usual: float, limit: float) -> float:
+    """The most seconds between two requests of a probe with this `usual` gap, while `limit` applies.
+
+    The limit is infinite for samples of older releases, whose probes kept to a fixed grid.
+    """
+    return usual if math.isinf(limit) else (1 + SCATTER) * max(usual, 1 / limit)
 
 
 def next_slot(after: float, interval: float, phase: float) -> float:

@@ -15,8 +15,6 @@ from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed, Outcome
 from tests.e2e.conftest import PREFIX, BedFactory
 
-RATE = "20"
-"""Requests a second of each probe: five hosts and the prober share two cores."""
 TOLERATION_SECONDS = 10
 REFUSED = 5
 FAILED = 7
@@ -45,7 +43,7 @@ MARK = "ls -d /var/lib/kbootstrap/drill 2>/dev/null || true"
 
 def drilled(bed: Bed, *names: str, options: tuple[str, ...] = ()) -> tuple[Outcome, list[dict[str, Any]]]:
     """Runs drills; what was printed, and the results."""
-    outcome = bed.run("drill", "run", *names, "--probe-rate", RATE, "--json", *options, timeout=1200)
+    outcome = bed.run("drill", "run", *names, "--json", *options, timeout=1200)
     last = outcome.out.strip().splitlines()[-1]
     results: list[dict[str, Any]] = json.loads(last)["results"]
     for result in results:

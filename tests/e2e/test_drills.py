@@ -16,7 +16,6 @@ from tests.e2e.drilling import (
     HEALED_SECONDS,
     INTERRUPTED,
     MARK,
-    RATE,
     REFUSED,
     Drilled,
     drilled,
@@ -154,7 +153,7 @@ def test_interrupted_it_heals_before_it_ends(bed: Bed) -> None:
 @contextmanager
 def struck(bed: Bed, name: str) -> Iterator[Any]:
     """A drill that has made its fault."""
-    with bed.start("drill", "run", name, "--probe-rate", RATE, "--json") as process:
+    with bed.start("drill", "run", name, "--json") as process:
         assert process.stdout
         for line in process.stdout:
             if " fault: " in line:

@@ -16,6 +16,7 @@ from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.samples import Track
 from kbootstrap.probes.spec import object_name
 from kbootstrap.probes.summary import Outage, outages, spacing
+from kbootstrap.probes.throttle import longest_gap
 
 READS = ("api-new", "api-kept")
 WRITES = kinds.WRITES
@@ -142,7 +143,7 @@ def silence(track: Track, since: float, until: float, lowest_rate: float = math.
     asked = sorted((*zip(good, track.began, strict=True), *bad))
     ended, began = [end for end, _ in asked], [begin for _, begin in asked]
     pending = list(accumulate(reversed(began), min))[::-1]
-    gap = max(spacing(began), 1 / lowest_rate)
+    gap = longest_gap(spacing(began), lowest_rate)
     last = max([until, *good])
     moments = [since, *sorted(at for at in good if at > since), last]
 

@@ -12,7 +12,7 @@ from kbootstrap.drills.results.result import DrillResult, Kind, Measured, Verdic
 from kbootstrap.engine.lock import Owner
 from kbootstrap.errors import HostsFailed, KbootstrapError
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.probes.pace import BASELINE_SECONDS, HELD_UP, Jitter, held_up, jitter
+from kbootstrap.probes.pace import BASELINE_SECONDS, HELD_UP, Jitter, held_up, jitter, local_load
 from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.summary import resolution
 
@@ -84,6 +84,8 @@ def judged(story: Story) -> DrillResult:
     before = _before(story.chronicle, seen)
     if seen.account.unsent:
         story.remarks.append(f"{seen.account.unsent:,} requests were never sent: this machine held the prober up")
+    if over and (load := local_load()):
+        story.remarks.append(f"the outage may be longer than it would be otherwise{load}")
     unclear = bool(over) and not story.problems and held_up(seen) and _may_be_ours(exceeded, seen.account.late)
     story.problems = [*over, *story.problems, *([f"not measured: {HELD_UP}"] if unclear else [])]
     worst = Verdict.NOT_MEASURED if unclear else Verdict.FAILED if story.problems else Verdict.PASSED

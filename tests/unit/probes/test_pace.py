@@ -106,10 +106,10 @@ def test_a_rate_with_failures_a_backoff_or_no_responses_is_not_sustained() -> No
         assert typical_latency(samples, 0, 20) == float("inf")
 
 
-@pytest.mark.parametrize("load", [0.1, 999.0])
+@pytest.mark.parametrize("load", [0.1, 9999.0])
 def test_an_overloaded_control_machine_is_named(monkeypatch: pytest.MonkeyPatch, load: float) -> None:
     monkeypatch.setattr("os.getloadavg", lambda: (load, 0, 0))
-    assert ("load average of 999.0" in too_busy(Jitter("api-new", 0.1, 0.4, 1.0))) == (load > 1)
+    assert ("load average of 9999.0" in too_busy(Jitter("api-new", 0.1, 0.4, 1.0))) == (load > 1)
 
 
 def test_one_slow_answer_of_a_hundred_is_no_slow_cluster() -> None:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
@@ -46,8 +47,8 @@ def test_no_slot_is_skipped_or_repeated() -> None:
 def test_the_resolution_is_that_of_the_least_frequent_probe_or_of_a_backoff() -> None:
     tracks = [track(name, [number / rate for number in range(20 * rate)]) for name, rate in (("a", 50), ("b", 10))]
     assert resolution(Samples(tracks), 8.0) == 0.1
-    assert resolution(Samples(tracks, limits=[(0, 5), (2, 50)]), 8.0) == 0.1
-    assert resolution(Samples(tracks, limits=[(0, 5), (2, 50), (9, 5), (14, 50)]), 8.0) == 0.2
+    assert resolution(Samples(tracks, limits=[(0, 5), (2, 50)]), 8.0) == 0.125
+    assert resolution(Samples(tracks, limits=[(0, 5), (2, 50), (9, 5), (14, 50)]), 8.0) == 0.25
     assert resolution(Samples([]), 8.0) is None
 
 
@@ -65,6 +66,16 @@ def wait_for(condition: Callable[[], object]) -> None:
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.1)
+
+
+@pytest.mark.slow
+def test_probes_reach_every_server_behind_a_round_robin_proxy(tmp_path: Path) -> None:
+    names = ("a", "b", "c")
+    with serving(tmp_path, plain=True) as server:
+        probes = tuple(Probe(name, (server.target,), f"/{name}", secure=False) for name in names)
+        with probing(replace(spec(server, 20), probes=probes), Recording(names)):
+            wait_for(lambda: len(server.asked) >= 150)
+    assert len({(one.path, one.connection % 3) for one in server.asked}) == 9
 
 
 @pytest.mark.slow

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from kbootstrap.drills.model.measure import EDGE, READS, outage, unfelt
 from kbootstrap.drills.results.result import Kind, Verdict
 from kbootstrap.drills.run.story import judged, said
@@ -26,6 +28,17 @@ def test_an_outage_that_the_prober_may_have_made_is_not_measured() -> None:
         result = judged(story)
         assert result.verdict is verdict
         assert ("too busy" in " ".join(result.problems)) == (verdict is Verdict.NOT_MEASURED)
+
+
+@pytest.mark.parametrize("load", [0.1, 9999.0])
+def test_an_exceeded_budget_names_an_overloaded_machine(monkeypatch: pytest.MonkeyPatch, load: float) -> None:
+    monkeypatch.setattr("os.getloadavg", lambda: (load, 0, 0))
+    stage = Stage()
+    story = stage.story(drill(lambda _ground: None, outage("requests", 2, *READS)))  # type: ignore[arg-type,return-value]
+    stage.chronicle.note(Kind.FAULT, "x", at=5.0)
+    story.seen = observation(track("api-new", [1.0, 4.9, 9.0], [5.5]))
+    result = judged(story)
+    assert (result.verdict, "load average" in "".join(result.remarks)) == (Verdict.FAILED, load > 1)
 
 
 def test_applications_that_did_not_answer_before_are_not_measured_and_no_failure() -> None:
