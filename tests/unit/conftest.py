@@ -14,3 +14,11 @@ def pytest_configure(config: pytest.Config) -> None:
     """Programs under test get their signals, also where pytest was started in the background (nohup, `&`)."""
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Mark every test that starts an SSH server as slow, before `-m` selects."""
+    for item in items:
+        if "make_server" in getattr(item, "fixturenames", ()):
+            item.add_marker(pytest.mark.slow)

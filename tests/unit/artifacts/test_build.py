@@ -28,6 +28,8 @@ from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Progress
 from tests.unit.artifacts.fake_go import FakeGo
 
+pytestmark = pytest.mark.slow
+
 BUILD = SourceSettings(origin=Origin.BUILD, probe_timeout=5.0, lock_deadline=60.0)
 KUBELET = ArtifactRef("kubelet", "1.36.4")
 KUBECTL = ArtifactRef("kubectl", "1.36.4")

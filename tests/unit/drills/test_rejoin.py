@@ -11,6 +11,8 @@ import pytest
 
 from kbootstrap.components.control_plane.joining import Joining
 
+pytestmark = pytest.mark.slow
+
 URL = "https://198.18.0.13:2380"
 PLAYED = """\
 #!{python}

@@ -11,6 +11,8 @@ from kbootstrap.facts.api import answers, ask
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from tests.unit.probes.server import Asked, Reaction, answer, serving
 
+pytestmark = pytest.mark.slow
+
 KUBECONFIG = """\
 clusters:
 - cluster:

@@ -16,6 +16,8 @@ import yaml
 from kbootstrap.cli.inventory import register
 from kbootstrap.errors import CommandFailed, InvalidInput
 
+pytestmark = pytest.mark.slow
+
 MANUAL = Path(__file__).parents[3] / "docs" / "inventory.md"
 Import = Callable[..., tuple[dict, list[str]]]
 

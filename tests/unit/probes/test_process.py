@@ -24,6 +24,8 @@ from kbootstrap.probes.summary import summarize
 from kbootstrap.transport.ssh import allow_files
 from tests.unit.probes.server import OK, Asked, Reaction, Server, answer, serving
 
+pytestmark = pytest.mark.slow
+
 PODS = json.dumps(
     {
         "items": [

@@ -10,6 +10,8 @@ import pytest
 from kbootstrap.steps.apt import install
 from tests.unit.steps.dpkg_world import PackageWorld
 
+pytestmark = pytest.mark.slow
+
 QUICKLY = 'tell() { echo "told: $*"; }\nsleep() { command sleep 0.05; }\n'
 """What the engine says before a change, and a clock on which five seconds are fewer."""
 

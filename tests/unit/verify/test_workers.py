@@ -24,6 +24,8 @@ from kbootstrap.verify.workers import Crew
 from tests.fakes import FakeConnection
 from tests.unit.verify.world import Answer, recorded, recorded_cluster, recorded_host
 
+pytestmark = pytest.mark.slow
+
 HOST = "cp1"
 
 

@@ -16,6 +16,8 @@ import pytest
 from kbootstrap.components.control_plane.backup import BUSY
 from tests.unit.components.control_plane.backup_world import World, make_world
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def world(tmp_path: Path) -> World:

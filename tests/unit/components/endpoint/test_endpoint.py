@@ -15,7 +15,7 @@ from kbootstrap.model.cluster import Cluster, Host, Role
 from tests.golden.sites import TOPOLOGIES
 from tests.unit.components.endpoint_world import A, B, C, World, until
 
-pytestmark = pytest.mark.skipif(shutil.which("flock") is None, reason="needs util-linux")
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(shutil.which("flock") is None, reason="needs util-linux")]
 
 REFUSED = "000 Failed to connect"
 SILENT = "000 Operation timed out after 700 milliseconds"

@@ -19,9 +19,10 @@ from tests.unit.components.endpoint_world import World, until
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
 STREAM = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
-pytestmark = pytest.mark.skipif(
-    NGINX is None or not STREAM.exists(), reason="nginx with its stream module is not installed"
-)
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(NGINX is None or not STREAM.exists(), reason="nginx with its stream module is not installed"),
+]
 
 A, B, C = "127.18.0.11", "127.18.0.12", "127.18.0.13"
 LISTEN = "127.18.0.100"

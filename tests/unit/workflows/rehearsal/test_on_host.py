@@ -19,6 +19,8 @@ from kbootstrap.workflows.rehearsal.on_host import HIGHEST_PORT, LOWEST_PORT, ho
 from kbootstrap.workflows.rehearsal.scratch import Rejected, Scratch, wait, why_not_runnable
 from tests.fakes import FakeConnection
 
+pytestmark = pytest.mark.slow
+
 
 class Here(FakeConnection):
     """A host whose commands run in this machine's shell."""
