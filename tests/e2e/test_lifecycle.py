@@ -80,7 +80,7 @@ def require_healthy(bed: Bed) -> None:
 
 def test_the_saved_plan_of_the_release_is_read(bed: Bed) -> None:
     """It is refused as outdated, because the label that it would set has left the inventory."""
-    bed.run("up", "--plan", "released.plan").expect(1, "since the plan was made", "disk", "nothing was done")
+    bed.run("up", "--plan", "released.plan").expect(1, "since the plan was made", "label node w1")
 
 
 def test_takeover(bed: Bed) -> None:
