@@ -35,7 +35,6 @@ VRRP_STATES = VrrpStates(UNIT)
 ALIVE_SCRIPT = LIBEXEC / "endpoint-alive"
 USEFUL_SCRIPT = LIBEXEC / "endpoint-useful"
 OTHERS_SCRIPT = LIBEXEC / "endpoint-others"
-TRACK_SCRIPT = LIBEXEC / "endpoint-track"
 
 TOP_PRIORITY = 254
 """The highest that no owner of the address has. A host that takes the VIP over waits for (256 - priority) / 256 of the
@@ -135,7 +134,6 @@ class KeepalivedConfig:
     rt_priority: int = 50
     rt_microseconds: int = 100_000
     preempt_delay: int = WELL_SECONDS
-    track: PurePosixPath = TRACK_SCRIPT
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,11 +168,6 @@ class _Others:
     greeting: float = 0.3
     patience: float = 0.7
     slow_microseconds: int = 2_000_000
-
-
-@dataclass(frozen=True, slots=True)
-class _Track:
-    poll_seconds: float = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -221,7 +214,6 @@ def keepalived(site: Site) -> list[Step]:
         File(ALIVE_SCRIPT, render("keepalived/alive.sh.j2", alive), 0o755),
         File(USEFUL_SCRIPT, _useful_script(site), 0o755),
         *_others_script(site),
-        File(TRACK_SCRIPT, render("keepalived/track.sh.j2", _Track()), 0o755),
         File(CONFIG, render("keepalived/keepalived.conf.j2", _config(site))),
         *masquerade,
         service.file(UNIT),

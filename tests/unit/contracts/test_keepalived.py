@@ -9,7 +9,7 @@ from shlex import quote
 import pytest
 
 from kbootstrap.components.binaries import LIBEXEC
-from kbootstrap.components.endpoint.keepalived import CONFIG, PROGRAM, TRACK_SCRIPT, VRRP_STATES, keepalived
+from kbootstrap.components.endpoint.keepalived import CONFIG, PROGRAM, VRRP_STATES, keepalived
 from kbootstrap.facts.vrrp import VrrpStatus
 from kbootstrap.steps.file import File
 from tests.golden.sites import TOPOLOGIES, site
@@ -19,7 +19,8 @@ pytestmark = pytest.mark.skipif(os.getuid() != 0 or not Path(PROGRAM).exists(), 
 FILES = {
     step.path: step.content.decode() for step in keepalived(site(TOPOLOGIES["vip"], "cp1")) if isinstance(step, File)
 }
-FULL = FILES[CONFIG].replace(str(LIBEXEC), "/run")
+FULL = re.sub(r"  vrrp_rt_priority .*\n", "", FILES[CONFIG].replace(str(LIBEXEC), "/run"))
+"""Not in real time: without CAP_SYS_RESOURCE, a reload leaves keepalived with an RLIMIT_RTTIME of 0."""
 WITHOUT_OTHERS = re.sub(r"vrrp_script others_answer \{.*?\}\n|    others_answer\n", "", FULL, flags=re.DOTALL)
 
 HOST = """\
@@ -33,14 +34,20 @@ trap 'cat /run/log >&2' EXIT
 """
 
 
+def tracked(name: str, body: str) -> str:
+    """The beginning of a real script, up to the end of its wait for first runs, and then `body`."""
+    beginning, end, _ = FILES[LIBEXEC / f"endpoint-{name}"].partition("\nfi\n")
+    assert end
+    return f"{beginning}{end}{body}\n"
+
+
 def status_after(then: str, config: str = FULL, **scripts: str) -> VrrpStatus | None:
     """Starts keepalived, runs the shell `then`, and reads the status. Tracked scripts succeed unless given."""
     bodies = {"alive": ":", "useful": ":", "others": ":", **scripts}
     script = "\n".join(
         (
             HOST,
-            *(f"printf '#!/bin/sh\\n%s\\n' {quote(body)} >/run/endpoint-{name}" for name, body in bodies.items()),
-            f"printf %s {quote(FILES[TRACK_SCRIPT])} >/run/endpoint-track",
+            *(f"printf %s {quote(tracked(name, body))} >/run/endpoint-{name}" for name, body in bodies.items()),
             f"chmod 755 /run/endpoint-*; printf %s {quote(config)} >/run/conf; : >/run/log",
             f"{PROGRAM} --dont-fork --vrrp --log-console --no-syslog --use-file=/run/conf >>/run/log 2>&1 & MAINPID=$!",
             then,

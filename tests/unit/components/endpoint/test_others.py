@@ -154,7 +154,7 @@ def test_slow_hosts_have_more_time_for_what_they_ask_and_are_asked() -> None:
     assert "heard 2.8 " in script
     assert "> 8000000))" in script
     assert "read -r -t 0.5 " in script, "it is asked every second, however slow the host is"
-    assert f' {keepalived.USEFUL_SCRIPT} 4"\n  interval 4\n' in config, "by one process in four seconds"
+    assert f'"{keepalived.USEFUL_SCRIPT} 4"\n  interval 4\n' in config, "by one process in four seconds"
     config, alive, useful = (
         written(slowed(TOPOLOGIES["vip"], 4), "cp1", path)
         for path in (keepalived.CONFIG, keepalived.ALIVE_SCRIPT, keepalived.USEFUL_SCRIPT)
