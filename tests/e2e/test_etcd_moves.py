@@ -101,7 +101,7 @@ def bed(beds: BedFactory) -> Bed:
         "etcd": {"quota_bytes": QUOTA, "extra_args": {"compact-hash-check-time": "5s"}},
         "backup": {"recipients": [str(pyrage.x25519.Identity.generate().to_public())], "schedule": "daily"},
     }
-    made = beds(standard(name=f"{PREFIX}etcdmove", subnet=SUBNET, control_planes=3, workers=0), settings)
+    made = beds(standard(name=f"{PREFIX}etcd", subnet=SUBNET, control_planes=3, workers=0), settings)
     made.run("up").expect()
     made.kubectl("create configmap first --from-literal=kept=yes")
     return made
