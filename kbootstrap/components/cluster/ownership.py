@@ -47,6 +47,8 @@ def _is_intact(wanted: object, live: object, owned: Fields | None) -> bool:
         return True
     if owned is None:
         return False
+    if isinstance(wanted, dict) and not owned:  # atomic, or a mapping of a custom resource that lost all its fields
+        return _contains(live, wanted)
     if isinstance(wanted, dict):
         there = live if isinstance(live, dict) else {}
         return all(_is_intact(value, there.get(key), owned.get(f"f:{key}")) for key, value in wanted.items())
@@ -55,6 +57,16 @@ def _is_intact(wanted: object, live: object, owned: Fields | None) -> bool:
         keys = [_key_of(one, owned) for one in wanted]
         return all(key and _is_intact(one, by_key.get(key), owned[key]) for key, one in zip(keys, wanted, strict=True))
     return True
+
+
+def _contains(live: object, wanted: object) -> bool:
+    """Whether the live value is the wanted one, apart from defaults that were added."""
+    if isinstance(wanted, dict):
+        there = live if isinstance(live, dict) else {}
+        return all(_contains(there.get(key), value) for key, value in wanted.items())
+    if isinstance(wanted, list) and isinstance(live, list):
+        return len(live) == len(wanted) and all(map(_contains, live, wanted))
+    return wanted == live or not (wanted or live)
 
 
 def _without(value: Any, theirs: Fields, ours: Fields) -> Any:  # noqa: ANN401 - any value of a JSON document

@@ -228,7 +228,7 @@ def test_built_in_objects_and_add_ons(api: Loopback) -> None:
     text = dns.content.replace(str(site.cluster.dns_addresses[0]).encode(), b"10.0.0.10")  # this apiserver's CIDR
     [addons] = inventory_objects(site)
     assert isinstance(addons, InventoryObjects)
-    entries = {name: addons.entries[name] for name in ("local-path", "monitoring", "logs") if name in addons.entries}
+    entries = {name: addons.entries[name] for name in ("local-path", "monitoring", "logs", "traefik", "tenants")}
     steps = [*rbac(site), Manifests.from_yaml("coredns", text), InventoryObjects(entries)]
     api.up(steps)
 
