@@ -168,7 +168,17 @@ def kill(lab: str, host: str = "", *, timeout: float) -> None:
             raise LabError(f"processes {sorted(pids)} survive SIGKILL", hint="look at their state in `ps`")
         for pid in pids:
             _kill(pid, place)
+        for group in groups(lab, host):
+            _thaw(group)
         time.sleep(_POLL_SECONDS)
+
+
+def _thaw(group: Path) -> None:
+    """With cgroup v1 a frozen process dies only once it is thawed, and runc freezes a container while it updates it."""
+    if (group / "freezer.state").exists():
+        for directory, _, _ in os.walk(group):
+            with suppress(OSError):  # removed meanwhile
+                Path(directory, "freezer.state").write_text("THAWED")
 
 
 def _kill(pid: int, place: str) -> None:

@@ -77,3 +77,15 @@ def test_a_lab_weighs_as_much_as_it_has_hosts(tmp_path: Path) -> None:
     (lab / "cpu.shares").write_text("1024")
     cgroups._create(Hierarchy(tmp_path, tmp_path, unified=False), "t", "lb1", weight=4)
     assert (lab / "cpu.shares").read_text() == "3072"
+
+
+def test_a_frozen_container_is_thawed_so_that_it_can_die(tmp_path: Path, monkeypatch) -> None:
+    states = [tmp_path / "freezer.state", tmp_path / "pod" / "freezer.state"]
+    for state in states:
+        state.parent.mkdir(exist_ok=True)
+        state.write_text("FROZEN")
+    monkeypatch.setattr(cgroups, "groups", lambda *_: [tmp_path])
+    monkeypatch.setattr(cgroups, "_kill", lambda *_: None)
+    monkeypatch.setattr(cgroups, "processes", lambda *_: {7} if states[1].read_text() == "FROZEN" else set())
+    cgroups.kill("t", timeout=1)
+    assert states[1].read_text() == "THAWED"
