@@ -20,8 +20,10 @@ GROUP = grp.getgrgid(os.getgid()).gr_name
 
 
 def shell(script: str, *options: str) -> Result:
-    """Runs a script the way a host does."""
-    done = subprocess.run(["sh", *options], input=script.encode(), capture_output=True, timeout=60, check=False)
+    """Runs a script the way a host does, in a session of its own: scripts lower the priority of their session."""
+    done = subprocess.run(
+        ["sh", *options], input=script.encode(), capture_output=True, timeout=60, check=False, start_new_session=True
+    )
     return Result("here", "sh", done.returncode, done.stdout, done.stderr, 0.0)
 
 
