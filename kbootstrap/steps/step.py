@@ -137,7 +137,7 @@ def _keep_copy(path: PurePosixPath, new: str) -> str:
     return (
         f"if [ -s {file} ] && ! cmp -s {file} {new}; then\n"
         f"  mkdir -p {directory}\n"
-        f"  copy=$(mktemp {directory}/{quote(path.name)}.$(date -u +%Y%m%dT%H%M%SZ).XXXX)\n"
+        f'  copy=$(mktemp {directory}/{quote(path.name)}."$(date -u +%Y%m%dT%H%M%SZ)".XXXX)\n'
         f'  cat {file} >"$copy"\n'
         f'  sync "$copy" {directory} {new}\n'
         "fi\n"
