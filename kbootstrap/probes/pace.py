@@ -22,11 +22,12 @@ BASELINE_PATIENCE = 30.0
 STEP_SECONDS = 2.0
 """How long each rate is tried."""
 
-SETTLE_SECONDS = 15.0
-"""For the first step to be free of slow responses: the probes' application has only just been deployed."""
+IDLE_RATE = 1.0
+"""Requests a second of each probe on hosts that are too busy to be measured."""
 
+QUEUEING_FACTOR = 2.0
 QUEUEING_SECONDS = 0.01
-"""When the typical response takes this much longer than at a lower rate, requests are waiting for a CPU or a disk."""
+"""A typical response that is slower than at a lower rate by both means that requests wait for a CPU or a disk."""
 
 HEADROOM = 2.0
 """Probes keep to this fraction of what was sustained: a fault takes capacity away, and recovery needs some."""
@@ -83,25 +84,45 @@ def wait_until_quick(recording: Recording, seconds: float, deadline: float) -> J
         time.sleep(PAUSE)
 
 
-def ramp_up(recording: Recording, ceiling: float) -> None:
-    """Double the recording's rate limit step by step up to `ceiling`, as long as response times do not grow.
+def ramp_up(recording: Recording, ceiling: float, needed: float = 0.0) -> None:
+    """Double the recording's rate limit step by step up to `ceiling`, as long as requests do not queue.
 
-    At the first sign of queueing, settle below the last rate that was sustained, but not below the starting rate.
+    Then settle below the last rate that was sustained. Headroom is given up only to reach `needed`. Hosts that are slow
+    even at the starting rate are given up on (see `give_up`).
     """
     start = recording.limit
-    if start >= ceiling:
+    if start >= ceiling or (best := _first_step(recording)) == math.inf:
         return
-    time.sleep(STEP_SECONDS)  # the first requests also open the connections that are kept
-    deadline = time.monotonic() + SETTLE_SECONDS
-    while (best := _try_rate(recording, start)) == math.inf:
-        if time.monotonic() > deadline:
-            return
     while (sustained := recording.limit) < ceiling:
         latency = _try_rate(recording, min(2 * sustained, ceiling))
-        if latency > best + QUEUEING_SECONDS:
-            recording.set_limit(max(start, sustained / HEADROOM))
+        if latency > max(best * QUEUEING_FACTOR, best + QUEUEING_SECONDS):
+            recording.set_limit(max(start, sustained / HEADROOM, min(sustained, needed)))
             return
         best = min(best, latency)
+
+
+def _first_step(recording: Recording) -> float:
+    """The typical latency at the starting rate; infinite if it is never sustained. Slow hosts rest between tries."""
+    start, deadline = recording.limit, time.monotonic() + BASELINE_PATIENCE
+    time.sleep(STEP_SECONDS)  # the first requests also open the connections that are kept
+    while True:
+        since = time.monotonic()
+        if (latency := _try_rate(recording, start)) < math.inf:
+            return latency
+        slowest = slow(jitter(recording.samples().tracks, since, math.inf))
+        if time.monotonic() > deadline:
+            if slowest:
+                give_up(recording, slowest)
+            return math.inf
+        if slowest:
+            recording.set_limit(IDLE_RATE)
+            time.sleep(STEP_SECONDS)
+
+
+def give_up(recording: Recording, slowest: Jitter) -> None:
+    """Take the probes' load off hosts that are too busy, and record why nothing can be measured."""
+    recording.set_limit(IDLE_RATE)
+    recording.unclear = too_busy(slowest)
 
 
 def _try_rate(recording: Recording, rate: float) -> float:

@@ -31,9 +31,8 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import (
     BASELINE_PATIENCE,
     BASELINE_SECONDS,
-    Jitter,
+    give_up,
     local_load,
-    too_busy,
     wait_until_quick,
 )
 from kbootstrap.probes.recording import Recording
@@ -43,6 +42,9 @@ from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 
 GRACE_SECONDS = 6.0
 """For what is only a moment's trouble when a drill begins: a proxy that waits for three good answers."""
+
+REQUESTS_PER_BUDGET = 5
+"""How many requests of a probe should fit into the shortest outage that a drill allows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,7 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
     cluster, drill = ground.cluster, story.drill
     rate = order.rate or cluster.settings.drills.probe_rates.control
     awaits = drill.awaits(cluster)
+    limits = [rule.limit for rule in drill.budget(cluster)]
 
     @cache
     def fault() -> Fault:
@@ -127,6 +130,7 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
 
     settings = ProbeSettings(
         rate=rate,
+        needed_rate=max((REQUESTS_PER_BUDGET / one.seconds for one in limits if one.probes and one.seconds), default=0),
         # Load balancers are no nodes, so NodePorts are not at their address.
         entry="nodes" if cluster.settings.endpoint.mode == "external" else "endpoint",
         watch=True,
@@ -138,9 +142,11 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
     with ExitStack() as journal:
         with probed(cluster, ground.connections, emit, settings) as recording:
             ground.recording = recording
-            _look_again(ground, drill, fault())
-            if slowest := _baseline(recording):
-                story.problems.append(too_busy(slowest))
+            if not recording.unclear:
+                _look_again(ground, drill, fault())
+                _baseline(recording)
+            if recording.unclear:
+                story.problems.append(recording.unclear)
                 return story.result(Verdict.NOT_MEASURED)
             story.notes.append(f"each probe sent up to {recording.limit:g} requests a second")
             if order.rate is not None and recording.limit < order.rate:
@@ -162,8 +168,8 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
         return judged(story)
 
 
-def _baseline(recording: Recording) -> Jitter | None:
-    """Wait for good and quick responses; return the slowest probe if they stay slow. Raises Refused if they fail."""
+def _baseline(recording: Recording) -> None:
+    """Wait for good and quick responses; give up measuring if they stay slow. Raises Refused if they fail."""
     if failed := wait_until_calm(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE):
         rate = min(recording.limit, recording.samples().lowest_limit(time.monotonic()))
         raise Refused(
@@ -171,7 +177,8 @@ def _baseline(recording: Recording) -> Jitter | None:
             failed,
             hint="timeouts mean overloaded hosts or lost packets; for other errors, run `kbootstrap verify`",
         )
-    return wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE)
+    if slowest := wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE):
+        give_up(recording, slowest)
 
 
 def _look_again(ground: Ground, drill: Drill, decided: Fault) -> None:

@@ -10,17 +10,15 @@ from kbootstrap.probes.pace import (
     BASELINE_PATIENCE,
     BASELINE_SECONDS,
     HELD_UP,
+    IDLE_RATE,
+    give_up,
     held_up,
-    too_busy,
     wait_until_quick,
 )
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import RATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
-
-TOKEN_RATE = 1.0
-"""Requests a second of each probe on hosts that are too busy to be measured: the work needs what capacity is left."""
 
 
 @contextmanager
@@ -32,11 +30,12 @@ def paced(
     Where responses stay slow, or requests could not be sent, the recording says why failures prove nothing.
     """
     with probed(cluster, connections, emit, ProbeSettings(rate=rate or RATE)) as recording:
-        time.sleep(BASELINE_SECONDS)
-        if slowest := wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE):
-            recording.unclear = too_busy(slowest)
-            recording.set_limit(TOKEN_RATE)
-            emit(Note(f"the hosts are busy: each probe sends only {TOKEN_RATE:g} request a second"))
+        if not recording.unclear:
+            time.sleep(BASELINE_SECONDS)
+            if slowest := wait_until_quick(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE):
+                give_up(recording, slowest)
+        if recording.unclear:
+            emit(Note(f"the hosts are busy: each probe sends only {IDLE_RATE:g} request a second"))
         yield recording
     if not recording.unclear and held_up(recording.observation()):
         recording.unclear = HELD_UP

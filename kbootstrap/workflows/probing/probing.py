@@ -71,6 +71,8 @@ class ProbeSettings:
     """
 
     rate: float = RATE
+    needed_rate: float = 0.0
+    """The rate that resolves the shortest outage of interest. If it is sustained, it is kept even without headroom."""
     patience: float = PATIENCE
     entry: Entry = "nodes"
     samples: Path | None = None
@@ -120,7 +122,7 @@ def probed(
         stack.callback(_sweep, routes, hurt, stage, recording, emit)
         stack.callback(_read_back, recording, _api_reader(api), settings.readers, stage)
         stack.enter_context(probing(spec, recording, settings.samples))
-        ramp_up(recording, settings.rate)
+        ramp_up(recording, settings.rate, settings.needed_rate)
         emit(Note(_announcement(spec, recording.limit)))
         yield recording
 

@@ -48,7 +48,9 @@ def test_the_jitter_is_of_the_time_before_the_fault() -> None:
     assert jitter([track("api-new", [1.0])], 2.0, 4.0) == ()
 
 
-def ramped(monkeypatch: pytest.MonkeyPatch, latency: Callable[[float], float], ceiling: float = 50) -> list[float]:
+def ramped(
+    monkeypatch: pytest.MonkeyPatch, latency: Callable[[float], float], ceiling: float = 50, needed: float = 0
+) -> list[float]:
     """The limits that are set, in order, for a cluster whose response time depends on the rate."""
     limits: list[float] = []
     recording = Recording(("api-new",), _send_limit=limits.append)
@@ -59,7 +61,8 @@ def ramped(monkeypatch: pytest.MonkeyPatch, latency: Callable[[float], float], c
 
     monkeypatch.setattr(Recording, "samples", samples)
     monkeypatch.setattr(pace, "STEP_SECONDS", 0.0)
-    ramp_up(recording, ceiling)
+    ramp_up(recording, ceiling, needed)
+    assert bool(recording.unclear) == (recording.limit == pace.IDLE_RATE)
     return limits
 
 
@@ -69,7 +72,7 @@ def ramped(monkeypatch: pytest.MonkeyPatch, latency: Callable[[float], float], c
         (1000, 50, [5, 10, 20, 40, 50]),
         (1000, 15, [5, 10, 15]),
         (1000, 5, []),
-        (70, 50, [5, 10, 20, 40, 10]),
+        (60, 50, [5, 10, 20, 40, 10]),
         (30, 1000, [5, 10, 20, 5]),
         (12, 50, [5, 10, 5]),
     ],
@@ -86,13 +89,21 @@ def test_a_distant_cluster_is_not_taken_for_a_busy_one(monkeypatch: pytest.Monke
 
 
 def test_the_rate_never_rises_on_a_slow_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pace, "SETTLE_SECONDS", 0.05)
-    assert set(ramped(monkeypatch, lambda _: 0.4)) == {5}
+    monkeypatch.setattr(pace, "BASELINE_PATIENCE", 0.05)
+    limits = ramped(monkeypatch, lambda _: 0.4)
+    assert (set(limits), limits[-1]) == ({1, 5}, 1)
+
+
+@pytest.mark.parametrize(("capacity", "rate"), [(25, 10), (12, 5)])
+def test_a_needed_rate_is_kept_only_if_it_was_sustained(
+    monkeypatch: pytest.MonkeyPatch, capacity: float, rate: float
+) -> None:
+    assert ramped(monkeypatch, lambda rate: 0.01 / (1 - rate / capacity), needed=10)[-1] == rate
 
 
 def test_a_slow_start_is_waited_out(monkeypatch: pytest.MonkeyPatch) -> None:
     slow_steps = iter([0.4, 0.4])
-    assert ramped(monkeypatch, lambda _: next(slow_steps, 0.01), 10) == [5, 5, 5, 10]
+    assert ramped(monkeypatch, lambda _: next(slow_steps, 0.01), 10) == [5, 1, 5, 10]
 
 
 def test_a_rate_with_failures_a_backoff_or_no_responses_is_not_sustained() -> None:

@@ -13,7 +13,7 @@ import pytest
 
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.ground import Ground
-from kbootstrap.drills.model.measure import unbroken
+from kbootstrap.drills.model.measure import READS, outage, unbroken
 from kbootstrap.drills.results.result import DrillResult, Kind, Verdict
 from kbootstrap.drills.run import runner, striking
 from kbootstrap.drills.run.runner import Order, run_drill
@@ -63,6 +63,7 @@ class World:
     bears: float = 1000.0
     """The rate at which requests are still answered quickly."""
     rates: list[float] = field(default_factory=list)
+    needed_rate: float = 0.0
 
     def __post_init__(self) -> None:
         self.hosts = {host.name: FakeConnection(host.name) for host in self.cluster.hosts}
@@ -90,6 +91,7 @@ class World:
     ) -> Iterator[Recording]:
         self.probed, self.spared, self.entry = True, settings.hurt(), settings.entry
         self.rates.append(settings.rate)
+        self.needed_rate = settings.needed_rate
         recording = Recording((), limit=max(5, min(settings.rate, self.bears)))
         recording._samples = Samples([track("api-new", [0.0]), track("write-new", self.written)], cuts=self.cuts)
         yield recording
@@ -349,6 +351,11 @@ def test_the_rate_that_was_used_is_reported(world: World) -> None:
     result = run()
     assert (result.verdict, world.rates, result.remarks) == (Verdict.PASSED, [50], ())
     assert "each probe sent up to 10 requests a second" in result.notes
+
+
+def test_a_short_budget_asks_for_a_rate_that_resolves_it(world: World) -> None:
+    run(drill(lambda _ground: FAULT, outage("reads", 0.5, *READS), outage("slow reads", 2, *READS)))
+    assert world.needed_rate == 10
 
 
 def test_the_inventory_and_the_flag_set_the_highest_rate(world: World) -> None:

@@ -96,7 +96,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         played = PlayedCluster(web.target.port)
         api.react = played
         monkeypatch.setattr(probing, "supplied", no_image)
-        monkeypatch.setattr(probing, "ramp_up", Recording.set_limit)
+        monkeypatch.setattr(probing, "ramp_up", lambda recording, ceiling, _needed: recording.set_limit(ceiling))
         monkeypatch.setattr(routes, "KUBELET_PORT", web.target.port)
         monkeypatch.setattr(routes, "tunnels_apart", at_once)
         yield World(replace(cluster(settings), hosts=tuple(hosts.values())), played, api, web, connections)
@@ -141,7 +141,7 @@ def test_nothing_happens_and_nobody_notices(world: World) -> None:
 
 def test_probes_start_at_the_lowest_rate(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     ceilings: list[float] = []
-    monkeypatch.setattr(probing, "ramp_up", lambda _recording, ceiling: ceilings.append(ceiling))
+    monkeypatch.setattr(probing, "ramp_up", lambda _recording, ceiling, _needed: ceilings.append(ceiling))
     recording = run(world, ProbeSettings())
     assert (ceilings, [limit for _, limit in recording.samples().limits]) == ([50], [5])
 
