@@ -119,6 +119,12 @@ phases:
     components: [retired-address]
     after_all: [load-balancers]
 
+  - phase: vip                  # before nodes depend on it: a network may drop VRRP, or an address that moves
+    hosts: first-control-plane
+    checks: [vip-held]
+    when_changed: [endpoint, load-balancers, nodes]
+    after_all: [apiservers, endpoint, load-balancers, release]
+
   - phase: services             # to another range, when every apiserver has it and before pods are told of it
     hosts: first-control-plane
     components: [service-ranges]
@@ -158,7 +164,7 @@ phases:
     hosts: node
     components: [kubelet, kube-proxy, flannel]
     after: [images, endpoint]
-    after_all: [apiservers, release, services]
+    after_all: [apiservers, release, vip, services]
     rolling: true
     batched: true
     around: [no-new-failures]

@@ -19,8 +19,9 @@ MISSED_ADVERTS = 4
 """A backup that hears no master takes the VIP after three intervals and a part of the fourth (RFC 9568, 6.1)."""
 
 _WITHOUT_VIP = (
-    "where the network does not allow that (most clouds), do without a VIP: cluster: {endpoint: {mode: local}},"
-    " or a load balancer of the provider's: cluster: {endpoint: {address: …}}"
+    "where the network does not allow that (most clouds), build the cluster without a VIP: `kbootstrap reset`, which"
+    " deletes all that is in it, then cluster: {endpoint: {mode: local}}, or with a load balancer of the provider's"
+    " cluster: {endpoint: {address: …}}"
 )
 
 
@@ -68,7 +69,9 @@ def _evaluate(cluster: Cluster, seen: Mapping[str, Facts]) -> Failure | None:
     # Until a host takes part in the election, it does not show whether it would hear the holder.
     for name in candidates:
         if reason := _not_electing(seen[name]):
-            return Failure(f"keepalived on {name} {reason}", f"on {name}: journalctl -u {KEEPALIVED} -n 50")
+            # Each reading of its state has left two lines in the journal.
+            hint = f"on {name}: journalctl -u {KEEPALIVED} | grep -v Printing | tail -n 50"
+            return Failure(f"keepalived on {name} {reason}", hint)
     for vip, names in holders.items():
         if not names and len(candidates) == len(cluster.vip_hosts):
             return Failure(
