@@ -15,7 +15,7 @@ from benchmarks.openssh import OpenSsh
 from kbootstrap.errors import CommandFailed
 from kbootstrap.lab.inventory import inventory
 from kbootstrap.lab.lab import Lab
-from kbootstrap.lab.spec import HostSpec, LabSpec, standard
+from kbootstrap.lab.spec import HostSpec, LabSpec, Options, standard
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.load import load_inventory
 
@@ -90,7 +90,9 @@ def made_bed(name: str, subnet: str, *, workers: int = 2) -> Iterator[Bed]:
 
 def _lab(name: str, subnet: IPv4Network, workers: int) -> LabSpec:
     """The usual control plane, and workers at all addresses after it: the usual ones are for sixty."""
-    spec = standard(name=name, subnet=subnet, workers=0)
+    # What the other installers, and earlier releases, expect of a server.
+    options = Options(packages=("ca-certificates", "curl", "dbus"))
+    spec = standard(name=name, subnet=subnet, options=options, workers=0)
     free = (address for address in list(subnet)[FIRST_WORKER:] if address != spec.vip)
     more = {f"w{number + 1}": HostSpec(address=next(free), roles=(Role.WORKER,)) for number in range(workers)}
     return spec.model_copy(update={"hosts": {**spec.hosts, **more}})

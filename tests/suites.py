@@ -62,6 +62,9 @@ SUITES = {
         stop_at_failure=True,
     ),
     "lab": Suite("The lab itself, with up to 50 hosts", 6, "lab"),
+    "hosts": Suite(
+        "Minimal and customized hosts; networks that drop VXLAN, VRRP or the VIP", 8, "hosts", stop_at_failure=True
+    ),
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(
         "Saved plans, playbooks, the lock, verify, drift, reset and proxies, on five different hosts",

@@ -10,7 +10,7 @@ from zlib import crc32
 
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.depot import Depot
-from kbootstrap.engine.script import fetch_from_folder, fetch_over_http
+from kbootstrap.engine.script import depot_request, fetch_from_folder, fetch_over_http, fetch_without_curl
 from kbootstrap.facts.curl import CURL
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
@@ -38,6 +38,8 @@ class Delivery:
     """Others than this machine that may have the artifacts, too."""
     _stack: ExitStack
     _depots: dict[str, Depot] = field(default_factory=dict)
+    _routes: dict[str, tuple[str, int]] = field(default_factory=dict)
+    """The address and port at which each host reaches a depot."""
     _ways: dict[str, str] = field(default_factory=dict)
     _lock: Lock = field(default_factory=Lock)
     _host_locks: dict[str, Lock] = field(default_factory=dict)
@@ -49,21 +51,28 @@ class Delivery:
         if self.way == "push":
             return self._pushed(connection, digests)
         with host_lock:
+            if connection.name not in self._routes:
+                self._routes[connection.name] = self._find_depot(connection)
+            address, port = self._routes[connection.name]
             if connection.name not in self._ways:
-                self._ways[connection.name] = self._find_way(connection)
+                # Not remembered: once the packages are installed, the host has curl and can use the servers.
+                if not connection.run(f"{CURL} --version").ok:
+                    return fetch_without_curl(address, port)
+                base = f"http://{address}:{port}/sha256"
+                self._ways[connection.name] = fetch_over_http(base, self._nearest(connection))
         return self._ways[connection.name]
 
-    def _find_way(self, connection: Connection) -> str:
+    def _find_depot(self, connection: Connection) -> tuple[str, int]:
         target = self.addresses.get(connection.name)
         local = local_address_towards(target) if target and self.way != "tunnel" else None
         if local is not None:
-            base = f"http://{local}:{self._depot(local).port}/sha256"
-            some = next(iter(self.artifacts))
-            if self.way == "depot" or connection.run(f"{_ASK} {base}/{some}", timeout=PROBE_SECONDS * 5).ok:
-                return fetch_over_http(base, self._nearest(connection))
+            port = self._depot(local).port
+            probe = f"{depot_request(local, port, 'HEAD', PROBE_SECONDS)} {next(iter(self.artifacts))}"
+            if self.way == "depot" or connection.run(probe, timeout=PROBE_SECONDS * 5).ok:
+                return local, port
         with self._lock:
             port = self._stack.enter_context(connection.serve_locally(self._depot("127.0.0.1", locked=True).port))
-        return fetch_over_http(f"http://127.0.0.1:{port}/sha256", self._nearest(connection))
+        return "127.0.0.1", port
 
     def _nearest(self, connection: Connection) -> Sequence[str]:
         """The first of the servers that answers the host, whatever it says. Hosts begin with different ones."""

@@ -51,6 +51,26 @@ fetch() {{
 """
 """The first file, mostly the only one, goes through a buffer: curl's own small writes take twice the processor time."""
 
+_REQUEST = r"""
+exec 3<>"/dev/tcp/$1/$2" && printf "%s /sha256/%s HTTP/1.0\r\n\r\n" "$3" "$4" >&3 && read -r status <&3 || exit 1
+while read -r header && ((${#header} > 1)); do :; done <&3
+[[ $status == HTTP/* ]] && exec cat <&3
+"""
+"""An HTTP client in bash, which every Debian has; it prints the body. Arguments: ADDRESS PORT METHOD DIGEST."""
+
+_FETCH_WITH_BASH = """\
+fetch() {{
+  while [ $# -gt 0 ]; do
+    for attempt in 1 2 3; do
+      if {get} "$1" >"$2" && are_whole "$1" "$2"; then shift 2; continue 2; fi
+    done
+    rm -f "$2"
+    echo "the artifact with sha256 $1 did not arrive whole from {address}:{port}" >&2
+    return 1
+  done
+}}
+"""
+
 _FETCH_PUSHED = """\
 fetch() {{
   while [ $# -gt 0 ]; do
@@ -72,6 +92,17 @@ def fetch_over_http(base: str, before: Sequence[str] = ()) -> str:
     """
     bases = " ".join(map(quote, (*before, base, base, base)))
     return _ARE_WHOLE + _FETCH_HTTP.format(curl=CURL, bases=bases, timeout=FETCH_TIMEOUT)
+
+
+def depot_request(address: str, port: int, method: str, seconds: int) -> str:
+    """A command that sends one request to a depot without curl; the digest is appended as its last argument."""
+    return f"timeout {seconds} bash -c {quote(_REQUEST)} bash {quote(address)} {port} {method}"
+
+
+def fetch_without_curl(address: str, port: int) -> str:
+    """A shell function `fetch DIGEST FILE...` for a host that has no curl yet; it tries a depot up to three times."""
+    get = depot_request(address, port, "GET", FETCH_TIMEOUT)
+    return _ARE_WHOLE + _FETCH_WITH_BASH.format(get=get, address=address, port=port)
 
 
 def fetch_from_folder(base: str) -> str:

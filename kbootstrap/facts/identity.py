@@ -35,7 +35,7 @@ set -- $ends
 echo "ssh_client=${1:-}"
 echo "ssh_port=${4:-}"
 ! grep -qsE '^(deb |URIs:)' /etc/apt/sources.list /etc/apt/sources.list.d/* || echo sources=yes
-for tool in tar base64 sha256sum curl systemctl apt-get modprobe ip; do
+for tool in tar base64 sha256sum systemctl apt-get modprobe ip sysctl; do
   command -v $tool >/dev/null || echo "missing=$tool"
 done
 echo "addresses=$(ip -json address)"

@@ -15,21 +15,8 @@ from kbootstrap.errors import LabError
 from kbootstrap.events import Note, Sink
 from kbootstrap.lab.command import run
 
-PACKAGES = (
-    "systemd",
-    "systemd-sysv",
-    "dbus",
-    "openssh-server",
-    "sudo",
-    "iproute2",
-    "iptables",
-    "nftables",
-    "procps",
-    "kmod",
-    "ca-certificates",
-    "curl",
-)
-"""What a bare host has: what a minimal server install has, and nothing of a cluster."""
+PACKAGES = ("systemd", "systemd-sysv", "iproute2", "nftables", "procps", "kmod", "openssh-server", "sudo")
+"""What a bare host has: Debian packages of priority `important`, sshd, and sudo for the logins other than root."""
 
 _EXCLUDED = ("/usr/share/doc/*", "/usr/share/man/*", "/usr/share/locale/*")
 _BUILD_SECONDS = 1800

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pydantic import BaseModel, ValidationError, model_validator
@@ -327,6 +327,7 @@ def _grown(spec: LabSpec, earlier: _State | None, emit: Sink) -> _State:
 def _root(spec: LabSpec, name: str) -> tuple[base.Recipe, str | None]:
     """What host `name` grows on: the recipe of its base root, and the release."""
     bare = container.recipe() if spec.hosts[name].vm is None else virtual_machine.recipe()
+    bare = replace(bare, packages=(*bare.packages, *spec.options.packages))
     return recipes.recipe(bare, spec.like(name)), spec.release(name)
 
 

@@ -37,6 +37,9 @@ Resolver = Literal["systemd-resolved", "dnsmasq"]
 Release = Annotated[str, Field(pattern=r"^[a-z]+$")]
 """The code name of one of Debian's releases."""
 
+Package = Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9+.-]+$")]
+"""The name of a Debian package."""
+
 Interface = Literal["eth0", "eth1"]
 
 # Interface names have 15 characters: a port is called like its host, the uplink "kbl-" and the lab.
@@ -59,6 +62,8 @@ class Options(_Frozen):
     """By its code name, as `trixie`; this machine's own if there is none."""
     interfaces: Literal[1, 2] = 1
     default_route: Interface = "eth0"
+    packages: tuple[Package, ...] = ()
+    """Debian packages that all hosts have from the start."""
 
 
 class Hardware(_Frozen):

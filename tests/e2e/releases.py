@@ -11,10 +11,14 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from kbootstrap.artifacts.cache import default_cache
+from kbootstrap.lab.spec import Options
 from tests.e2e.bed import Bed
 
 FIRST = "f6580be"
 LATEST = "eadd81e"
+
+RELEASE_HOSTS = Options(packages=("ca-certificates", "curl", "dbus"))
+"""Lab hosts with the packages that these releases need and do not install."""
 
 ROOT = Path(__file__).parents[2]
 INSTALL_SECONDS = 900

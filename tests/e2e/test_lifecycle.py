@@ -18,7 +18,7 @@ from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.observe import belongings, vip_holders
 from tests.e2e.probe import Probe, probing
-from tests.e2e.releases import LATEST, with_release
+from tests.e2e.releases import LATEST, RELEASE_HOSTS, with_release
 from tests.e2e.test_restore import require_as_before, require_secret, write_after, write_before
 from tests.e2e.test_takeover import take_over
 from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
@@ -52,7 +52,10 @@ def life(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Life:
     identity = tmp_path_factory.mktemp("key") / "age.txt"
     identity.touch(0o600)
     identity.write_text(f"{key}\n")
-    bed = beds(standard(name=f"{PREFIX}life", subnet=SUBNET), {"backup": {"recipients": [str(key.to_public())]}})
+    bed = beds(
+        standard(name=f"{PREFIX}life", subnet=SUBNET, options=RELEASE_HOSTS),
+        {"backup": {"recipients": [str(key.to_public())]}},
+    )
     bare = belongings(bed)
     released = with_release(bed, LATEST)
     released.run("up").expect(0, "is ready")

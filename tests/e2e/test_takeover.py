@@ -14,7 +14,7 @@ from kbootstrap.workflows.converge.converge import connected
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
-from tests.e2e.releases import FIRST, with_release
+from tests.e2e.releases import FIRST, RELEASE_HOSTS, with_release
 
 SUBNET = IPv4Network("198.18.76.0/24")
 
@@ -30,7 +30,7 @@ def identity(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def taken(beds: BedFactory, identity: Path) -> Bed:
     """A cluster that the released version has made and backed up, with a plan that it has saved."""
-    bed = beds(standard(name=f"{PREFIX}old", subnet=SUBNET, control_planes=3, workers=1))
+    bed = beds(standard(name=f"{PREFIX}old", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=3, workers=1))
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
     settings = {"backup": {"recipients": [str(key.to_public())]}}
     bed = replace(bed, settings=settings)

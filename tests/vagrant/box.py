@@ -56,7 +56,7 @@ def _recipe() -> Recipe:
     machine = virtual_machine.recipe()
     return Recipe(
         "box",
-        packages=(*machine.packages, "systemd-resolved", "rsync"),
+        packages=(*machine.packages, "dbus", "systemd-resolved", "rsync"),
         before_install=machine.before_install,
         after_install=_CUSTOMIZE.read_text(),
     )

@@ -11,10 +11,12 @@ from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.package import INSTALLED, Packages, switch_off
 from kbootstrap.steps.step import Step
 
+_BASE = ("ca-certificates", "curl", "dbus")
+"""For every host; a minimal Debian has none of them. Checks use curl, and kubelet's graceful shutdown needs D-Bus."""
 _NODE = ("conntrack", "ethtool", "iptables", "kmod", "mount", "nftables", "socat", "util-linux")
 """What kubelet, kube-proxy, flannel and port-forward call."""
 _IPVS = ("ipset", "ipvsadm")
-_PROXY = ("nginx", "libnginx-mod-stream", "curl", "procps")
+_PROXY = ("nginx", "libnginx-mod-stream", "procps")
 _VIP = ("keepalived", "nftables")
 _LVS = ("ipvsadm", "kmod")
 _EDGE = ("nginx", "libnginx-mod-stream", "logrotate")
@@ -23,7 +25,9 @@ _BACKUP = ("age", "jq")
 _SFTP = ("openssh-client",)
 """For ssh-keyscan."""
 _ADDONS = {package for addon in known_addons().values() for package in addon.packages}
-ALL = tuple(sorted({*_NODE, *_IPVS, *_PROXY, *_VIP, *_LVS, *_EDGE, *_REGISTRY, *_BACKUP, *_SFTP, *_ADDONS, "rclone"}))
+ALL = tuple(
+    sorted({*_BASE, *_NODE, *_IPVS, *_PROXY, *_VIP, *_LVS, *_EDGE, *_REGISTRY, *_BACKUP, *_SFTP, *_ADDONS, "rclone"})
+)
 """All that any host may get."""
 _SERVICES = {
     "docker-registry": "docker-registry.service",
@@ -40,6 +44,10 @@ PRESET = PurePosixPath("/etc/systemd/system-preset/50-kbootstrap.preset")
 """What Debian's packages obey before they enable a unit (systemd.preset(5)), some only at their next upgrade."""
 
 
+_START_DBUS = Command("start D-Bus", "systemctl start dbus.service", unless="[ -S /run/dbus/system_bus_socket ]")
+"""Debian's package leaves that to the next boot."""
+
+
 def packages(site: Site) -> list[Step]:
     """The packages of the host's roles."""
     environment = site.way_out.environment if site.way_out else {}
@@ -49,7 +57,7 @@ def packages(site: Site) -> list[Step]:
     if services:
         disabled = "".join(f"disable {unit}\n" for unit in services.values())
         steps += [Directory(PRESET.parent), File(PRESET, disabled.encode())]
-    return [*steps, Packages(wanted, site.packages, services, environment)]
+    return [*steps, Packages(wanted, site.packages, services, environment), _START_DBUS]
 
 
 def turned_off(name: str, unit: str) -> Command:
@@ -67,7 +75,7 @@ def turned_off(name: str, unit: str) -> Command:
 
 def wanted_packages(cluster: Cluster, host: Host) -> tuple[str, ...]:
     """The names of all packages that a host needs, sorted."""
-    wanted: set[str] = set()
+    wanted = set(_BASE)
     if host.is_node:
         wanted.update(_NODE)
         if cluster.settings.kube_proxy.mode == "ipvs":

@@ -9,8 +9,8 @@ from kbootstrap.lab.base import Recipe
 from kbootstrap.lab.spec import Like
 
 _PACKAGES: Mapping[Like, tuple[str, ...]] = {
-    "cloud": ("systemd-resolved", "dnsmasq"),
-    "installer": ("ufw",),
+    "cloud": ("systemd-resolved", "dnsmasq", "ca-certificates", "curl", "dbus"),
+    "installer": ("ufw", "ca-certificates", "dbus"),
     "used": ("docker.io", "?exact-name(docker-cli)", "busybox-static"),  # a package of its own since Debian 13
 }
 

@@ -40,7 +40,13 @@ ADVISED_CONTROL_PLANE_CPUS = 2
 FIRST_WITHOUT_CGROUP_V1 = (1, 35)
 """From here on kubelet refuses cgroup v1 unless failCgroupV1 is false (KEP-5573)."""
 
-TOOL_PACKAGES = {"base64": "coreutils", "sha256sum": "coreutils", "modprobe": "kmod", "ip": "iproute2"}
+TOOL_PACKAGES = {
+    "base64": "coreutils",
+    "sha256sum": "coreutils",
+    "modprobe": "kmod",
+    "ip": "iproute2",
+    "sysctl": "procps",
+}
 """Where a package is not called like its tool."""
 
 _LOADED = {

@@ -49,3 +49,30 @@ def test_what_a_server_lacks_comes_from_here(tmp_path: Path, near: tuple[str, Pa
         result = shell(f"{deliver(host, [SHA256])}\nfetch {SHA256} {tmp_path}/fetched")
     assert result.ok, result.errors
     assert (tmp_path / "fetched").read_bytes() == CONTENT
+
+
+def without_curl() -> FakeConnection:
+    host = FakeConnection()
+    host.expect(re.compile("curl .*"), exit_code=127)
+    return host
+
+
+@pytest.mark.parametrize("content", [CONTENT, b"damaged"])
+def test_a_host_without_curl_gets_artifacts_whole_or_not_at_all(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "tool").write_bytes(content)
+    artifact = Artifact(ArtifactRef("tool", "1.0.0"), SHA256, len(CONTENT), tmp_path / "tool")
+    first, second = tmp_path / "first copy", tmp_path / "second"
+    with delivering([artifact], {"cp1": "127.0.0.1"}, "depot") as deliver:
+        fetch = deliver(without_curl(), [SHA256])
+        result = shell(f"curl() {{ exit 127; }}\n{fetch}\nfetch {SHA256} '{first}' {SHA256} {second}", "-eu")
+    assert result.ok is (content == CONTENT), result.errors
+    assert [file.read_bytes() for file in (first, second) if file.exists()] == ([CONTENT] * 2 if result.ok else [])
+
+
+def test_a_host_uses_the_servers_once_it_has_curl(tmp_path: Path) -> None:
+    artifact = Artifact(ArtifactRef("tool", "1.0.0"), SHA256, len(CONTENT), tmp_path / "tool")
+    later = FakeConnection()
+    later.expect(re.compile("curl .*"))
+    with delivering([artifact], {"cp1": "127.0.0.1"}, "depot", [NOBODY]) as deliver:
+        assert NOBODY not in deliver(without_curl(), [SHA256])
+        assert NOBODY in deliver(later, [SHA256])

@@ -175,3 +175,11 @@ def test_a_file_says_how_large_a_virtual_machine_is(tmp_path: Path) -> None:
 def test_a_description_survives_being_remembered() -> None:
     spec = standard(options=Options(login="admin"), bare=2, vm=["bare1"])
     assert LabSpec.model_validate_json(spec.model_dump_json()) == spec
+
+
+@pytest.mark.parametrize("name", ["", "curl,jq", "--variant=apt", "?essential"])
+def test_packages_are_plain_names(name: str, tmp_path: Path) -> None:
+    (tmp_path / "lab.yml").write_text(f"options: {{packages: ['{name}']}}\nhosts: {{a: {{address: 198.18.0.11}}}}")
+    with pytest.raises(InvalidInput) as caught:
+        read(tmp_path / "lab.yml")
+    assert "options.packages" in caught.value.problems[0].message

@@ -39,7 +39,7 @@ def test_hosts_for_etcd_alone_are_not_made_routers() -> None:
     assert set(sysctls(EXTERNAL_ETCD, "etcd1")) == {"net.ipv4.tcp_thin_linear_timeouts"}
     assert "net.ipv4.tcp_thin_linear_timeouts" not in sysctls(EXTERNAL_ETCD, "cp1")
     assert modules(EXTERNAL_ETCD, EXTERNAL_ETCD.host("etcd1")) == ()
-    assert wanted_packages(EXTERNAL_ETCD, EXTERNAL_ETCD.host("etcd1")) == ()
+    assert wanted_packages(EXTERNAL_ETCD, EXTERNAL_ETCD.host("etcd1")) == ("ca-certificates", "curl", "dbus")
 
 
 def test_the_inventory_has_the_last_word() -> None:
