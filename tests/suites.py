@@ -90,6 +90,13 @@ SUITES = {
         "A seeded walk over damage by hand and edits of roles; SEED=7 STEPS=30 for another", 25, "damage_walk"
     ),
     "repairs": Suite("Known kinds of damage: `status` names each, and its advice repairs it", 22, "repairs"),
+    "losses": Suite(
+        "Confirmation of losses, drift in the cluster, a dead host's volumes",
+        10,
+        "losses",
+        artifacts=(*ADDON_IMAGES, *MONITORING_IMAGES),
+        stop_at_failure=True,
+    ),
     "takeover": Suite("Clusters, backups and plans of the first release", 7, "takeover"),
     "upgrades": Suite("An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,)),
     "upgrade-path": Suite(
