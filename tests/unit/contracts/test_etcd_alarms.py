@@ -1,16 +1,19 @@
-"""How etcd reports a diverged member, and that removing it and disarming the alarm restores writes."""
+"""How etcd reports a diverged member or a full database, and what restores writes."""
 
 import json
 import subprocess
 from contextlib import ExitStack
 from pathlib import Path, PurePosixPath
 
+from kbootstrap.checks.catalogue import CHECKS, ETCDCTL, Scope
+from kbootstrap.components.control_plane.alarms import DISARM
 from kbootstrap.facts.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
 from tests.local_host import shell
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import Etcd, command
 from tests.unit.transport.conftest import free_port
+from tests.unit.workflows.rollouts import site
 
 VALUE = b"canary-0" * 2000
 
@@ -59,3 +62,31 @@ def test_a_corrupt_alarm_and_the_hashes_name_the_diverged_member(tmp_path: Path)
         assert cluster.ask("put", "other", "2").returncode != 0
         assert cluster.ask("alarm", "disarm").returncode == 0
         assert cluster.ask("put", "other", "2").returncode == 0
+
+
+def test_the_gates_of_up_pass_under_nospace_until_it_is_disarmed(tmp_path: Path) -> None:
+    client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
+    cluster, single = Etcd({}), site(1, 0)
+    etcdctl = f"{program('etcdctl')} --endpoints={client}"
+
+    def passes(check: str) -> bool:
+        return shell(CHECKS[check](Scope(single, single.hosts[0], single.hosts)).probe.replace(ETCDCTL, etcdctl)).ok
+
+    def start(quota: int) -> None:
+        line = command(tmp_path, "m0", client, peer, f"m0={peer}", f"--quota-backend-bytes={quota}")
+        cluster.members[client] = stack.enter_context(subprocess.Popen(line))
+        stack.callback(cluster.members[client].kill)
+        until(lambda: passes("etcd-serving"), 60)
+
+    with ExitStack() as stack:
+        start(200_000)
+        until(lambda: "space exceeded" in cluster.ask("put", "key", "x" * 100_000).stderr, 60)
+        cluster.stop()
+        assert not passes("etcd-serving")
+        start(20_000_000)
+        assert passes("etcd-replicating")
+        assert not passes("etcd-healthy")
+        assert not passes("etcd-in-step")
+        assert shell(DISARM.replace(ETCDCTL, etcdctl)).ok
+        assert passes("etcd-in-step")
+        assert cluster.ask("put", "key", "x" * 100_000).returncode == 0
