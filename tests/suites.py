@@ -73,6 +73,12 @@ SUITES = {
         artifacts=("crane",),
     ),
     "kill": Suite("`up` is killed at ten moments; etcd on five hosts of its own", 12, "kill topologies"),
+    "keys": Suite(
+        "Encryption keys and CAs are edited and damaged by hand; their backup is restored",
+        12,
+        "keys",
+        stop_at_failure=True,
+    ),
     "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
     "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes"),
     "etcd": Suite("etcd moves to its own hosts and back; alarms and damaged members", 20, "etcd_moves"),

@@ -1,0 +1,111 @@
+"""Keys that are edited or damaged by hand on real hosts: `up` loses none, and their backups restore.
+
+Each test continues from the one before.
+"""
+
+import base64
+import json
+import secrets
+from dataclasses import replace
+from datetime import UTC, datetime
+from ipaddress import IPv4Network
+from shlex import quote
+
+import pyrage  # type: ignore[import-untyped]
+import pytest
+
+from kbootstrap.artifacts.cache import default_cache
+from kbootstrap.components.control_plane.backup import PROGRAM
+from kbootstrap.lab.spec import standard
+from kbootstrap.pki import paths
+from kbootstrap.pki.certificate import issued_by
+from kbootstrap.pki.issue import create_authority
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import PREFIX, BedFactory
+
+SUBNET = IPv4Network("198.18.102.0/24")
+CONFIG = paths.ENCRYPTION_CONFIG
+KEY = pyrage.x25519.Identity.generate()
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    spec = standard(name=f"{PREFIX}keys", subnet=SUBNET, control_planes=3, workers=0)
+    bed = beds(spec, {"backup": {"recipients": [str(KEY.to_public())]}, "timeouts": {"scale": 4}})
+    bed.run("up").expect(0, "is ready")
+    bed.kubectl("create secret generic first --from-literal=value=first")
+    return bed
+
+
+def with_first_key(bed: Bed, provider: str, name: str) -> str:
+    config = json.loads(bed.ssh("cp1", f"cat {CONFIG}"))
+    key = {"name": name, "secret": base64.b64encode(secrets.token_bytes(32)).decode()}
+    config["resources"][0]["providers"].insert(0, {provider: {"keys": [key]}})
+    return json.dumps(config)
+
+
+def create_secret(bed: Bed, name: str, host: str) -> str:
+    """Creates it through the apiserver of one host; returns the provider and the key that it is stored with."""
+    bed.kubectl(f"{own_server(bed, host)} create secret generic {name} --from-literal=value={name}", host=host)
+    stored = f"etcdctl get --print-value-only /registry/secrets/default/{name}"
+    return bed.ssh(host, f"{stored} | head -n 1 | cut -d: -f3,5")
+
+
+def own_server(bed: Bed, host: str) -> str:
+    return f"--server=https://{bed.spec.hosts[host].address}:6443"
+
+
+def require_readable(bed: Bed, *names: str) -> None:
+    for host in bed.control_planes:
+        found = bed.kubectl(f"{own_server(bed, host)} get secrets -o jsonpath={{.items[*].data.value}}", host=host)
+        assert {base64.b64decode(value).decode() for value in found.split()} == set(names), host
+
+
+def test_a_key_on_two_hosts_and_damaged_files_on_the_third(bed: Bed) -> None:
+    edited, before = with_first_key(bed, "secretbox", "key2"), bed.ssh("cp3", f"cat {CONFIG}")
+    for host in ("cp1", "cp2"):
+        bed.ssh(host, f"cat >{CONFIG} && systemctl restart kube-apiserver", said=edited, timeout=300)
+    assert create_secret(bed, "second", "cp1") == "secretbox:key2"
+    assert "encrypted with the key key2" in bed.ssh("cp3", f"! {PROGRAM} run 2>&1", timeout=300)
+    bed.ssh("cp3", f"cd {paths.PKI} && : >ca.key && echo junk >sa.key && rm etcd/ca.key")
+    bed.ssh("cp3", f"sed -i '3y/ABCDEFGH/BCDEFGHA/' {paths.FRONT_PROXY_CA_CERTIFICATE}")
+    bed.run("up").expect(0, "is ready")
+    require_readable(bed, "first", "second")
+    assert bed.ssh("cp3", f"cat {CONFIG.parent}/.replaced/{CONFIG.name}.*") == before
+    assert bed.ssh("cp3", f"cat {paths.PKI}/.replaced/sa.key.*") == "junk"
+    bed.require_converged()
+
+
+def test_a_key_in_one_file_and_a_new_ca_in_a_bundle(bed: Bed) -> None:
+    bed.ssh("cp2", f"cat >{CONFIG}", said=with_first_key(bed, "aescbc", "key3"))
+    new = create_authority("kubernetes-ca", "new", datetime.now(UTC), 3650)
+    for host in bed.control_planes:
+        bed.ssh(host, f"cat >>{paths.CA_CERTIFICATE}", said=new.certificate.decode())
+        bed.ssh(host, f"cat >{paths.CA_KEY}", said=new.key.decode())
+    for titles in bed.plan().values():
+        assert titles.count("restart kube-apiserver.service") == 2
+    bed.run("up", timeout=1500).expect(0, "is ready")
+    assert create_secret(bed, "third", "cp3") == "aescbc:key3"
+    require_readable(bed, "first", "second", "third")
+    assert issued_by(bed.ssh("cp1", f"cat {paths.PKI}/apiserver.crt").encode(), new)
+    assert set(bed.on_all("curl -sk https://127.0.0.1:10257/healthz").values()) == {"ok"}
+    bed.run("certs", "check").expect()
+    bed.run("kubeconfig", "--output", str(bed.folder / "admin.conf")).expect()
+    bed.require_converged()
+
+
+def test_its_backup_restores_from_a_machine_that_cannot_run_the_binaries(bed: Bed) -> None:
+    identity, wrapper, cache = bed.folder / "backup.key", bed.folder / "noexec", quote(str(default_cache().root))
+    identity.write_text(f"{KEY}\n")
+    script = f'mount --bind -o noexec {cache} {cache} && exec {quote(str(bed.program))} "$@"'
+    wrapper.write_text(f'#!/bin/sh\nexec unshare --mount sh -c {quote(script)} sh "$@"\n')
+    wrapper.chmod(0o755)
+    noexec = replace(bed, program=wrapper)
+    bed.run("backup", "run").expect()
+    rehearsed = noexec.run("backup", "rehearse", "--identity", str(identity)).expect(0, "proven")
+    assert "rehearsing on cp3" in " ".join(rehearsed.text.split())
+    bed.kubectl("delete secret second third")
+    restored = noexec.run("restore", "--identity", str(identity), "--yes", timeout=1500)
+    assert "checking the snapshot on cp1" in " ".join(restored.expect().text.split())
+    require_readable(bed, "first", "second", "third")
+    bed.require_converged()
