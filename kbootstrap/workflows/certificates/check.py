@@ -131,7 +131,7 @@ def _credentials(cluster: Cluster, host: Host) -> set[PurePosixPath]:
 
 def remedy(path: PurePosixPath) -> str:
     """What to do about a certificate that runs out, or is from elsewhere."""
-    if path in ISSUED:
+    if path in (*ISSUED, paths.CA_SIGNER):
         return "it has to be replaced by hand; docs/certificates.md says what hangs on it"
     if path.is_relative_to(APPLICATIONS_FOLDER):
         return "renew the inventory's, then `kbootstrap up`"

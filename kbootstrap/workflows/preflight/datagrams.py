@@ -40,7 +40,7 @@ def required_traffic(cluster: Cluster) -> Iterator[Traffic]:
         yield Traffic(f"VXLAN packets (UDP port {port})", UDP, port, cluster.nodes, hint)
     hint = (
         "allow IP protocol 112 between these hosts, or each takes the VIP; where the network has no VRRP (most clouds),"
-        " use cluster: {endpoint: {mode: local}}, or a load balancer of the provider's: {endpoint: {address: …}}"
+        " use cluster: {endpoint: {mode: local}}, or the provider's load balancer as cluster: {endpoint: {address: …}}"
     )
     yield Traffic("VRRP packets (IP protocol 112)", VRRP, 0, cluster.vip_hosts, hint)
 

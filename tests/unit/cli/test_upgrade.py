@@ -57,7 +57,7 @@ def untouched(monkeypatch: pytest.MonkeyPatch) -> None:
         *(
             ([command, f"--batch={size}"], f"--batch: '{size}' is neither a number above 0 nor a percentage")
             for command in ("upgrade", "reboot")
-            for size in ("0", "-1", "0%", "101%", "20 %", "%", "two", "1.5", "", "²", "9" * 5000)
+            for size in ("0", "-1", "0%", "101%", "2 0%", "%", "two", "1.5", "", "²", "9" * 5000)
         ),
     ],
     ids=lambda value: " ".join(value)[:40] if isinstance(value, list) else "",
