@@ -129,7 +129,7 @@ def _guards(_machine: Machine, questions: str) -> bytes:
 
 def _deliveries(machine: Machine, _questions: str) -> bytes:
     return "".join(
-        f"file {path} 1000 1\n{note_path(PurePosixPath(path))}:{digest} 1000 1\n"
+        f"file {path} 755 1000 1\n{note_path(PurePosixPath(path))}:{digest} 1000 1\n"
         for path, digest in machine.delivered.items()
     ).encode()
 

@@ -14,7 +14,7 @@ class DeliveredFile:
     """A delivered file; `sha256` is None when it is missing or was touched since its digest was checked."""
 
     sha256: str | None
-    size: int = 0
+    mode: int = 0
 
 
 NOT_DELIVERED = DeliveredFile(None)
@@ -35,25 +35,25 @@ class Delivered(Fact[DeliveredFile]):
     def script(cls, facts: Sequence[Self]) -> str:
         names = " ".join(shlex.quote(str(fact.path)) for fact in facts)
         notes = " ".join(shlex.quote(str(note_path(fact.path))) for fact in facts)
-        return f"stat -c 'file %n %s %Y' {names}\ngrep -H '' {notes} /dev/null"
+        return f"stat -c 'file %n %a %s %Y' {names}\ngrep -H '' {notes} /dev/null"
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, DeliveredFile]:
-        files: dict[str, tuple[str, str]] = {}
+        files: dict[str, list[str]] = {}
         notes: dict[str, list[str]] = {}
         for line in output.decode(errors="replace").splitlines():
             if line.startswith("file "):
-                name, size, changed = line.removeprefix("file ").rsplit(" ", 2)
-                files[name] = (size, changed)
+                name, *stat = line.removeprefix("file ").rsplit(" ", 3)
+                files[name] = stat
             else:
                 name, _, note = line.partition(":")
                 notes[name] = note.split(" ")
         return {fact: _judged(files.get(str(fact.path)), notes.get(str(note_path(fact.path)))) for fact in facts}
 
 
-def _judged(file: tuple[str, str] | None, note: list[str] | None) -> DeliveredFile:
+def _judged(file: list[str] | None, note: list[str] | None) -> DeliveredFile:
     if file is None:
         return NOT_DELIVERED
-    size, changed = file
+    mode, size, changed = file
     sha256 = note[0] if note is not None and note[1:] == [size, changed] else None
-    return DeliveredFile(sha256, int(size))
+    return DeliveredFile(sha256, int(mode, 8))

@@ -6,7 +6,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.facts.binaries import Delivered, note_path
+from kbootstrap.facts.binaries import Delivered, DeliveredFile, note_path
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 
@@ -23,7 +23,7 @@ class Delivery:
         return (Delivered(self.path),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[Delivered(self.path)].sha256 == self.artifact.sha256:
+        if seen[Delivered(self.path)] == DeliveredFile(self.artifact.sha256, self.mode):
             return None
         temporary, path = quote(self.path.with_name(f".{self.path.name}.kbootstrap")), quote(self.path)
         note = quote(note_path(self.path))

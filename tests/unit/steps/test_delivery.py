@@ -45,6 +45,9 @@ def test_a_file_that_was_removed_or_touched_is_delivered_again(tmp_path: Path) -
         file.write(b"x")
     assert due(delivery(tool)) is not None
     make(delivery(tool), pushed(tmp_path / "incoming"))
+    tool.chmod(0o666)
+    make(delivery(tool), pushed(tmp_path / "incoming"))
+    assert tool.stat().st_mode & 0o777 == 0o755
     tool.unlink()
     assert due(delivery(tool)) is not None
 
