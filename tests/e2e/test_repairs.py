@@ -17,7 +17,9 @@ HOST_PORT = (
 )
 
 CASES = {
-    "flushed nftables": (Damage("w1", "nft flush ruleset"), ("Services do not work", "no egress", "hostPort"), UP),
+    "flushed nftables": (Damage("w1", "nft flush ruleset"), ("no egress", "hostPort"), UP),
+    # kube-proxy restores its table at the next change of any Service, so this needs a cluster at rest.
+    "deleted table": (Damage("cp2", "sleep 10; nft delete table ip kube-proxy"), ("Services do not work",), UP),
     "bounced link": (
         Damage("cp2", "ip link set flannel.1 down && ip link set flannel.1 up"),
         ("cp2: no route to the pods of",),
