@@ -57,7 +57,7 @@ date +%s.%N
 printf '%s\\n' "$restarts"
 for unit in {shlex.join(self.units)}; do
   case $restarts in *" $unit: "*) ;; *) continue ;; esac
-  {journal} --output=cat --lines=1000 --unit="$unit" | grep -E {shlex.quote(_FATAL)} | tail -n 1 |
+  {journal} --output=cat --unit="$unit" | grep -E {shlex.quote(_FATAL)} | tail -n 1 |
     cut -c1-400 | sed "s/^/error $unit /"
 done"""
 
