@@ -23,7 +23,7 @@ from kbootstrap.workflows.status.host_diagnosis import (
     unhealthy_units,
 )
 from kbootstrap.workflows.status.status import Status
-from kbootstrap.workflows.status.trouble import Trouble
+from kbootstrap.workflows.status.trouble import RESTORE_FILES, Trouble
 
 _Source = Callable[[Status, Settings], Iterator[Trouble]]
 
@@ -68,7 +68,8 @@ def _endpoint(status: Status, _: Settings) -> Iterator[Trouble]:
         )
         return
     for host, why in endpoint.failed.items():
-        yield Trouble(host, f"does not reach the API at its endpoint: {why}", "check its network, and its proxy if any")
+        advice = RESTORE_FILES if status.has_damaged_files(host) else "check its network, and its proxy if any"
+        yield Trouble(host, f"does not reach the API at its endpoint: {why}", advice)
 
 
 def _vip(status: Status, _: Settings) -> Iterator[Trouble]:

@@ -14,7 +14,7 @@ from kbootstrap.model.settings import Settings
 from kbootstrap.workflows.status.etcd_diagnosis import replacement
 from kbootstrap.workflows.status.runtime import HostRuntime
 from kbootstrap.workflows.status.status import Status, said
-from kbootstrap.workflows.status.trouble import Trouble
+from kbootstrap.workflows.status.trouble import RESTORE_FILES, Trouble
 
 _DAMAGED_DATA = re.compile(
     r'^(panic|fatal error):|"level":"panic"|corrupt|inconsisten|crc mismatch|\bwal(pb)?\b|\bsnap(shot)?\b|database'
@@ -52,7 +52,7 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Trouble]]:
 
 def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
     if status.has_damaged_files(host):
-        return "`kbootstrap up` restores its files"
+        return RESTORE_FILES
     if unit == etcd.UNIT and _DAMAGED_DATA.search(error) and not _NOT_THE_DATA.search(error):
         return replacement(status, host)
     if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host):

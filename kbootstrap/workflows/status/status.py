@@ -46,6 +46,7 @@ from kbootstrap.workflows.status.balancing import (
     passed_over,
 )
 from kbootstrap.workflows.status.runtime import Runtime, runtime, runtime_facts
+from kbootstrap.workflows.status.trouble import RESTORE_FILES
 
 _JOURNAL = LastLines(HOST_JOURNAL, 100)
 """The beginning and the end of each run: enough for two suites of drills."""
@@ -153,7 +154,7 @@ class Status:
     def restart_advice(self, host: str, unit: str) -> str:
         """The next step for a unit that runs and does not work. With damaged files a restart would end it."""
         if self.has_damaged_files(host):
-            return "`kbootstrap up` restores its files"
+            return RESTORE_FILES
         return f"on the host: `systemctl restart {unit}`; the cause is in journalctl -u {unit}"
 
 

@@ -2,6 +2,8 @@
 
 from dataclasses import dataclass
 
+RESTORE_FILES = "`kbootstrap up` restores its files"
+
 
 @dataclass(frozen=True, slots=True)
 class Trouble:

@@ -184,6 +184,8 @@ def test_damaged_files_come_before_a_restart_or_a_replacement():
     hung = {fact("w1", Health, "10256"): Answer(0, 2.0, "timeout")}
     assert "`systemctl restart kube-proxy.service`" in reported(w1=hung)[0][2]
     assert all(advice.startswith(UP) for _, _, advice in reported(w1=hung | drift))
+    no_api = {fact("w1", Health, "readyz"): Answer(0, 0.0, "error setting certificate file")}
+    assert [advice.startswith(UP) for _, _, advice in reported(w1=no_api | drift)] == [True, True]
 
 
 def test_empty_credentials():
