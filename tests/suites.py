@@ -81,7 +81,7 @@ SUITES = {
     ),
     "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
     "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes"),
-    "etcd": Suite("etcd moves to its own hosts and back; alarms and damaged members", 20, "etcd_moves"),
+    "etcd": Suite("etcd moves to its own hosts and back; alarms and damaged members", 15, "etcd_moves"),
     "changes": Suite(
         "A running cluster gets another VIP, domain, service CIDR and endpoint mode",
         20,
