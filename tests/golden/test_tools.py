@@ -101,6 +101,7 @@ def test_nginx_accepts_its_configuration(topology: str, name: str, tmp_path: Pat
         run("nginx", "-t", "-c", str(local(found[nginx.CONFIG], found[endpoint.SERVERS], tmp_path)))
 
 
+@pytest.mark.slow  # needs root
 @needs("nginx")
 @pytest.mark.parametrize("name", SHOWN["applications"])
 def test_nginx_accepts_the_applications(name: str, tmp_path: Path) -> None:
@@ -162,6 +163,7 @@ def test_nginx_would_refuse_a_wrong_configuration(tmp_path: Path) -> None:
         run("nginx", "-t", "-c", str(local(wrong, servers, tmp_path)))
 
 
+@pytest.mark.slow  # needs root
 @needs("keepalived")
 @pytest.mark.parametrize(("topology", "name"), HOSTS)
 def test_keepalived_accepts_its_configuration(topology: str, name: str, tmp_path: Path) -> None:
@@ -195,6 +197,7 @@ def test_keepalived_would_refuse_a_wrong_configuration(tmp_path: Path) -> None:
         run("keepalived", "--config-test", f"--use-file={file}")
 
 
+@pytest.mark.slow  # needs root
 @needs("nft")
 def test_nft_accepts_the_rules(tmp_path: Path) -> None:
     rules = next(file for file in files("lvs-nat", "lb1") if file.path == keepalived.MASQUERADE)
