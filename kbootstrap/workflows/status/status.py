@@ -17,7 +17,7 @@ from kbootstrap.facts.boot import RebootDue
 from kbootstrap.facts.certificates import CertificateFiles, Expiry, first_to_expire
 from kbootstrap.facts.disks import DiskSpace, Space
 from kbootstrap.facts.drills import DrillMark, Mark
-from kbootstrap.facts.etcd import EtcdMembers, EtcdStatus, MemberStatus
+from kbootstrap.facts.etcd import EtcdMembers, MemberStatus
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.health import Answer, Health
 from kbootstrap.facts.identity import Identity
@@ -52,7 +52,6 @@ _JOURNAL = LastLines(HOST_JOURNAL, 100)
 """The beginning and the end of each run: enough for two suites of drills."""
 _LOCK = LockNote(NOTE)
 _NODES = KubeNodes()
-_ETCD = EtcdStatus(LOCAL_BIN / "etcdctl")
 _ETCD_LIST = EtcdMembers(LOCAL_BIN / "etcdctl", own=True)
 _CERTIFICATES = CertificateFiles()
 _DRILL = DrillMark()
@@ -199,7 +198,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         found += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
         found += [RELEASES] if cluster.settings.charts else []
     if host.is_etcd:
-        found += [_ETCD, _ETCD_LIST, _ETCD_DISK]
+        found += [etcd.STATUS, _ETCD_LIST, _ETCD_DISK]
         found += [BACKUPS] if cluster.settings.backup.on else []
     return found
 
@@ -234,7 +233,9 @@ def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[
         ),
         passed_over=(*passed_over(cluster, seen), *not_forwarded_to(cluster, forwarding)),
         forwarding=forwarding,
-        members={host.name: seen[host.name][_ETCD] if host.name in seen else None for host in cluster.etcd_members},
+        members={
+            host.name: seen[host.name][etcd.STATUS] if host.name in seen else None for host in cluster.etcd_members
+        },
         astray=_astray(cluster, seen),
         disks={host.name: seen[host.name][_ETCD_DISK] for host in cluster.etcd_members if host.name in seen},
         parts=tuple(_parts(cluster, seen, api)),
@@ -294,7 +295,7 @@ def _backups(cluster: Cluster, seen: Mapping[str, Facts], now: datetime) -> Over
     if not cluster.settings.backup.on:
         return None
     views = {host.name: seen[host.name] for host in cluster.etcd_members if host.name in seen}
-    members = [facts[_ETCD] for facts in views.values()]
+    members = [facts[etcd.STATUS] for facts in views.values()]
     return summarize({name: facts[BACKUPS] for name, facts in views.items()}, None, members, now)
 
 
