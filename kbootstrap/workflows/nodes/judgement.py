@@ -253,7 +253,7 @@ def _own(
                 f"{name}: it is part of the cluster, with its data",
                 hint=f"its etcd member is unhealthy: {forced}"
                 if name in broken
-                else f"`kbootstrap up` mends what is wrong with it; {forced}",
+                else f"`kbootstrap up` repairs what is wrong with it; {forced}",
             )
 
 
