@@ -74,7 +74,7 @@ def up(
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.converge.playbooks import builtin  # noqa: PLC0415
     from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415
-    from kbootstrap.workflows.status.ready import require_healthy  # noqa: PLC0415
+    from kbootstrap.workflows.status.ready import ending_healthy  # noqa: PLC0415
 
     started = time.monotonic()
     cluster = supply.of(options.load(inventory))
@@ -85,7 +85,7 @@ def up(
         goal = workflow.Goal(builtin("up"), limit=tuple(limit or ()))
         allowed = Losses(force, delete_emptydir_data)
         done = workflow.converge(
-            cluster, goal, emit, only=only, command="up", allowed=allowed, confirm=confirm, after=require_healthy
+            cluster, goal, emit, only=only, command="up", allowed=allowed, confirm=confirm, around=ending_healthy
         )
     show_outcome(done, timings, time.monotonic() - started, console, json_=json_)
     if not json_ and not limit:

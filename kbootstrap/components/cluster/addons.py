@@ -80,7 +80,7 @@ def core_objects(cluster: Cluster) -> tuple[str, ...]:
 def _core_objects(settings: Rbac) -> tuple[str, ...]:
     any_dns = CoreDns("", IPv4Address(0), (), 0, None)  # names do not depend on it
     text = render("addons/rbac.yaml.j2", settings) + b"\n---\n" + render("addons/coredns.yaml.j2", any_dns)
-    return tuple(map(object_path, yaml.safe_load_all(text)))
+    return tuple(map(object_path, yaml.load_all(text, Loader=yaml.CSafeLoader)))
 
 
 def _rbac_settings(cluster: Cluster) -> Rbac:

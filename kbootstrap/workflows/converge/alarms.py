@@ -4,14 +4,12 @@ from collections.abc import Collection, Mapping
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import PreflightFailed, Problem
-from kbootstrap.facts.etcd import AlarmKind, EtcdHash, MemberStatus, diverged_hosts
+from kbootstrap.facts.etcd import AlarmKind, MemberStatus, diverged_hosts
 from kbootstrap.facts.fact import Facts, read
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.etcd import STATUS, etcd_facts, members
+from kbootstrap.workflows.hosts.etcd import HASH, STATUS, etcd_facts, members
 from kbootstrap.workflows.hosts.parallel import on_all
-
-HASH = EtcdHash(STATUS.etcdctl)
 
 FULL_SHARE = 0.95
 """Share of the quota above which a disarmed NOSPACE alarm would soon return. etcd raises it below 100 %."""

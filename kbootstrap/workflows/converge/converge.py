@@ -2,8 +2,8 @@
 
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -109,8 +109,8 @@ Before = Callable[[Cluster, Mapping[str, Connection], Owner], Cluster]
 """What is done to the hosts of the goal when they are locked, and nothing has been read yet; and what the
 cluster is to be then."""
 
-After = Callable[[Cluster, Mapping[str, Connection], Survey, Sink], None]
-"""What is checked after the last change, while the hosts are still locked."""
+Around = Callable[[Cluster, Mapping[str, Connection], Survey, Sink], AbstractContextManager[None]]
+"""What surrounds the execution of the plan, while the hosts are locked."""
 
 Refused = Callable[[Mapping[str, Connection], Owner], None]
 """What is done to these hosts when the run is refused before its first change."""
@@ -124,7 +124,7 @@ def converge(
     command: str,
     only: SavedPlan | None = None,
     before: Before = lambda cluster, _connections, _owner: cluster,
-    after: After = lambda _cluster, _connections, _survey, _emit: None,
+    around: Around = lambda _cluster, _connections, _survey, _emit: nullcontext(),
     refused: Refused = lambda _connections, _owner: None,
     allowed: Losses = NO_LOSSES,
     confirm: Confirm = decline,
@@ -149,9 +149,8 @@ def converge(
             refused(concerned, owner)
             raise
         run.allowed, run.confirm = allowed, confirm
-        done = execute(cluster, connections, survey, run)
-        after(cluster, connections, replace(survey, plan=done), run.emit)
-        return done
+        with around(cluster, connections, survey, run.emit):
+            return execute(cluster, connections, survey, run)
 
 
 @contextmanager

@@ -8,7 +8,7 @@ from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.etcd import EtcdMembers, ListedMember
+from kbootstrap.facts.etcd import EtcdHash, EtcdMembers, ListedMember
 from kbootstrap.facts.fact import Fact, Facts, read
 from kbootstrap.facts.guard import Guard
 from kbootstrap.model.cluster import Cluster, Host
@@ -17,6 +17,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 
 STATUS = etcd.STATUS
+HASH = EtcdHash(STATUS.etcdctl)
 LISTED = EtcdMembers(LOCAL_BIN / "etcdctl")
 HAS_DATA = Guard(f"[ -d {etcd.DATA}/member ]")
 INSTALLED = Guard(f"[ -d {ETCD.current.parent} ]")

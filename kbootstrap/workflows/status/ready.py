@@ -1,7 +1,9 @@
 """The verdict of `status` at the end of `up` and in `verify`, with time for what is still settling."""
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 
@@ -14,6 +16,7 @@ from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.hosts.answers import LOG_IN_BY_HAND, Unread, ask_through
 from kbootstrap.workflows.planning.survey import Survey
 from kbootstrap.workflows.status.diagnosis import backup_troubles, failures, troubles
+from kbootstrap.workflows.status.runtime import without_drift
 from kbootstrap.workflows.status.status import Status, all_facts, full_condition
 from kbootstrap.workflows.status.trouble import Trouble
 
@@ -28,11 +31,33 @@ PAUSE_SECONDS = 1
 _NOT_CONNECTED = Unread("there is no connection to it", LOG_IN_BY_HAND)
 
 
-def require_healthy(cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, emit: Sink) -> None:
-    """Raises Unhealthy unless `status` would find nothing wrong with the hosts of the survey, or with the cluster.
+@contextmanager
+def ending_healthy(
+    cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, emit: Sink
+) -> Iterator[None]:
+    """Around a run: raises Unhealthy if `status` would then report a problem of its hosts, or of the cluster.
 
     Makes a backup where one is missing or the last has failed: nothing else would clear that.
     """
+    if survey.plan.changes:
+        yield
+        _require_healthy(cluster, connections, survey, emit, SETTLE_SECONDS)
+        return
+    known = {name: site.facts.merged(without_drift(cluster)) for name, site in survey.sites.items()}
+    with ThreadPoolExecutor(1) as pool:  # nothing changes, so the status can be read during the run's own checks
+        first = pool.submit(_read, cluster, connections, known)
+        yield
+    _require_healthy(cluster, connections, survey, emit, RETRY_SECONDS, first.result())
+
+
+def _require_healthy(
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    survey: Survey,
+    emit: Sink,
+    seconds: int,
+    first: Status | None = None,
+) -> None:
     is_limited = len(survey.sites) < len(cluster.hosts)
 
     def remaining(status: Status) -> list[Trouble]:
@@ -45,12 +70,10 @@ def require_healthy(cluster: Cluster, connections: Mapping[str, Connection], sur
 
     began, host = time.monotonic(), next(iter(survey.sites))
     emit(PhaseStarted(PHASE, host))
-    unchanged = {} if survey.plan.changes else {name: site.facts for name, site in survey.sites.items()}
-    seconds = SETTLE_SECONDS if survey.plan.changes else RETRY_SECONDS
-    status = _settled(cluster, connections, apart_from_backups, seconds, unchanged)
+    status = _settled(cluster, connections, apart_from_backups, seconds, first)
     if not is_limited and not apart_from_backups(status) and (due := _backups_due(cluster, status)):
         _back_up({name: connections[name] for name in due}, emit)
-        status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS, {})
+        status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS)
     found = remaining(status)
     message = "the inventory is applied, but the cluster is not healthy"
     emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if found else None))
@@ -65,7 +88,7 @@ def lasting_failures(cluster: Cluster, connections: Mapping[str, Connection]) ->
     def broken(status: Status) -> list[Trouble]:
         return [trouble for trouble in failures(status, cluster.settings) if trouble.where not in status.unreachable]
 
-    return broken(_settled(cluster, connections, broken, RETRY_SECONDS, {}))
+    return broken(_settled(cluster, connections, broken, RETRY_SECONDS))
 
 
 def _settled(
@@ -73,11 +96,11 @@ def _settled(
     connections: Mapping[str, Connection],
     find: Callable[[Status], list[Trouble]],
     seconds: int,
-    known: Mapping[str, Facts],
+    first: Status | None = None,
 ) -> Status:
     """The first status in which `find` finds nothing, or the last one before the deadline."""
     deadline = time.monotonic() + cluster.settings.timeouts.scaled(seconds)
-    status = _read(cluster, connections, known)
+    status = first or _read(cluster, connections, {})
     while find(status) and time.monotonic() < deadline:
         time.sleep(PAUSE_SECONDS)
         status = _read(cluster, connections, {})

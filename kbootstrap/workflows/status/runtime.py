@@ -16,7 +16,7 @@ from kbootstrap.components.node.data_path import data_path_facts, data_path_faul
 from kbootstrap.facts.baseline import DriftedFiles
 from kbootstrap.facts.certificates import CertificateFiles
 from kbootstrap.facts.dns import ClusterDns, DnsResponse
-from kbootstrap.facts.etcd import EtcdHash, diverged_hosts
+from kbootstrap.facts.etcd import diverged_hosts
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.health import Answer, Health
 from kbootstrap.facts.nodes import ApiView
@@ -27,10 +27,9 @@ from kbootstrap.facts.vrrp import VrrpStatus
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.unit import STARTS_AT_BOOT
 from kbootstrap.workflows.certificates.check import unusable_credentials
-from kbootstrap.workflows.hosts.etcd import STATUS
+from kbootstrap.workflows.hosts.etcd import HASH, STATUS
 
 _DRIFTED = DriftedFiles()
-_HASH = EtcdHash(STATUS.etcdctl)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +74,12 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     if host in cluster.vip_hosts:
         yield VRRP_STATES
     if host.is_etcd:
-        yield _HASH
+        yield HASH
+
+
+def without_drift(cluster: Cluster) -> Facts:
+    """The facts that follow from an empty plan of `up`, and need not be read."""
+    return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), HASH: None})
 
 
 def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> Runtime:
@@ -122,5 +126,5 @@ def _diverged(members: Sequence[Host], seen: Mapping[str, Facts]) -> tuple[str, 
     facts = {host.name: seen.get(host.name, Facts()) for host in members}
     return diverged_hosts(
         {name: of_host.get(STATUS, None) for name, of_host in facts.items()},
-        {name: of_host.get(_HASH, None) for name, of_host in facts.items()},
+        {name: of_host.get(HASH, None) for name, of_host in facts.items()},
     )

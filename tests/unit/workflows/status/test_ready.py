@@ -14,8 +14,8 @@ from tests.unit.workflows.status.test_runtime import CLUSTER, NOW, fact, seen
 BROKEN = {"w1": {fact("w1", Guard, "kube-proxy"): False}}
 
 
-def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1")):
-    """Ends a run with changes; the hosts give one reading after another, and the last one for ever."""
+def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1"), changes=1):
+    """Ends a run; the hosts give one reading after another, and the last one for ever."""
     slept = []
     monkeypatch.setattr(ready, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
     monkeypatch.setattr(ready, "datetime", SimpleNamespace(now=lambda _zone: NOW))
@@ -24,7 +24,9 @@ def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1")):
         ready, "ask_through", lambda *_: Answers(seen(readings[min(len(slept), len(readings) - 1)]), {})
     )
     sites = {name: SimpleNamespace(facts=Facts()) for name in hosts}
-    ready.require_healthy(CLUSTER, {}, SimpleNamespace(sites=sites, plan=SimpleNamespace(changes=1)), lambda _: None)
+    survey = SimpleNamespace(sites=sites, plan=SimpleNamespace(changes=changes))
+    with ready.ending_healthy(CLUSTER, {}, survey, lambda _: None):
+        pass
     return sum(slept)
 
 
@@ -34,6 +36,12 @@ def test_a_healthy_cluster_is_not_waited_for(monkeypatch):
 
 def test_what_settles_is_waited_for(monkeypatch):
     assert finish(monkeypatch, [BROKEN, BROKEN, {}]) == 60
+
+
+def test_a_run_without_changes_is_judged_too_and_a_first_bad_reading_is_repeated(monkeypatch):
+    assert finish(monkeypatch, [BROKEN, {}], changes=0) == 30
+    with pytest.raises(Unhealthy):
+        finish(monkeypatch, [BROKEN], changes=0)
 
 
 def test_what_stays_broken_fails_the_run_with_its_advice(monkeypatch):
