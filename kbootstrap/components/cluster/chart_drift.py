@@ -12,6 +12,7 @@ from typing import Any
 from kbootstrap.components.cluster.drift import Repair, expires, find_drift, reports
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.manifests import MANAGED_BY, apply_objects
+from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.api_requests import Resources
 from kbootstrap.facts.fact import Fact, Facts
@@ -45,10 +46,12 @@ class ReleaseDrift(Inquiring):
             return Change(f"check the release {key}", f"tell {quote(problem)}", fingerprint(problem), problem)
         lookup = Lookup(seen, key.namespace)
         repairs = [repair for item in objects if (repair := self._repair(lookup, item))]
-        change = self._change(repairs)
+        responses = [lookup.get(item) for item in objects]
+        live = [response.body for response in responses if response.status == HTTPStatus.OK]
+        change = self._change(repairs, live)
         if change is None or not change.losses:
             return change
-        return replace(change, otherwise=self._change([one for one in repairs if not one.loss]))
+        return replace(change, otherwise=self._change([one for one in repairs if not one.loss], live))
 
     @property
     def _stored(self) -> StoredRevisions:
@@ -73,7 +76,7 @@ class ReleaseDrift(Inquiring):
             return find_drift(lookup, wanted, response.body, MANAGER)
         if response.status != HTTPStatus.NOT_FOUND:
             return Repair(key, None, f"the drift of {key} is unknown: it cannot be read")
-        return None if expires(item) else Repair(key, wanted, f"create {key}")
+        return None if expires(item) else Repair(key, wanted, f"create {key}", is_missing=True)
 
     def _as_applied(self, item: Object, *, namespaced: bool) -> Object:
         """The object with the namespace, label and annotations that Helm adds."""
@@ -85,20 +88,21 @@ class ReleaseDrift(Inquiring):
         metadata["annotations"] = {**(metadata.get("annotations") or {}), **owner}
         return {**item, "metadata": metadata}
 
-    def _change(self, repairs: Sequence[Repair]) -> Change | None:
+    def _change(self, repairs: Sequence[Repair], live: Sequence[Object]) -> Change | None:
         if not repairs:
             return None
         diff = "\n".join(one.diff for one in repairs)
         return Change(
             title=f"repair the drift of the release {self.revision.key}",
-            script="\n".join(_script(repairs)),
+            script="\n".join(_script(repairs, live)),
             fingerprint=fingerprint("release-drift", self.revision.secret, diff),
             diff=diff,
             losses=tuple(one.loss for one in repairs if one.loss),
         )
 
 
-def _script(repairs: Sequence[Repair]) -> Iterator[str]:
+def _script(repairs: Sequence[Repair], live: Sequence[Object]) -> Iterator[str]:
+    yield from token_refreshes({one.key for one in repairs if one.is_missing}, live)
     yield from apply_objects([one.body for one in repairs if one.body], MANAGER)
     yield from reports(repairs)
 

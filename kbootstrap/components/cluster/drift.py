@@ -30,6 +30,7 @@ class Repair:
     body: Object | None = field(repr=False)
     diff: str
     loss: str | None = None
+    is_missing: bool = False
 
 
 def find_drift(lookup: Lookup, wanted: Object, live: Object, manager: str) -> Repair | None:

@@ -28,6 +28,7 @@ from kbootstrap.components.cluster.drift import expires, find_drift, immutable_f
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.manifests import ManagedObjects, apply_objects, deleted, digest_of, marked, patiently
+from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.facts.api import answers, ask, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, Single, scaled
 from kbootstrap.facts.packed import pack, unpack
@@ -124,6 +125,7 @@ class _Update:
     diff: str
     loss: str | None = None
     is_drift: bool = False
+    is_missing: bool = False
     record: Memory | None = None
     """Of a Job that is applied only if the cluster does not have this record, which is written after it."""
 
@@ -207,7 +209,7 @@ class InventoryObjects(Inquiring):
         if live is None:
             response = lookup.get(item)
             if response.status != HTTPStatus.OK:
-                return _Update(key, entry, item, f"create {key}", record=record)
+                return _Update(key, entry, item, f"create {key}", is_missing=True, record=record)
             live, diff = response.body, f"take over {key}"
         if is_own(item["apiVersion"]) and (fields := immutable_fields(lookup.dry_run(item, FIELD_MANAGER))):
             return _Update(key, entry, None, _immutable(key, fields))
@@ -261,9 +263,10 @@ class InventoryObjects(Inquiring):
         left = [one.key for one in removals]
         originals = (shown(item) for _, item in self._wanted.values())
         drifted = (one.diff for one in updates if one.is_drift)
+        refreshes = token_refreshes({one.key for one in updates if one.is_missing}, seen[self._there].values())
         return Change(
             title=_title(updates, removals, kept),
-            script="\n".join(_script(new, updates, left, old)),
+            script="\n".join((*refreshes, *_script(new, updates, left, old))),
             fingerprint=fingerprint("inventory-objects", *originals, *sorted(left), *drifted),
             diff="\n".join((*(one.diff for one in updates), *map(deletion, left), *map(_keeping, kept))),
             losses=tuple(filter(None, (*(one.loss for one in updates), *(one.loss for one in removals)))),

@@ -13,6 +13,7 @@ import yaml
 from kbootstrap.components.cluster.drift import Repair, find_drift, reports
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.lookup import Lookup
+from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.facts.api import answers, ask, collection, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, scaled
@@ -149,7 +150,10 @@ class Manifests(Inquiring):
             return None
         wanted = {ObjectKey.of(item) for item in self.objects}
         left = [key for key in _kept(seen[PathState(self.file.path)].content) if key not in wanted]
-        apply = apply_objects([*due, *(one.body for one in repairs if one.body)])
+        apply = (
+            *token_refreshes(wanted - there.keys(), there.values()),
+            *apply_objects([*due, *(one.body for one in repairs if one.body)]),
+        )
         drifted = (one.diff for one in repairs)
         return Change(
             title=f"apply {self.name}" if due or written else f"repair the drift of {self.name}",

@@ -47,11 +47,20 @@ def test_nothing_to_do() -> None:
 
 
 def test_an_object_that_is_missing_or_another_is_applied() -> None:
-    due = change({ONE: {"metadata": {}}})
+    due = change({ONE: {**live(STEP)[ONE], "metadata": {"name": "one", "namespace": "kube-system"}}})
     assert due is not None
     assert due.diff == "change ConfigMap kube-system/one\ncreate ClusterRole two"
     assert "apply --server-side" in due.script
     assert due.paths == frozenset()
+
+
+@pytest.mark.parametrize(("deleted", "restarts"), [("ServiceAccount", True), ("ConfigMap", False)])
+def test_pods_get_new_tokens_when_their_service_account_is_recreated(deleted, restarts) -> None:
+    [step] = coredns(site(TOPOLOGIES["vip"], "cp1"))
+    there = {key: item for key, item in live(step).items() if key.kind != deleted}
+    seen = Facts({ManagedObjects.of(step.objects): there, PathState(step.file.path): ABSENT})
+    before, _, _ = step.diff(seen, frozenset()).script.partition("apply --server-side")
+    assert ("--namespace=kube-system rollout restart deployment/coredns" in before) is restarts
 
 
 def test_a_new_cluster_has_nothing() -> None:
