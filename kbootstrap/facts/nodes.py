@@ -17,6 +17,9 @@ CORDONED = "kbootstrap.io/cordoned"
 
 FLANNEL_LEASE = "flannel.alpha.coreos.com/backend-data"
 
+PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
+"""Conditions that keep pods off a node that is Ready."""
+
 _NODES = "/api/v1/nodes"
 _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 _API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
@@ -39,6 +42,8 @@ class NodeState:
     """The part of the pods' range that it has."""
     has_flannel_lease: bool = False
     """Whether flanneld has announced that CIDR to the other nodes."""
+    pressures: tuple[str, ...] = ()
+    """Those of PRESSURES that it reports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +107,8 @@ class KubeNodes(Single[ApiView | None]):
 
 def _node(node: Mapping[str, Any]) -> NodeState:
     status = node["status"]
-    ready: Mapping[str, str] = next((one for one in status.get("conditions", ()) if one["type"] == "Ready"), {})
+    conditions = {one["type"]: one for one in status.get("conditions", ())}
+    ready: Mapping[str, str] = conditions.get("Ready", {})
     return NodeState(
         name=node["metadata"]["name"],
         created=_time(node["metadata"]["creationTimestamp"]) or datetime.fromtimestamp(0, UTC),
@@ -113,6 +119,7 @@ def _node(node: Mapping[str, Any]) -> NodeState:
         cordoned_by=node["metadata"].get("annotations", {}).get(CORDONED, ""),
         range=part_of(node),
         has_flannel_lease=FLANNEL_LEASE in node["metadata"].get("annotations", {}),
+        pressures=tuple(name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"),
     )
 
 

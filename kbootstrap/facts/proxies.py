@@ -6,6 +6,9 @@ from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import Single
 
+RECOVERING = "recovering"
+"""The reason of an unready apiserver that responds again; it gets connections when it has done so for long enough."""
+
 _FIELDS = 4
 
 

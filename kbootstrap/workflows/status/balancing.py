@@ -8,7 +8,7 @@ from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.host.packages import has_proxy
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.ipvs import VirtualServer, VirtualServers
-from kbootstrap.facts.proxies import ProxiedServers
+from kbootstrap.facts.proxies import RECOVERING, ProxiedServers
 from kbootstrap.model.cluster import Cluster, Host
 
 _IPVS = VirtualServers()
@@ -50,15 +50,15 @@ def balancing_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
 def passed_over(cluster: Cluster, seen: Mapping[str, Facts]) -> list[PassedOver]:
     """The apiservers that proxies give no connections, with the same state together."""
     names = {str(host.address): host.name for host in cluster.control_planes}
-    together: dict[tuple[str, str], dict[str, str]] = {}
+    together: dict[tuple[str, str, bool], dict[str, str]] = {}
     for name, facts in seen.items():
         for server in facts[_PROXIED] if has_proxy(cluster, cluster.host(name)) else ():
             if server.state != "in":
-                found = together.setdefault((names.get(server.address, server.address), server.state), {})
-                found[name] = server.reason
+                key = (names.get(server.address, server.address), server.state, server.reason == RECOVERING)
+                together.setdefault(key, {})[name] = server.reason
     return [
         PassedOver(server, state, next(iter(reasons.values())), tuple(reasons))
-        for (server, state), reasons in together.items()
+        for (server, state, _), reasons in together.items()
     ]
 
 

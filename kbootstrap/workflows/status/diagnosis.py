@@ -7,6 +7,7 @@ from datetime import timedelta
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.facts.certificates import APPLICATIONS_FOLDER
+from kbootstrap.facts.proxies import RECOVERING
 from kbootstrap.facts.releases import DEPLOYED
 from kbootstrap.model.addons import PART_OF, is_service
 from kbootstrap.model.served_certificate import SOON
@@ -26,6 +27,8 @@ from kbootstrap.workflows.status.status import Status
 from kbootstrap.workflows.status.trouble import RESTORE_FILES, Trouble
 
 _Source = Callable[[Status, Settings], Iterator[Trouble]]
+
+_REVERT = "`kbootstrap up` reverts changes to its objects; else: "
 
 
 def troubles(status: Status, settings: Settings) -> list[Trouble]:
@@ -107,19 +110,36 @@ def _nodes(status: Status, _: Settings) -> Iterator[Trouble]:
         if node.ready != "True" and node.name not in status.unreachable:
             what = f"the node is not Ready: {node.message}" if node.message else "the node is not Ready"
             look = "on the host: journalctl -u kubelet -u containerd -u flanneld -n 50"
-            yield Trouble(node.name, what, look if node.name in status.hosts else way_out(node.name))
+            yield Trouble(node.name, what, _removal(status, node.name) if node.name in status.foreign_nodes else look)
 
 
-def _left_out(status: Status, _: Settings) -> Iterator[Trouble]:
-    """Apiservers that are well and get no connections, although nobody works on them."""
+def _ready_nodes(status: Status, _: Settings) -> Iterator[Trouble]:
+    """Nodes that are Ready, but take no pods or get no maintenance."""
+    for node in status.api.nodes if status.api else ():
+        if node.ready != "True":
+            continue
+        if node.name in status.foreign_nodes:
+            yield Trouble(node.name, "is a node of the cluster, but not in the inventory", _removal(status, node.name))
+        elif node.pressures:
+            advice = f"relieve it, and the condition ends within 5 minutes; see kubectl describe node {node.name}"
+            yield Trouble(node.name, f"the node reports {', '.join(node.pressures)}", advice)
+
+
+def _removal(status: Status, node: str) -> str:
+    return f"`kubectl delete node {node}`" if node in status.hosts else way_out(node)
+
+
+def _left_out(status: Status, settings: Settings) -> Iterator[Trouble]:
+    """Apiservers that are ready and get no connections, although nobody works on them."""
     ready = {part.host for part in status.parts if part.unit == kube_apiserver.UNIT and part.health and part.health.ok}
-    for server in status.passed_over:
-        if server.state == "out" and server.server in ready and status.lock is None:
-            yield Trouble(
-                server.server,
-                f"its apiserver is ready, and gets no connections from {', '.join(server.hosts)}: {server.reason}",
-                "`kbootstrap up` puts it in again",
-            )
+    advice = {
+        "out": "`kbootstrap up` puts it in again",
+        "unready": f"open TCP port {settings.endpoint.port} between these hosts",
+    }
+    for server in status.passed_over if status.lock is None else ():
+        if server.state in advice and server.reason != RECOVERING and server.server in ready:
+            what = f"its apiserver is ready, and gets no connections from {', '.join(server.hosts)}: {server.reason}"
+            yield Trouble(server.server, what, advice[server.state])
 
 
 def _cordons(status: Status, _: Settings) -> Iterator[Trouble]:
@@ -151,12 +171,8 @@ def _dns(status: Status, _: Settings) -> Iterator[Trouble]:
     elif replicas is not None and not replicas.wanted:
         yield Trouble("CoreDNS", "it is scaled to 0", "`kbootstrap up` scales it up")
     elif replicas is not None and replicas.ready < replicas.wanted:
-        yield Trouble(
-            "CoreDNS",
-            f"{replicas.ready} of {replicas.wanted} pods are ready",
-            "`kbootstrap up` reverts changes to its objects; else: kubectl -n kube-system describe pods"
-            " -l k8s-app=kube-dns",
-        )
+        what = f"{replicas.ready} of {replicas.wanted} pods are ready"
+        yield Trouble("CoreDNS", what, f"{_REVERT}kubectl -n kube-system describe pods -l k8s-app=kube-dns")
 
 
 def _addons(status: Status, _: Settings) -> Iterator[Trouble]:
@@ -169,7 +185,7 @@ def _addons(status: Status, _: Settings) -> Iterator[Trouble]:
             yield Trouble(name, "the add-on is scaled to 0", "`kbootstrap up` scales it up")
         elif pods.ready < pods.wanted:
             what = f"{pods.ready} of {pods.wanted} pods are ready"
-            yield Trouble(name, what, f"kubectl describe pods --all-namespaces --selector={PART_OF}={name}")
+            yield Trouble(name, what, f"{_REVERT}kubectl describe pods --all-namespaces --selector={PART_OF}={name}")
 
 
 def _charts(status: Status, _: Settings) -> Iterator[Trouble]:
@@ -244,5 +260,5 @@ def _goes_on(command: str, status: Status) -> str:
     return f"`kbootstrap {f'upgrade --to {upgrade[1]}' if upgrade else command}` goes on"
 
 
-_MAINTENANCE = (drifted_files, _left_out, _cordons, _certificates, backup_troubles, _runs)
+_MAINTENANCE = (drifted_files, _ready_nodes, _left_out, _cordons, _certificates, backup_troubles, _runs)
 """What needs attention although the cluster works."""

@@ -19,6 +19,7 @@ LEAST_DISK_BYTES = 128 * 2**20
 """Two segments of etcd's log: it makes each whole before it writes in it, and ends where it cannot."""
 
 RESTORE = "restore a backup (`kbootstrap restore -h`)"
+_OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
 
 
 def etcd_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
@@ -56,11 +57,8 @@ def _quorum(status: Status) -> Iterator[Trouble]:
             f"bring the other members back, as listed below; if they are lost for good, {RESTORE}",
         )
     elif answering and not any(member.leader for member in answering):
-        yield Trouble(
-            "etcd",
-            "no member knows of a leader: nothing can be written",
-            f"are enough members' hosts up? On them: journalctl -u {etcd.UNIT} -n 50",
-        )
+        advice = "bring back the hosts that cannot be read" if len(answering) < needed else _OPEN_PEER_PORT
+        yield Trouble("etcd", "no member knows of a leader: nothing can be written", advice)
 
 
 def _alarms(status: Status, settings: Settings) -> Iterator[Trouble]:
@@ -105,8 +103,7 @@ def _members(status: Status, settings: Settings) -> Iterator[Trouble]:
                 host, "its etcd member counts on others that are gone", f"`kbootstrap node replace {host} --force`"
             )
         if not member.leader and any(other and other.leader for other in status.members.values()):
-            what = "its etcd member is cut off from the leader"
-            yield Trouble(host, what, f"open TCP port {etcd.PEER_PORT} between the etcd hosts")
+            yield Trouble(host, "its etcd member is cut off from the leader", _OPEN_PEER_PORT)
         if newest - member.raft_index > RAFT_LAG:
             behind = newest - member.raft_index
             yield Trouble(host, f"its etcd member is {behind} entries behind", "is its disk slow, or its network?")

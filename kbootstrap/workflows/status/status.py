@@ -137,6 +137,8 @@ class Status:
     the API does not say."""
     charts: Mapping[str, str] = field(default_factory=dict)
     """What Helm says of each chart of the inventory, such as "deployed"; empty where there is no release."""
+    foreign_nodes: tuple[str, ...] = ()
+    """Nodes of the API that the inventory does not have, or not as nodes."""
     runtime: Runtime | None = None
     """None where the closer look was left out."""
 
@@ -242,6 +244,7 @@ def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[
         stopped=tuple(_stopped(cluster, seen)),
         api=api,
         missing_nodes=_missing_nodes(cluster, api),
+        foreign_nodes=_foreign_nodes(cluster, api),
         backups=_backups(cluster, seen, now),
         certificates={name: first_to_expire(facts[_CERTIFICATES]) for name, facts in seen.items()},
         drills={name: mark for name, facts in seen.items() if (mark := facts[_DRILL]) is not None},
@@ -358,3 +361,8 @@ def _missing_nodes(cluster: Cluster, api: ApiView | None) -> tuple[str, ...]:
         return ()
     there = {node.name for node in api.nodes}
     return tuple(host.name for host in cluster.nodes if host.name not in there)
+
+
+def _foreign_nodes(cluster: Cluster, api: ApiView | None) -> tuple[str, ...]:
+    own = {host.name for host in cluster.nodes}
+    return tuple(node.name for node in api.nodes if node.name not in own) if api else ()

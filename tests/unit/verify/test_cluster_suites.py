@@ -334,6 +334,7 @@ def _under_pressure(api: RecordedKube) -> None:
 
 def _cordoned(api: RecordedKube) -> None:
     node(api, "w1")["spec"]["unschedulable"] = True
+    node(api, "w1")["metadata"]["annotations"]["kbootstrap.io/cordoned"] = "r1"
 
 
 def _missing_node(api: RecordedKube) -> None:

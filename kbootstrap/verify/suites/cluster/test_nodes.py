@@ -6,11 +6,10 @@ import pytest
 
 from kbootstrap.components.cluster.node_labels import labels_of, marks
 from kbootstrap.components.node.kubelet import taints
+from kbootstrap.facts.nodes import CORDONED, PRESSURES
 from kbootstrap.facts.service_ranges import BESIDE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.kube import Kube, Object
-
-PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +32,9 @@ def test_ready(nodes: dict[str, Object], node: Host) -> None:
     assert state == "ready", f"on {node.name}: journalctl -u kubelet"
     pressed = {name for name, condition in conditions.items() if name in PRESSURES and condition["status"] == "True"}
     assert pressed == set(), "the node is in trouble"
-    assert not has["spec"].get("unschedulable", False), f"it is cordoned: kubectl uncordon {node.name}"
+    assert CORDONED not in has["metadata"].get("annotations", {}), "a run has left it cordoned: kbootstrap up"
+    if has["spec"].get("unschedulable"):
+        pytest.skip(f"it is ready, and somebody has cordoned it: kubectl uncordon {node.name}")
 
 
 def test_version(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.components.endpoint.health import MOST_QUESTIONS, interval
+from kbootstrap.facts.proxies import RECOVERING
 from kbootstrap.model.cluster import Cluster, Host, Role
 from tests.golden.sites import TOPOLOGIES
 from tests.unit.components.endpoint_world import A, B, C, World, until
@@ -85,6 +86,16 @@ def test_an_apiserver_goes_and_comes_back(world: World, said: str, reason: str) 
     is_listed(world, "11 12 13 | ")
     until(lambda: world.states() == "in in in")
     until(lambda: world.reloads() == 3)
+
+
+def test_an_apiserver_that_responds_again_is_recovering_until_it_fails_or_is_in(world: World) -> None:
+    watched(world)
+    world.answers(B, "500")
+    is_listed(world, "11 13 | 12")
+    world.answers_first(B, *("200", "200", "500", "500") * 5)
+    until(lambda: world.shown()[B][:2] == ("unready", RECOVERING))
+    until(lambda: world.shown()[B][:2] == ("unready", "/readyz says 500"))
+    assert world.listed() == "11 13 | 12"
 
 
 def test_one_silence_is_none(world: World) -> None:

@@ -368,6 +368,12 @@ def test_a_ready_apiserver_that_a_failed_run_left_out() -> None:
     assert trouble.next == "`kbootstrap up` puts it in again"
 
 
+def test_a_ready_apiserver_that_proxies_cannot_reach() -> None:
+    [trouble] = wrong(status(proxied("unready", "Connection timed out")))
+    assert (trouble.where, "open TCP port 6443" in trouble.next) == ("cp1", True)
+    assert wrong(status(proxied("unready", "recovering"))) == []
+
+
 def test_an_apiserver_is_out_while_somebody_works_on_it() -> None:
     note = '548 {"who": "root@vm", "run": "r1", "command": "up", "since": "2026-11-21T03:46:37+00:00"}'
     found = proxied("out", "planned, for 731 s more; ready")
@@ -378,6 +384,13 @@ def test_a_node_that_a_failed_run_left_cordoned() -> None:
     [trouble] = wrong(status(everywhere(KubeNodes, view(node("w1", schedulable=False, cordoned_by="r1")))))
     assert (trouble.where, trouble.next) == ("w1", "`kbootstrap up` uncordons it")
     assert wrong(status(everywhere(KubeNodes, view(node("w1", schedulable=False))))) == []  # somebody else's
+
+
+def test_ready_nodes_that_verify_would_reject() -> None:
+    nodes = view(node("w1", pressures=("DiskPressure",)), node("w9"))
+    pressed, foreign = wrong(status(everywhere(KubeNodes, nodes)))
+    assert (pressed.where, pressed.what) == ("w1", "the node reports DiskPressure")
+    assert (foreign.where, "`kbootstrap node remove w9 --gone`" in foreign.next) == ("w9", True)
 
 
 def test_a_dead_part_of_the_api() -> None:
