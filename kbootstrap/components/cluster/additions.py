@@ -67,12 +67,14 @@ def _late(site: Site, entries: Mapping[str, tuple[Object, ...]]) -> frozenset[Ob
 
 
 def _of_addons(site: Site, known: Known) -> dict[str, tuple[Object, ...]]:
-    """The objects of each add-on."""
+    """The objects of each add-on. Raises InvalidInput: an object that cannot be read would be deleted."""
     found = {}
     for one in chosen(site.cluster.settings.addons):
         reading = Reading(known)
         for file, text in addon_files.manifests(site.cluster, one, site.release, site.files).items():
             reading.take(text, f"the add-on {one.name}, {file}")
+        if reading.problems:
+            raise InvalidInput(f"the add-on {one.name} cannot be rendered; nothing was done", reading.problems)
         if reading.objects:
             found[one.name] = tuple(reading.objects)
     return found

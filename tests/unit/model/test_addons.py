@@ -353,3 +353,9 @@ def test_somebody_has_to_answer_the_acme_server(desk: Desk) -> None:
     for more in (", traefik: {}}", "}\ncharts: {own: {chart: 'oci://charts.example/y', version: 1.0.0}}"):
         desk.load(f"{account}{more}\n")
         assert desk.notes == []
+
+
+def test_an_add_on_that_cannot_be_read_is_refused_and_not_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kbootstrap.components.cluster.addon_files.manifests", lambda *_: {"a.yaml": "kind: [\n"})
+    with pytest.raises(InvalidInput, match="cannot be rendered"):
+        inventory_objects(site(ADDONS, "cp1"))
