@@ -10,7 +10,7 @@ from datetime import datetime
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import Single
-from kbootstrap.pki.certificate import days_left, inspect_all
+from kbootstrap.pki.certificate import CertificateFacts, days_left, inspect_all
 
 APPLICATIONS_FOLDER = "/etc/kbootstrap/edge"
 """Certificates that are not ours to issue."""
@@ -77,6 +77,7 @@ class Expiry:
     path: PurePosixPath
     subject: str
     not_after: datetime
+    not_before: datetime
 
     def days_left(self, now: datetime) -> int:
         """Whole days; negative when it has expired."""
@@ -84,6 +85,11 @@ class Expiry:
 
 
 def first_to_expire(files: tuple[CertificateFile, ...]) -> Expiry | None:
-    """Of all certificates that can be read; None when there is none."""
-    known = (Expiry(file.path, said.subject, said.not_after) for file in files for said in inspect_all(file.pem))
-    return min(known, key=lambda expiry: (expiry.not_after, expiry.path), default=None)
+    """Of all certificates that can be read; None when there is none. A CA comes before what expires with it."""
+
+    def order(file: CertificateFile, said: CertificateFacts) -> tuple[datetime, bool, PurePosixPath]:
+        return said.not_after, not (said.subject == said.issuer and file.path.suffix == ".crt"), file.path
+
+    known = ((file, said) for file in files for said in inspect_all(file.pem))
+    first = min(known, key=lambda one: order(*one), default=None)
+    return first and Expiry(first[0].path, first[1].subject, first[1].not_after, first[1].not_before)

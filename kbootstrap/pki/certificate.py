@@ -48,9 +48,9 @@ def issued_by(pem: bytes, authority: Authority) -> bool:
     return is_signed_by(first_certificate(pem), certificates(authority.certificate))
 
 
-def is_due(said: CertificateFacts, now: datetime, renew_before: timedelta) -> bool:
-    """Whether so little of its life is left that it is time for another."""
-    return said.not_after - now < min(renew_before, (said.not_after - said.not_before) * LONGEST_RENEWAL_SHARE)
+def is_due(not_before: datetime, not_after: datetime, now: datetime, renew_before: timedelta) -> bool:
+    """Whether so little of a certificate's lifetime is left that it is time for another."""
+    return not_after - now < min(renew_before, (not_after - not_before) * LONGEST_RENEWAL_SHARE)
 
 
 def has_expired(pem: bytes, now: datetime) -> bool:
@@ -141,7 +141,7 @@ def _lifetime_defects(
         return [f"it expired on {said.not_after:%Y-%m-%d}"]
     if said.not_after >= signer.not_valid_after_utc:
         return []  # a new one would not last longer
-    if is_due(said, now, renew_before):
+    if is_due(said.not_before, said.not_after, now, renew_before):
         return [f"it has {days_left(said.not_after, now)} days left"]
     return []
 

@@ -100,7 +100,7 @@ def judge(
     def is_late(path: PurePosixPath, said: CertificateFacts) -> bool:
         if days is not None:
             return said.not_after - now < timedelta(days=days)
-        return is_due(said, now, SOON if path.is_relative_to(APPLICATIONS_FOLDER) else early)
+        return is_due(said.not_before, said.not_after, now, SOON if path.is_relative_to(APPLICATIONS_FOLDER) else early)
 
     judged = []
     for host, file in ((host, file) for host, held in files.items() for file in held):

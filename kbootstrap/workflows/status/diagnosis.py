@@ -12,6 +12,7 @@ from kbootstrap.facts.releases import DEPLOYED
 from kbootstrap.model.addons import PART_OF, is_service
 from kbootstrap.model.served_certificate import SOON
 from kbootstrap.model.settings import Settings
+from kbootstrap.pki.certificate import is_due
 from kbootstrap.workflows.certificates.check import remedy
 from kbootstrap.workflows.converge.members import way_out
 from kbootstrap.workflows.history import CUT_SHORT
@@ -202,7 +203,7 @@ def _certificates(status: Status, settings: Settings) -> Iterator[Trouble]:
         if first is None:
             continue
         ours = not first.path.is_relative_to(APPLICATIONS_FOLDER)
-        if first.not_after - status.seen_at < (early if ours else SOON):
+        if is_due(first.not_before, first.not_after, status.seen_at, early if ours else SOON):
             left = first.days_left(status.seen_at)
             what = "has expired" if left < 0 else f"expires in {left} days"
             yield Trouble(host, f"the certificate {first.path} {what}", remedy(first.path))

@@ -6,11 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
+from functools import partial
 
 from kbootstrap.errors import KbootstrapError, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.settings import Settings
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.hosts.answers import LOG_IN_BY_HAND, Unread, ask_through
@@ -25,7 +27,7 @@ PHASE = "health"
 SETTLE_SECONDS = 90
 """After changes, before the timeouts' scale: for leases, endpoints and restarted pods."""
 RETRY_SECONDS = 10
-"""Without changes: a single timeout on a busy host is not a verdict."""
+"""A single timeout on a busy host is not a verdict."""
 PAUSE_SECONDS = 1
 
 _NOT_CONNECTED = Unread("there is no connection to it", LOG_IN_BY_HAND)
@@ -41,28 +43,23 @@ def ending_healthy(
     """
     if survey.plan.changes:
         yield
-        _require_healthy(cluster, connections, survey, emit, SETTLE_SECONDS)
+        _require_healthy(cluster, connections, survey, emit)
         return
     known = {name: site.facts.merged(without_drift(cluster)) for name, site in survey.sites.items()}
     with ThreadPoolExecutor(1) as pool:  # nothing changes, so the status can be read during the run's own checks
         first = pool.submit(_read, cluster, connections, known)
         yield
-    _require_healthy(cluster, connections, survey, emit, RETRY_SECONDS, first.result())
+    _require_healthy(cluster, connections, survey, emit, first.result())
 
 
 def _require_healthy(
-    cluster: Cluster,
-    connections: Mapping[str, Connection],
-    survey: Survey,
-    emit: Sink,
-    seconds: int,
-    first: Status | None = None,
+    cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, emit: Sink, first: Status | None = None
 ) -> None:
+    """`first` is the status of a run without changes, after which nothing has to settle."""
     is_limited = len(survey.sites) < len(cluster.hosts)
 
-    def remaining(status: Status) -> list[Trouble]:
-        found = troubles(status, cluster.settings)
-        return [trouble for trouble in found if not is_limited or trouble.where in survey.sites]
+    def remaining(status: Status, find: Callable[[Status, Settings], list[Trouble]] = troubles) -> list[Trouble]:
+        return [one for one in find(status, cluster.settings) if not is_limited or one.where in survey.sites]
 
     def apart_from_backups(status: Status) -> list[Trouble]:
         of_backups = set(backup_troubles(status, cluster.settings))
@@ -70,7 +67,9 @@ def _require_healthy(
 
     began, host = time.monotonic(), next(iter(survey.sites))
     emit(PhaseStarted(PHASE, host))
-    status = _settled(cluster, connections, apart_from_backups, seconds, first)
+    # Only failures take long to settle: no wait ends a drifted file or an expiring certificate.
+    status = first or _settled(cluster, connections, partial(remaining, find=failures), SETTLE_SECONDS)
+    status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS, status)
     if not is_limited and not apart_from_backups(status) and (due := _backups_due(cluster, status)):
         _back_up({name: connections[name] for name in due}, emit)
         status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS)

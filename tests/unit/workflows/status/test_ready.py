@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from kbootstrap.errors import Unhealthy
+from kbootstrap.facts.baseline import DriftedFiles
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.guard import Guard
 from kbootstrap.workflows.hosts.answers import Answers
@@ -50,6 +51,12 @@ def test_what_stays_broken_fails_the_run_with_its_advice(monkeypatch):
     [problem] = raised.value.problems
     assert problem.message == "w1: kube-proxy's rules are missing: Services do not work here"
     assert (problem.hint, raised.value.exit_code) == ("next: `kbootstrap up` repairs it", 7)
+
+
+def test_what_no_wait_repairs_fails_the_run_soon(monkeypatch):
+    drifted = {"w1": {fact("w1", DriftedFiles): {"/etc/x": "missing"}}}
+    with pytest.raises(Unhealthy):
+        finish(monkeypatch, [drifted, drifted, {}])
 
 
 def test_a_limited_run_answers_for_its_own_hosts(monkeypatch):

@@ -316,6 +316,20 @@ def test_certificates_that_run_out(days: int, words: str) -> None:
     assert trouble.what == f"the certificate /etc/kubernetes/kubelet.conf {words}"
 
 
+def test_a_certificate_that_would_not_be_renewed_yet_is_not_reported() -> None:
+    short = CertificateFile(paths.KUBERNETES / "kubelet.conf", issue(AUTHORITY, CertificateSpec("w1"), NOW, 30)[0])
+    assert wrong(status({"w1": {CertificateFiles(): (short,)}})) == []
+
+
+def test_a_ca_is_named_rather_than_what_expires_with_it() -> None:
+    leaf = issue(AUTHORITY, CertificateSpec("w1"), NOW, 36_500)[0]
+    files = (
+        CertificateFile(paths.KUBERNETES / "admin.conf", leaf + AUTHORITY.certificate),
+        CertificateFile(paths.CA_CERTIFICATE, AUTHORITY.certificate),
+    )
+    assert status({"w1": {CertificateFiles(): files}}).certificates["w1"].path == paths.CA_CERTIFICATE
+
+
 def test_a_run_that_was_cut_short() -> None:
     [trouble] = wrong(status(everywhere(LastLines, STARTED)))
     assert "was cut short" in trouble.what
