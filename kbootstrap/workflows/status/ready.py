@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 
-from kbootstrap.errors import KbootstrapError, Problem, Unhealthy
+from kbootstrap.errors import KbootstrapError, Locked, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
@@ -71,8 +71,9 @@ def _require_healthy(
     status = first or _settled(cluster, connections, partial(remaining, find=failures), SETTLE_SECONDS)
     status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS, status)
     if not is_limited and not apart_from_backups(status) and (due := _backups_due(cluster, status)):
-        _back_up({name: connections[name] for name in due}, emit)
-        status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS)
+        is_running = [_back_up(connections[name], emit) for name in due]
+        wait = (remaining, SETTLE_SECONDS) if any(is_running) else (apart_from_backups, RETRY_SECONDS)
+        status = _settled(cluster, connections, *wait)
     found = remaining(status)
     message = "the inventory is applied, but the cluster is not healthy"
     emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if found else None))
@@ -132,9 +133,12 @@ def _backups_due(cluster: Cluster, status: Status) -> list[str]:
     )
 
 
-def _back_up(connections: Mapping[str, Connection], emit: Sink) -> None:
-    for name, connection in connections.items():
-        try:
-            emit(Note(f"made the backup {program.make(connection, emit)}", name))
-        except KbootstrapError as error:  # the host has recorded the cause, and the next status reports it
-            emit(Note(error.message, name, "warning"))
+def _back_up(connection: Connection, emit: Sink) -> bool:
+    """Makes a backup on a host. Returns whether another one is running there instead."""
+    try:
+        emit(Note(f"made the backup {program.make(connection, emit)}", connection.name))
+    except Locked:
+        return True
+    except KbootstrapError as error:  # the host has recorded the cause, and the next status reports it
+        emit(Note(error.message, connection.name, "warning"))
+    return False
