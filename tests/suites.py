@@ -93,9 +93,18 @@ SUITES = {
     ),
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
     "damage": Suite(
-        "A seeded walk over damage by hand and edits of roles; SEED=7 STEPS=30 for another", 25, "damage_walk"
+        "A seeded walk over damage by hand and edits of roles; SEED=7,8 STEPS=30 for another",
+        25,
+        "damage_walk",
+        stop_at_failure=True,
     ),
-    "repairs": Suite("Known kinds of damage: `status` names each, and its advice repairs it", 22, "repairs"),
+    "repairs": Suite(
+        "Damage to nodes and objects: `status` names each kind, and its advice repairs it",
+        22,
+        "repairs",
+        artifacts=("local-path-provisioner", "busybox", "helm"),
+    ),
+    "repairs-etcd": Suite("The same for etcd and the API's endpoint", 22, "repairs_etcd"),
     "losses": Suite(
         "Confirmation of losses, drift in the cluster, a dead host's volumes",
         10,

@@ -144,6 +144,20 @@ class Bed:
             self.note(outcome.timing)
         return outcome
 
+    def kill_after(self, command: Sequence[str], text: str) -> None:
+        """Run a command, and kill it at the first event that contains `text`."""
+        with self.start(*command, "--json") as process:
+            assert process.stdout
+            lines = []
+            try:
+                for line in process.stdout:
+                    if text in line:
+                        return
+                    lines.append(line)
+            finally:
+                process.kill()
+        raise AssertionError(f"ended before {text!r}:\n{''.join(lines[-5:])}")
+
     def plan(self) -> Changes:
         """What `plan` would change."""
         outcome = self.run("plan", "--json")
@@ -203,11 +217,11 @@ class Bed:
         due = self.plan()
         assert due == {}, due
 
-    def on_all(self, command: str, hosts: Sequence[str] | None = None) -> dict[str, str]:
+    def on_all(self, command: str, hosts: Sequence[str] | None = None, timeout: float = 60) -> dict[str, str]:
         """Standard output of a command on these hosts, or on every one, side by side."""
         names = list(self.spec.hosts if hosts is None else hosts)
         with ThreadPoolExecutor(max(1, len(names))) as pool:
-            return dict(zip(names, pool.map(lambda host: self.ssh(host, command), names), strict=True))
+            return dict(zip(names, pool.map(lambda host: self.ssh(host, command, timeout=timeout), names), strict=True))
 
     def _environment(self) -> dict[str, str]:
         """A wide terminal that is none, and a journal of this bed's own."""

@@ -22,20 +22,21 @@ MEMBER = "/var/lib/etcd/member"
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """A command that root runs on a host. After a `reboot` the daemons have read what it changed."""
+    """A command that root runs on hosts. After a `reboot` the daemons have read what it changed."""
 
-    host: str
+    hosts: str
+    """Separated by spaces."""
     command: str
     reboot: bool = False
 
     def do(self, bed: Bed) -> None:
-        bed.ssh(self.host, self.command, timeout=180)
-        if self.reboot:
-            with bed.without_power(self.host):
+        bed.on_all(self.command, self.hosts.split(), timeout=180)
+        for host in self.hosts.split() if self.reboot else ():
+            with bed.without_power(host):
                 pass
 
     def __str__(self) -> str:
-        return f"{self.host}: {self.command}{', then a power cycle' if self.reboot else ''}"
+        return f"{self.hosts}: {self.command}{', then a power cycle' if self.reboot else ''}"
 
 
 ROLL_BACK = (
@@ -116,9 +117,7 @@ def follow_advice(bed: Bed) -> list[str]:
     done: list[str] = []
     log: list[str] = []
     for _ in range(ROUNDS):
-        found, deadline = problems(bed), time.monotonic() + 90
-        while found and not _command(found) and time.monotonic() < deadline:  # its advice is to wait
-            found = problems(bed)
+        found = _lasting_problems(bed)
         if not found:
             return done
         log.append(json.dumps(found, indent=1))
@@ -138,6 +137,15 @@ def follow_advice(bed: Bed) -> list[str]:
     return done
 
 
+def _lasting_problems(bed: Bed) -> list[dict[str, str]]:
+    """Waits out problems without a command, and those of a single reading, such as a timeout on a busy machine."""
+    before, found, deadline = [], problems(bed), time.monotonic() + 90
+    while found and not (_command(found) and _command(found) == _command(before)) and time.monotonic() < deadline:
+        time.sleep(2)
+        before, found = found, problems(bed)
+    return found
+
+
 def _command(found: list[dict[str, str]]) -> tuple[str, str] | None:
     commands = ((one["where"], re.match(r"(?:on the host: )?`([^`]+)`", one["next"])) for one in found)
     return next(((where, match[1]) for where, match in commands if match), None)
@@ -148,9 +156,8 @@ def write_data(bed: Bed) -> None:
     applications.deploy(bed)
 
 
-def require_working(bed: Bed) -> None:
-    """The data of `write_data` can be read through every apiserver, the application responds, and `verify` passes."""
+def require_data(bed: Bed) -> None:
+    """The data of `write_data` can be read through every apiserver, and the application responds."""
     read = "kubectl get secret precious --output=jsonpath={.data.value} | base64 -d"
     assert set(bed.on_all(read, bed.control_planes).values()) == {"kept"}
     applications.wait_for_answers(bed)
-    bed.run("verify").expect()

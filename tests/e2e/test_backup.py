@@ -14,6 +14,7 @@ import pytest
 from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.damage import follow_advice
 from tests.e2e.object_store import SECRET_KEY, ObjectStore, bucket_target
 
 SUBNET = IPv4Network("198.18.75.0/24")
@@ -170,7 +171,7 @@ def test_the_store_is_down(bed: Bed, store: ObjectStore) -> None:
         store.start()
     assert places(bed)[before] == PLACES
     require_nothing_half_made(bed, store)
-    made(bed)
+    assert {command.partition(" --limit ")[0] for command in follow_advice(bed)} == {"kbootstrap backup run"}
     bed.run("status").expect(0, "last good")
 
 
@@ -293,6 +294,7 @@ def test_a_damaged_copy_is_found(bed: Bed, store: ObjectStore) -> None:
     bed.run("backup", "verify").expect(CHECK_FAILED, "offsite", "the digest of its file is")
     assert places(bed)[backup] == [place for place in PLACES if place != "offsite"]
     bed.run("status").expect(CHECK_FAILED, "is damaged")
+    assert follow_advice(bed) == [f"kbootstrap backup run --limit {backup.rpartition('-')[2]}"]
     newer = [made(bed), made(bed)]
     assert places(bed) == {**dict.fromkeys(newer, PLACES), **_rehearsed(bed)}
 

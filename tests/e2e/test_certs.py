@@ -58,6 +58,7 @@ def test_a_cluster_whose_certificates_have_expired_comes_back(shared: Bed) -> No
     assert "is healthy" not in shared.ssh("cp1", "etcdctl --command-timeout=5s endpoint health 2>&1", check=False)
     needy = [one for one in certificates(shared, BROKEN) if one["faults"]]
     assert {why for one in needy for why in one["faults"]} == {"it has expired"}
+    shared.run("status").expect(BROKEN, "has expired", "`kbootstrap certs renew`")
     renewed = shared.run("certs", "renew").expect()
     shared.note(renewed.timing)
     certificates(shared)

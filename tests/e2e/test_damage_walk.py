@@ -1,7 +1,7 @@
 """A seeded walk over damage by hand and edits of the inventory. After each step, `status` tells the truth, its advice
 leads back to a healthy cluster, and the data are still there.
 
-`make test-damage SEED=7 STEPS=30` takes another walk, and a longer one.
+`make test-damage SEED=7,8 STEPS=30` takes two other walks on one cluster, of 30 steps each.
 """
 
 import os
@@ -9,6 +9,7 @@ import random
 import time
 from ipaddress import IPv4Network
 
+import pytest
 import yaml
 
 from kbootstrap.lab.spec import standard
@@ -17,7 +18,8 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.test_walk import REFUSED, change, leave_out, reorder
 
-SEED, STEPS = (int(os.environ.get(name) or default) for name, default in (("SEED", "1"), ("STEPS", "15")))
+SEEDS = (os.environ.get("SEED") or "1").split(",")
+STEPS = int(os.environ.get("STEPS") or 15)
 SUBNET = IPv4Network("198.18.62.0/24")
 SPREAD_SECONDS = 8
 """For damage to take effect."""
@@ -38,11 +40,12 @@ def edit_and_revert(bed: Bed, choose: random.Random) -> str:
     what = choose.choice((change_roles, change_roles, change_roles, leave_out, reorder))(wanted, choose)
     bed.inventory.write_text(yaml.safe_dump(wanted, sort_keys=False))
     outcome = bed.run("up")
-    assert outcome.code in (0, *REFUSED), f"{what}\n{outcome.text}"
+    applied = (0, damage.UNHEALTHY) if "without" in what else (0,)  # a node that is left out is a problem
+    assert outcome.code in (*applied, *REFUSED), f"{what}\n{outcome.text}"
     if outcome.code == 0:
         assert damage.problems(bed) == [], what
     bed.inventory.write_text(before)
-    if outcome.code == 0:
+    if outcome.code in applied:
         bed.run("up").expect()
     return f"{what}: exit {outcome.code}"
 
@@ -58,20 +61,27 @@ KINDS = {
 """With the weight of each."""
 
 
-def test_status_is_true_and_its_advice_works(beds: BedFactory) -> None:
-    bed = beds(standard(name=f"{PREFIX}damage", subnet=SUBNET, workers=1))
-    bed.run("up").expect()
-    damage.write_data(bed)
-    for number in range(1, STEPS + 1):
-        choose = random.Random(f"{SEED}/{number}")
-        [kind] = choose.choices(list(KINDS), list(KINDS.values()))
-        step = kind(bed, choose)
-        bed.note(f"seed {SEED}, step {number}: {step}")
-        if isinstance(step, damage.Damage):
-            step.do(bed)
-            time.sleep(SPREAD_SECONDS)
-        followed = damage.follow_advice(bed)
-        bed.note(f"  advice followed: {followed or 'none, it is healthy'}")
-        damage.require_working(bed)
-        if bed.plan():  # drift that breaks nothing
-            bed.run("up").expect()
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    made = beds(standard(name=f"{PREFIX}damage", subnet=SUBNET, workers=1), {"timeouts": {"scale": 3}})
+    made.run("up").expect()
+    damage.write_data(made)
+    return made
+
+
+@pytest.mark.parametrize("number", range(1, STEPS + 1))
+@pytest.mark.parametrize("seed", SEEDS)
+def test_status_is_true_and_its_advice_works(bed: Bed, seed: str, number: int) -> None:
+    choose = random.Random(f"{seed}/{number}")
+    [kind] = choose.choices(list(KINDS), list(KINDS.values()))
+    step = kind(bed, choose)
+    bed.note(str(step))
+    if isinstance(step, damage.Damage):
+        step.do(bed)
+        time.sleep(SPREAD_SECONDS)
+    followed = damage.follow_advice(bed)
+    bed.note(f"advice followed: {followed or 'none, it is healthy'}")
+    damage.require_data(bed)
+    bed.run("verify").expect()
+    if bed.plan():  # drift that breaks nothing
+        bed.run("up").expect()

@@ -3,7 +3,7 @@
 import http.client
 import json
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Network
@@ -72,21 +72,6 @@ def under_probes(bed: Bed) -> Iterator[None]:
     assert {f"configmap/{name}" for name in probe.written} <= {*bed.kubectl("get configmaps --output=name").split()}
 
 
-def kill_after(bed: Bed, command: Sequence[str], text: str) -> None:
-    """Run a command, and kill it at the first event that contains `text`."""
-    with bed.start(*command, "--json") as process:
-        assert process.stdout
-        lines = []
-        try:
-            for line in process.stdout:
-                if text in line:
-                    return
-                lines.append(line)
-        finally:
-            process.kill()
-    raise AssertionError(f"ended before {text!r}:\n{''.join(lines[-5:])}")
-
-
 def require_members(bed: Bed, hosts: list[str]) -> None:
     """These hosts are the voters, there is no alarm, and the data from the beginning is there."""
     assert voters(bed, hosts[0]) == hosts
@@ -119,7 +104,7 @@ def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
 
     with under_probes(six):
         for moment in ("start etcd.service", "restart kube-apiserver", "its etcd member is removed"):
-            kill_after(six, ["up"], moment)
+            six.kill_after(["up"], moment)
         six.run("up").expect(0, "is ready")
     require_members(six, DEDICATED)
     assert set(six.on_all(f"ls {DATA}/removed-*/member", STACKED).values()) == {"snap\nwal"}
@@ -132,7 +117,7 @@ def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
     six.write({})
     remove = ["node", "remove", *DEDICATED, "--yes", "--no-verify"]
     with under_probes(six):
-        kill_after(six, remove, "its etcd member is removed")
+        six.kill_after(remove, "its etcd member is removed")
         six.note(six.run(*remove).expect(0, "etcd moves to cp1, cp2, cp3").timing)
     require_members(bed, STACKED)
     assert set(bed.on_all("systemctl is-active etcd-backup.timer").values()) == {"active"}

@@ -1,60 +1,137 @@
-"""Damage that once passed for healthy: `status` names its cause, and its advice repairs it."""
+"""Damage to nodes and to objects in the cluster: `status` names its cause, and its advice repairs it."""
 
+import json
+from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Network
 
+import pyrage
 import pytest
 
+from kbootstrap.facts.baseline import BASELINE
 from kbootstrap.lab.spec import standard
+from kbootstrap.pki.authority import Authority
+from kbootstrap.pki.certificate import inspect
+from kbootstrap.pki.issue import issue
 from tests.e2e import damage
 from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.damage import UNHEALTHY, Damage
+from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
 
 SUBNET = IPv4Network("198.18.63.0/24")
-UP, REPLACE = "kbootstrap up", "kbootstrap node replace cp3 --force"
 HOST_PORT = (
-    '[{"op":"add","path":"/spec/template/spec/containers/0/ports","value":[{"containerPort":8080,"hostPort":8089}]}]'
+    '[{"op":"add","path":"/spec/template/spec/containers/0/ports","value":[{"containerPort":8080,"hostPort":8089}]},'
+    '{"op":"add","path":"/spec/template/spec/nodeName","value":"w1"}]'
 )
+CHART = {
+    "Chart.yaml": "apiVersion: v2\nname: shop\nversion: 1.0.0\n",
+    "templates/shop.yaml": "{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}}\n",
+}
+DEAD_API = {
+    "apiVersion": "apiregistration.k8s.io/v1",
+    "kind": "APIService",
+    "metadata": {"name": "v1.gone.example.com"},
+    "spec": {
+        "group": "gone.example.com",
+        "version": "v1",
+        "groupPriorityMinimum": 100,
+        "versionPriority": 100,
+        "service": {"namespace": "default", "name": "gone"},
+    },
+}
+DNS, ADDON = "kubectl -n kube-system", "kubectl -n local-path-storage"
+KUBELET_CONFIG = "/var/lib/kubelet/config.yaml"
+RESTART_KUBE_PROXY = "systemctl restart kube-proxy.service"
+
+
+def created(item: dict) -> Damage:
+    return Damage("cp1", f"echo '{json.dumps(item)}' | kubectl create --filename=-")
+
 
 CASES = {
-    "flushed nftables": (Damage("w1", "nft flush ruleset"), ("no egress", "hostPort"), UP),
-    # kube-proxy restores its table at the next change of any Service, so this needs a cluster at rest.
-    "deleted table": (Damage("cp2", "sleep 10; nft delete table ip kube-proxy"), ("Services do not work",), UP),
-    "bounced link": (
-        Damage("cp2", "ip link set flannel.1 down && ip link set flannel.1 up"),
-        ("cp2: no route to the pods of",),
-        UP,
+    "flushed nftables": Case(Damage("w1", "nft flush ruleset"), ("no egress", "hostPort"), UP),
+    # kube-proxy restores its table at the next change of any Service, so these two need a cluster at rest.
+    "deleted table": Case(Damage("w2", "sleep 10; nft delete table ip kube-proxy"), ("Services do not work",), UP),
+    "flushed map": Case(
+        Damage("w2", "sleep 10; nft flush map ip kube-proxy service-ips"), ("w2: the DNS Service",), RESTART_KUBE_PROXY
     ),
-    "deleted bridge": (Damage("w1", "ip link delete cni0"), ("not attached to the bridge cni0", "default/web-"), UP),
-    "no forwarding": (Damage("w1", "sysctl --write net.ipv4.ip_forward=0"), ("net.ipv4.ip_forward is 0",), UP),
-    "deleted node": (Damage("cp1", "kubectl delete node w1"), ("w1: is not a node",), UP),
-    "deleted CoreDNS": (
-        Damage("cp1", "kubectl -n kube-system delete deployment/coredns service/kube-dns"),
-        ("deployments/coredns", "services/kube-dns"),
-        UP,
+    "bounced link": Case(
+        Damage("w2", "ip link set flannel.1 down && ip link set flannel.1 up"), ("w2: no route to the pods of",), UP
     ),
-    "emptied credentials": (
+    "deleted bridge": Case(Damage("w1", "ip link delete cni0"), ("not attached to the bridge", "default/web-"), UP),
+    "no forwarding": Case(Damage("w1", "sysctl --write net.ipv4.ip_forward=0"), ("net.ipv4.ip_forward is 0",), UP),
+    "blocked API": blocked("w2", "output", "tcp dport 6443", "w2: does not reach the API", "check its network"),
+    "emptied credentials": Case(
         Damage("w1", ": >/etc/kubernetes/kubelet.conf; : >/etc/kubernetes/pki/ca.crt"),
         ("/etc/kubernetes/kubelet.conf", "/etc/kubernetes/pki/ca.crt"),
         UP,
     ),
-    "deleted configuration": (Damage("w1", "rm /var/lib/kube-proxy/config.yaml"), ("config.yaml (missing)",), UP),
-    "disabled unit": (Damage("cp2", "systemctl disable kubelet"), ("would not start at boot: kubelet",), UP),
-    "hung daemon": (
+    "deleted configuration": Case(Damage("w1", "rm /var/lib/kube-proxy/config.yaml"), ("config.yaml (missing)",), UP),
+    "disabled unit": Case(Damage("w2", "systemctl disable kubelet"), ("would not start at boot: kubelet",), UP),
+    "stopped kubelet": Case(Damage("w2", "systemctl stop kubelet"), ("(dead): kubelet", "node is not Ready"), UP),
+    "hung daemon": Case(
         Damage("w1", "systemctl kill --signal=STOP --kill-who=main kube-proxy"),
         ("kube-proxy.service is not healthy",),
-        "systemctl restart kube-proxy.service",
+        RESTART_KUBE_PROXY,
     ),
-    "rolled-back member": (Damage("cp3", damage.ROLL_BACK), ("cp3: etcd keeps crashing",), REPLACE),
-    "garbled database": (Damage("cp3", damage.GARBLE_DATABASE), ("cp3: etcd keeps crashing",), REPLACE),
-    "emptied member": (Damage("cp3", damage.EMPTY_MEMBER), ("cp3: etcd keeps crashing",), REPLACE),
+    "deleted node": Case(Damage("cp1", "kubectl delete node w1"), ("w1: is not a node",), UP),
+    "node without a host": Case(
+        created({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "old"}}),
+        ("old: the node is not Ready",),
+        "kbootstrap node remove old --gone",
+    ),
+    # All lab hosts share one disk, so the threshold rises instead.
+    "disk pressure": Case(
+        Damage("w2", f"echo 'evictionHard: {{nodefs.available: 99%}}' >>{KUBELET_CONFIG} && systemctl restart kubelet"),
+        ("w2: the node reports DiskPressure",),
+        UP,
+    ),
+    "leftover cordon": Case(
+        Damage("cp1", "kubectl cordon w2 && kubectl annotate node w2 kbootstrap.io/cordoned=r1"), ("no new pods",), UP
+    ),
+    "dead APIService": Case(
+        created(DEAD_API),
+        ("no namespace can be deleted", "kubectl delete apiservice v1.gone.example.com"),
+        by_hand=Damage("cp1", "kubectl delete apiservice v1.gone.example.com"),
+    ),
+    "deleted CoreDNS": Case(
+        Damage("cp1", f"{DNS} delete deployment/coredns service/kube-dns"),
+        ("deployments/coredns", "services/kube-dns"),
+        UP,
+    ),
+    "CoreDNS scaled down": Case(Damage("cp1", f"{DNS} scale deployment coredns --replicas=0"), ("scaled to 0",), UP),
+    "CoreDNS without an image": Case(
+        Damage("cp1", f"{DNS} set image deployment/coredns coredns=registry.invalid/none"), ("of 2 pods are ready",), UP
+    ),
+    "wrong domain in the Corefile": Case(
+        Damage(
+            "cp1",
+            f"{DNS} get configmap coredns --output=json | sed s/cluster.local/other.local/g | {DNS} replace -f - &&"
+            f" {DNS} delete pods --selector=k8s-app=kube-dns --grace-period=1",
+        ),
+        ("cannot resolve",),
+        UP,
+    ),
+    "deleted add-on": Case(Damage("cp1", f"{ADDON} delete deployments --all"), ("is not in the cluster",), UP),
+    "add-on scaled down": Case(Damage("cp1", f"{ADDON} scale deployments --all --replicas=0"), ("scaled to 0",), UP),
+    "add-on without an image": Case(
+        Damage("cp1", f"{ADDON} set image deployments --all '*=registry.invalid/none' && {ADDON} delete rs --all"),
+        ("local-path: 0 of 1 pods are ready",),
+        UP,
+    ),
+    "deleted release": Case(
+        Damage("cp1", "kubectl delete secrets --selector=owner=helm"), ("shop: the chart is not installed",), UP
+    ),
 }
-"""The damage, what `status` must say, and the command that it advises."""
 
 
 @pytest.fixture(scope="module")
 def bed(beds: BedFactory) -> Bed:
-    made = beds(standard(name=f"{PREFIX}repairs", subnet=SUBNET, workers=1))
+    settings = {"addons": {"local-path": {}}, "charts": {"shop": {"chart": "chart"}}}
+    made = beds(standard(name=f"{PREFIX}repairs", subnet=SUBNET, control_planes=1, workers=2), settings)
+    (made.folder / "chart/templates").mkdir(parents=True)
+    for name, text in CHART.items():
+        (made.folder / "chart" / name).write_text(text)
     made.run("up").expect()
     damage.write_data(made)
     made.kubectl(f"patch deployment web --type=json --patch='{HOST_PORT}'")
@@ -63,30 +140,55 @@ def bed(beds: BedFactory) -> Bed:
     return made
 
 
-def require_reported(bed: Bed, *words: str) -> None:
-    def reported() -> str:
-        return "\n".join(f"{one['where']}: {one['what']}" for one in damage.problems(bed))
-
-    try:
-        wait_until(lambda: all(map(reported().__contains__, words)), seconds=45, what=f"status reports {words}")
-    except AssertionError as error:
-        raise AssertionError(f"{error}\n{reported()}") from None
-
-
-def require_repaired(bed: Bed, command: str) -> None:
-    assert damage.follow_advice(bed) == [command]
-    damage.require_working(bed)
-    bed.ssh(
-        "w1", f"curl --fail --silent --retry 20 --retry-all-errors http://{bed.spec.hosts['w1'].address}:8089/health"
-    )
-
-
 @pytest.mark.parametrize("case", CASES)
 def test_the_advice_repairs(bed: Bed, case: str) -> None:
-    done, words, command = CASES[case]
-    done.do(bed)
-    require_reported(bed, *words)
-    require_repaired(bed, command)
+    CASES[case].run(bed)
+    host_port = f"http://{bed.spec.hosts['w1'].address}:8089/health"
+    bed.ssh("w1", f"curl --fail --silent --retry 20 --retry-all-errors {host_port}")
+
+
+def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Bed) -> None:
+    pods = "-n kube-system get pods --selector=k8s-app=kube-dns --output=name"
+    before = set(bed.kubectl(pods).split())
+    Case(Damage("cp1", f"{DNS} delete serviceaccount coredns"), ("serviceaccounts/coredns",), UP).run(bed)
+    assert len(set(bed.kubectl(pods).split()) - before) == 2
+
+
+def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
+    bed.change({"hosts": {"w2": None}})
+    try:
+        bed.run("up").expect(UNHEALTHY, "w2: is a node of the cluster, but not in the inventory", "write w2 into")
+    finally:
+        bed.write({})
+    bed.run("up").expect()
+
+
+def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
+    bed.kubectl("cordon w2")
+    try:
+        bed.run("up").expect()
+        bed.run("verify", "--verbose").expect(0, "somebody has cordoned it")
+    finally:
+        bed.kubectl("uncordon w2")
+
+
+def test_a_run_that_was_killed(bed: Bed) -> None:
+    bed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
+    bed.kill_after(["up"], "ChangeMade")
+    require_reported(bed, "was cut short")
+    require_repaired(bed, UP)
+
+
+def test_certificates_that_expire_soon(bed: Bed) -> None:
+    pki = "/etc/kubernetes/pki"
+    authority = Authority(*(bed.ssh("cp1", f"cat {pki}/ca.{part}").encode() for part in ("crt", "key")))
+    spec = inspect(bed.ssh("cp1", f"cat {pki}/apiserver.crt").encode()).spec
+    old = issue(authority, spec, datetime.now(UTC) - timedelta(days=355), 365)
+    for part, pem in zip(("crt", "key"), old, strict=True):
+        bed.ssh("cp1", f"cat >{pki}/apiserver.{part}", said=pem.decode())
+    bed.ssh("cp1", f"rm {BASELINE}")  # so that the files do not count as drift
+    require_reported(bed, "apiserver.crt expires in")
+    require_repaired(bed, "kbootstrap certs renew")
 
 
 def test_a_node_that_was_deleted_and_registered_by_hand(bed: Bed) -> None:
@@ -109,12 +211,28 @@ def test_up_fails_over_a_daemon_that_crashes(bed: Bed) -> None:
 
 
 def test_up_fails_while_the_tunnel_is_blocked(bed: Bed) -> None:
-    block = "table ip block { chain out { type filter hook input priority -9; udp dport 8472 drop; }; }"
-    bed.ssh("w1", "nft --file -", said=block + "\n")
+    case = blocked("w1 w2", "input", "udp dport 8472")
+    case.damage.do(bed)
     try:
         assert "is ready" not in (outcome := bed.run("up")).text
         assert (outcome.code != 0, "8472" in outcome.text) == (True, True), outcome.text
-        require_reported(bed, "cannot reach the CoreDNS pods")
+        require_reported(bed, "cannot reach the CoreDNS pods", "open UDP port 8472")
     finally:
-        bed.ssh("w1", "nft delete table ip block")
+        case.by_hand.do(bed)
     bed.run("up").expect(0, "is ready")
+
+
+def test_backups_that_are_missing_or_overdue(bed: Bed) -> None:
+    bed.change({"backup": {"recipients": [str(pyrage.x25519.Identity.generate().to_public())], "schedule": "yearly"}})
+    bed.run("up").expect(0, "made the backup")
+    Case(Damage("cp1", "rm -r /var/lib/kbootstrap/backups/*"), ("there is none yet",), "kbootstrap backup run").run(bed)
+    bed.change({"backup": {"schedule": "*:*:0/20"}})
+    bed.run("up").expect()
+    Case(Damage("cp1", "systemctl stop etcd-backup.timer"), ("overdue",), UP).run(bed)
+    bed.change({"backup": None})
+    bed.run("up").expect()
+
+
+def test_the_cluster_is_verified_after_all_that(bed: Bed) -> None:
+    bed.run("verify").expect()
+    bed.require_converged()

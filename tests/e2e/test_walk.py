@@ -17,6 +17,7 @@ from kbootstrap.lab.spec import standard
 from tests.e2e.applications import deploy, everywhere
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.damage import UNHEALTHY
 from tests.e2e.observe import running_units
 from tests.e2e.probe import probing
 
@@ -154,6 +155,9 @@ def test_each_step_arrives_or_changes_nothing(cluster: Bed) -> None:
             began = time.monotonic()
             outcome = cluster.run("up")
         cluster.note(f"{step}: exit {outcome.code}; {probe.summary(began)}")
+        if outcome.code == UNHEALTHY and function is leave_out:  # its node is still there
+            cluster.inventory.write_text(before)
+            outcome = cluster.run("up").expect()
         assert outcome.code in (0, *REFUSED), f"{step}\n{outcome.text}"
         if outcome.code != 0:
             assert running_units(cluster) == units, f"{step}\n{outcome.text}"

@@ -1,0 +1,127 @@
+"""Damage to etcd and to the API's endpoint: `status` names its cause, and its advice repairs it."""
+
+import re
+from ipaddress import IPv4Network
+
+import pytest
+
+from kbootstrap.lab.spec import standard
+from tests.e2e import damage
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.damage import Damage
+from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
+
+SUBNET = IPv4Network("198.18.67.0/24")
+ALL, CP1, CP3 = "cp1 cp2 cp3", SUBNET[11], SUBNET[13]
+REPLACE = "kbootstrap node replace cp3 --force"
+CRASHING = ("cp3: etcd keeps crashing",)
+OPEN_PEER_PORT = "open TCP port 2380"
+
+ETCD_PKI = "/etc/kubernetes/pki/etcd"
+POST = (
+    f"curl --fail --silent --output /dev/null --cacert {ETCD_PKI}/ca.crt --cert {ETCD_PKI}/healthcheck-client.crt"
+    f" --key {ETCD_PKI}/healthcheck-client.key"
+)
+"""To etcd's JSON gateway, for what etcdctl cannot do, or not quickly."""
+OWN_ID = "$(printf %u 0x$(etcdctl endpoint status | cut -d, -f2 | tr -d ' '))"
+RAISE_CORRUPT = (
+    POST + r' --data "{{\"action\": \"ACTIVATE\", \"alarm\": \"CORRUPT\", \"memberID\": \"{}\"}}"'
+    " https://127.0.0.1:2379/v3/maintenance/alarm"
+)
+REJOIN_AS_LEARNER = (
+    f"{damage.REMOVE_MEMBER}; systemctl stop etcd && rm -r {damage.MEMBER} /var/lib/kbootstrap/etcd-member &&"
+    f" until ETCDCTL_ENDPOINTS=https://{CP1}:2379 /opt/kbootstrap/etcd/current/etcdctl --cacert {ETCD_PKI}/ca.crt"
+    f" --cert {ETCD_PKI}/peer.crt --key {ETCD_PKI}/peer.key member add cp3 --learner --peer-urls=https://{CP3}:2380;"
+    " do sleep 1; done && sed -i s/STATE=new/STATE=existing/ /etc/etcd/initial-cluster.env && systemctl start etcd"
+)
+FORCE_NEW_CLUSTER = (
+    "systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true && systemctl restart etcd &&"
+    " systemctl unset-environment ETCD_FORCE_NEW_CLUSTER"
+)
+
+CASES = {
+    "stopped keepalived": Case(
+        Damage(ALL, "systemctl stop kube-endpoint-keepalived"), ("answers nobody", "no host holds the VIP"), UP
+    ),
+    "blocked VRRP": blocked(ALL, "input", "ip protocol 112", "more than one host holds the VIP", "IP protocol 112"),
+    "blocked apiserver": blocked(
+        "cp1", "output", f"ip daddr {CP3} tcp dport 6443", "gets no connections from cp1", "open TCP port 6443"
+    ),
+    "proxy without apiservers": blocked(
+        "cp3", "output", f"ip daddr {SUBNET} tcp dport 6443", "cp3: keepalived is in FAULT", "recovers by itself"
+    ),
+    "apiserver left out": Case(
+        Damage("cp1", f"/opt/kbootstrap/libexec/kube-endpoint out {CP3} 900"), ("gets no connections from cp1",), UP
+    ),
+    "emptied admin.conf": Case(Damage(ALL, ": >/etc/kubernetes/admin.conf"), ("gave no list of the nodes",), UP),
+    "no quorum": Case(Damage("cp2 cp3", "systemctl stop etcd"), ("2 are a quorum", "it needs etcd"), UP),
+    "no leader": blocked(ALL, "input", "tcp dport 2380", "no member knows of a leader", OPEN_PEER_PORT),
+    "hung member": Case(
+        Damage("cp3", "systemctl kill --signal=STOP --kill-who=main etcd"),
+        ("cp3: its etcd member does not answer",),
+        "systemctl restart etcd.service",
+    ),
+    "obsolete CORRUPT alarm": Case(Damage("cp1", RAISE_CORRUPT.format(1)), ("all members now agree",), UP),
+    "CORRUPT alarm without a quorum": Case(
+        Damage("cp2 cp3", f"{RAISE_CORRUPT.format(1)}; sleep 2; systemctl stop etcd"),
+        ("no quorum of members is known to have the same data", "bring back the members"),
+        UP,
+        by_hand=Damage("cp2 cp3", "systemctl start etcd"),
+    ),
+    "CORRUPT alarm": Case(Damage("cp3", RAISE_CORRUPT.format(OWN_ID)), ("cp3: alarm:CORRUPT",), REPLACE),
+    "learner": Case(Damage("cp3", REJOIN_AS_LEARNER), ("has no vote yet",), UP),
+    "removed member": Case(Damage("cp3", damage.REMOVE_MEMBER), ("cp3: ",), REPLACE),
+    "forced new cluster": Case(Damage("cp3", FORCE_NEW_CLUSTER), ("cp3: its etcd member",), REPLACE),
+    "rolled-back member": Case(Damage("cp3", damage.ROLL_BACK), CRASHING, REPLACE),
+    "garbled database": Case(Damage("cp3", damage.GARBLE_DATABASE), CRASHING, REPLACE),
+    "emptied member": Case(Damage("cp3", damage.EMPTY_MEMBER), CRASHING, REPLACE),
+}
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    spec = standard(name=f"{PREFIX}members", subnet=SUBNET, workers=1)
+    made = beds(spec, {"etcd": {"quota_bytes": 64 * 2**20}})
+    made.run("up").expect()
+    damage.write_data(made)
+    return made
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_advice_repairs(bed: Bed, case: str) -> None:
+    CASES[case].run(bed)
+
+
+def test_a_member_that_is_cut_off_falls_behind(bed: Bed) -> None:
+    case = blocked("cp3", "input", "tcp dport 2380")
+    case.damage.do(bed)
+    try:
+        require_reported(bed, "cp3: its etcd member is cut off", OPEN_PEER_PORT)
+        bed.ssh("cp1", POST + """ --data '{"key": "eA=="}' 'https://127.0.0.1:2379/v3/kv/put?[1-1100]'""")
+        require_reported(bed, "entries behind")
+    finally:
+        case.by_hand.do(bed)
+    require_reported(bed)
+
+
+def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
+    put = "head -c 1000000 /dev/urandom | etcdctl --command-timeout=60s put /filler/$n"
+    size = "$(etcdctl endpoint status --write-out=fields | sed -n 's/^\"DBSize\" : //p')"
+    bed.ssh("cp1", f"for n in $(seq 60); do [ {size} -gt 56000000 ] || {put}; done", timeout=300)
+    require_reported(bed, "its etcd database has", "quota_bytes")
+    revision = "$(etcdctl del /filler/ --prefix --write-out=fields | sed -n 's/^\"Revision\" : //p')"
+    bed.ssh("cp1", f"etcdctl --command-timeout=60s compaction --physical {revision}")
+    require_reported(bed, "etcdctl defrag")
+    require_repaired(bed, *["etcdctl defrag"] * 3)
+
+    bed.ssh("cp1", f"for n in $(seq 100); do {put} || break; done", timeout=300)
+    [quota, *_] = re.findall(r"quota_bytes: (\d+)", require_reported(bed, "alarm:NOSPACE"))
+    bed.change({"etcd": {"quota_bytes": int(quota)}})
+    require_reported(bed, "disarms the alarm")
+    require_repaired(bed, UP)
+
+
+def test_the_cluster_is_verified_after_all_that(bed: Bed) -> None:
+    bed.run("verify").expect()
+    bed.require_converged()
