@@ -118,7 +118,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "kubeconfigs get another context; backups go on under the new name": "cluster.name",
             "a new host joins; `kbootstrap node remove` takes one out": "hosts",
             "`kbootstrap node replace` gives a host another address": "hosts.address",
-            "the host gets what the new role needs": "hosts.roles groups.roles",
+            "the host gets what the new role needs; nodes leave by `node remove`": "hosts.roles groups.roles",
             "see its keys": "cluster cluster.endpoint containerd network",
             "the old one goes into `former_vips`": "cluster.endpoint.vip",
             "the API stops to answer there": "cluster.endpoint.former_vips",

@@ -157,7 +157,7 @@ def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Be
 def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.change({"hosts": {"w2": None}})
     try:
-        bed.run("up").expect(UNHEALTHY, "w2: is a node of the cluster, but not in the inventory", "write w2 into")
+        bed.run("up").expect(UNHEALTHY, "w2: is a node of the cluster, but not of the inventory", "write w2 into")
     finally:
         bed.write({})
     bed.run("up").expect()

@@ -25,3 +25,11 @@ def way_out(names: str) -> str:
 def way_back(names: str) -> str:
     """The same for hosts that run: they are reset, too."""
     return f"write {names} into the inventory again, then `kbootstrap node remove {names}`"
+
+
+def way_out_of_role(name: str) -> str:
+    """How a host stops being a node, and stays in the inventory."""
+    return (
+        f"give {name} its former roles again; to change them, drain and reset it with `kbootstrap node remove {name}`"
+        " first"
+    )

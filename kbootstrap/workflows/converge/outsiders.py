@@ -11,7 +11,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.nodes import KubeNodes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.membership import Member, quorum
-from kbootstrap.workflows.converge.members import way_back, way_out
+from kbootstrap.workflows.converge.members import way_back, way_out, way_out_of_role
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, STATUS, member_list, members
 
 NODES = KubeNodes()
@@ -21,7 +21,8 @@ NODES = KubeNodes()
 def require_own_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
     """Names all members and nodes that no host of the inventory has, and how they are taken out.
 
-    Raises PreflightFailed where etcd has no quorum without them, or looks for a member at another address.
+    Raises PreflightFailed where etcd has no quorum without them or looks for a member at another address, and
+    where a node has lost its role.
     """
     _require_addresses(cluster, seen, emit)
     voters, outside = _members(cluster, seen)
@@ -33,9 +34,14 @@ def require_own_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink)
             f" {len(inside)}: it lacks {names}; nothing was changed",
             hint=way_back(names),
         )
-    for name, what in _described(cluster, outside, seen).items():
-        way = f"`kubectl delete node {name}`" if _is_host(cluster, name) else way_out(name)
-        emit(Note(f"{name} is {what} of the cluster, and not in the inventory: {way}", level="warning"))
+    outsiders = _described(cluster, outside, seen)
+    if former := [host.name for host in cluster.hosts if host.name in outsiders]:
+        raise PreflightFailed(
+            "hosts would keep running pods without a role that makes them nodes; nothing was changed",
+            [Problem(f"{name} is a node of the cluster", hint=way_out_of_role(name)) for name in former],
+        )
+    for name, what in outsiders.items():
+        emit(Note(f"{name} is {what} of the cluster, and not in the inventory: {way_out(name)}", level="warning"))
 
 
 def require_quorum_meanwhile(cluster: Cluster, seen: Mapping[str, Facts], plan: Plan) -> None:
@@ -97,10 +103,6 @@ def _members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[list[Member],
     hosts = {host.name for host in cluster.hosts}
     there = members(cluster, seen)
     return [member for member in there if not member.learner], [member for member in there if member.host not in hosts]
-
-
-def _is_host(cluster: Cluster, name: str) -> bool:
-    return any(host.name == name for host in cluster.hosts)
 
 
 def _described(cluster: Cluster, outside: Collection[Member], seen: Mapping[str, Facts]) -> dict[str, str]:

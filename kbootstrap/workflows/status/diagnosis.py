@@ -14,7 +14,7 @@ from kbootstrap.model.served_certificate import SOON
 from kbootstrap.model.settings import Settings
 from kbootstrap.pki.certificate import is_due
 from kbootstrap.workflows.certificates.check import remedy
-from kbootstrap.workflows.converge.members import way_out
+from kbootstrap.workflows.converge.members import way_out, way_out_of_role
 from kbootstrap.workflows.history import CUT_SHORT
 from kbootstrap.workflows.status.etcd_diagnosis import etcd_troubles
 from kbootstrap.workflows.status.host_diagnosis import (
@@ -120,14 +120,14 @@ def _ready_nodes(status: Status, _: Settings) -> Iterator[Trouble]:
         if node.ready != "True":
             continue
         if node.name in status.foreign_nodes:
-            yield Trouble(node.name, "is a node of the cluster, but not in the inventory", _removal(status, node.name))
+            yield Trouble(node.name, "is a node of the cluster, but not of the inventory", _removal(status, node.name))
         elif node.pressures:
             advice = f"relieve it, and the condition ends within 5 minutes; see kubectl describe node {node.name}"
             yield Trouble(node.name, f"the node reports {', '.join(node.pressures)}", advice)
 
 
 def _removal(status: Status, node: str) -> str:
-    return f"`kubectl delete node {node}`" if node in status.hosts else way_out(node)
+    return way_out_of_role(node) if node in status.hosts else way_out(node)
 
 
 def _left_out(status: Status, settings: Settings) -> Iterator[Trouble]:

@@ -1,6 +1,7 @@
 """Members and nodes whose hosts have left the inventory, or have another address there."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 
 import pytest
@@ -11,7 +12,7 @@ from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.nodes import ApiView, KubeNodes, NodeState
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.outsiders import require_own_members, require_quorum_meanwhile
 from kbootstrap.workflows.converge.playbooks import builtin
@@ -43,6 +44,15 @@ def test_a_worker_that_was_taken_out_or_renamed_leaves_its_node() -> None:
     [note] = told(THREE, seen(THREE, world(), ["cp1", "cp2", "cp3", "w2"]))
     assert note.startswith("w2 is a node of the cluster, and not in the inventory")
     assert "`kbootstrap node remove w2 --gone`" in note
+
+
+def test_a_node_does_not_lose_its_role_by_an_edit() -> None:
+    worker = replace(THREE.host("w1"), roles=frozenset({Role.LOAD_BALANCER}))
+    edited = replace(THREE, hosts=(*THREE.control_planes, worker))
+    with pytest.raises(PreflightFailed) as raised:
+        told(edited, seen(THREE, world(), ["cp1", "cp2", "cp3", "w1"]))
+    [problem] = raised.value.problems
+    assert "`kbootstrap node remove w1`" in problem.hint
 
 
 def test_members_that_were_taken_out_and_that_etcd_can_do_without_are_named() -> None:
