@@ -126,8 +126,8 @@ def follow_advice(bed: Bed) -> list[str]:
         host, command = advised
         done.append(command)
         if command.startswith("kbootstrap "):
-            asks = ("--yes",) if command.startswith("kbootstrap node") else ()
-            outcome = bed.run(*shlex.split(command)[1:], *asks)
+            unattended = ("--yes", "--no-verify") if command.startswith("kbootstrap node") else ()
+            outcome = bed.run(*shlex.split(command)[1:], *unattended)
             log.append(f"$ {command}: exit {outcome.code}\n{outcome.text[-3000:]}")
             assert outcome.code in (0, UNHEALTHY), "the advised command is refused, or fails:\n" + "\n".join(log)
         else:

@@ -71,7 +71,7 @@ CASES = {
     ),
     "CORRUPT alarm": Case(Damage("cp3", RAISE_CORRUPT.format(OWN_ID)), ("cp3: alarm:CORRUPT",), REPLACE),
     "learner": Case(Damage("cp3", REJOIN_AS_LEARNER), ("has no vote yet",), UP),
-    "removed member": Case(Damage("cp3", damage.REMOVE_MEMBER), ("cp3: ",), REPLACE),
+    "removed member": Case(Damage("cp3", damage.REMOVE_MEMBER), ("its member was removed",), REPLACE),
     "forced new cluster": Case(Damage("cp3", FORCE_NEW_CLUSTER), ("cp3: its etcd member",), REPLACE),
     "rolled-back member": Case(Damage("cp3", damage.ROLL_BACK), CRASHING, REPLACE),
     "garbled database": Case(Damage("cp3", damage.GARBLE_DATABASE), CRASHING, REPLACE),

@@ -46,14 +46,17 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Trouble]]:
             what = (
                 f"{unit.removesuffix('.service')} keeps crashing ({len(restarts.ages)} times in {WINDOW_MINUTES} min)"
             )
-            what += f": {restarts.error}" if restarts.error else ""
+            is_removed = unit == etcd.UNIT and host in status.non_members
+            cause = "its member was removed from etcd" if is_removed else restarts.error
+            what += f": {cause}" if cause else ""
             yield (host, unit), Trouble(host, what, _crash_advice(status, host, unit, restarts.error))
 
 
 def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
     if status.has_damaged_files(host):
         return RESTORE_FILES
-    if unit == etcd.UNIT and _DAMAGED_DATA.search(error) and not _NOT_THE_DATA.search(error):
+    is_damaged = _DAMAGED_DATA.search(error) and not _NOT_THE_DATA.search(error)
+    if unit == etcd.UNIT and (is_damaged or host in status.non_members):
         return replacement(status, host)
     if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host):
         return "it needs etcd: repair that first"

@@ -137,6 +137,8 @@ class Status:
     the API does not say."""
     charts: Mapping[str, str] = field(default_factory=dict)
     """What Helm says of each chart of the inventory, such as "deployed"; empty where there is no release."""
+    non_members: tuple[str, ...] = ()
+    """etcd hosts that the leader does not list as members."""
     foreign_nodes: tuple[str, ...] = ()
     """Nodes of the API that the inventory does not have, or not as nodes."""
     runtime: Runtime | None = None
@@ -244,6 +246,7 @@ def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[
         stopped=tuple(_stopped(cluster, seen)),
         api=api,
         missing_nodes=_missing_nodes(cluster, api),
+        non_members=_non_members(cluster, seen),
         foreign_nodes=_foreign_nodes(cluster, api),
         backups=_backups(cluster, seen, now),
         certificates={name: first_to_expire(facts[_CERTIFICATES]) for name, facts in seen.items()},
@@ -292,6 +295,13 @@ def _charts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, str]:
 def _astray(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[str, ...]:
     lists = {host.name: seen[host.name][_ETCD_LIST] for host in cluster.etcd_members if host.name in seen}
     return astray({name: [member.id for member in listed] for name, listed in lists.items()})
+
+
+def _non_members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[str, ...]:
+    read = (seen[host.name] for host in cluster.etcd_members if host.name in seen)
+    leaders = (facts for facts in read if (member := facts[etcd.STATUS]) and member.leader == member.member)
+    urls = {url for facts in leaders for member in facts[_ETCD_LIST] for url in member.peer_urls}
+    return tuple(host.name for host in cluster.etcd_members if urls and etcd.peer_url(host) not in urls)
 
 
 def _backups(cluster: Cluster, seen: Mapping[str, Facts], now: datetime) -> Overview | None:

@@ -5,13 +5,14 @@ from ipaddress import IPv4Network
 
 import pytest
 
+from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
 from kbootstrap.facts.baseline import DriftedFiles
 from kbootstrap.facts.certificates import CertificateFile, CertificateFiles
 from kbootstrap.facts.dns import ClusterDns, DnsResponse
-from kbootstrap.facts.etcd import EtcdHash, EtcdStatus, KeySpaceHash
+from kbootstrap.facts.etcd import EtcdHash, EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.guard import Guard
 from kbootstrap.facts.health import Answer, Health
@@ -161,6 +162,19 @@ def crashing(name, unit, error, state=CRASHED):
 def test_a_member_is_replaced_only_for_damaged_data(error, advice):
     [(where, what, next_step)] = reported(cp3=crashing("cp3", "etcd.service", error))
     assert (where, error in what, next_step.startswith(advice)) == ("cp3", True, True), next_step
+
+
+def test_a_member_that_was_removed_is_replaced_whatever_its_last_words():
+    listed = tuple(ListedMember(n, f"cp{n}", (etcd.peer_url(CLUSTER.host(f"cp{n}")),), (), False) for n in (1, 2))
+    others = {name: {fact(name, EtcdMembers): listed} for name in ("cp1", "cp2")}
+    removed = {
+        fact("cp3", EtcdStatus): None,
+        fact("cp3", EtcdMembers): (),
+        UnitState("etcd.service"): CRASHED,
+        fact("cp3", RecentRestarts): {"etcd.service": Restarts(LOOP, "listener failed")},
+    }
+    [(_, what, advice)] = reported(**others, cp3=removed)
+    assert ("its member was removed" in what, advice) == (True, "`kbootstrap node replace cp3 --force`")
 
 
 def test_no_member_is_replaced_without_a_quorum_of_others():
