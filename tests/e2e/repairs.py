@@ -56,8 +56,9 @@ def require_reported(bed: Bed, *words: str) -> str:
     return reports[-1]
 
 
-def require_repaired(bed: Bed, *commands: str) -> None:
-    """The advice is these commands, and leads back to a healthy cluster with its data."""
+def require_repaired(bed: Bed, command: str) -> None:
+    """The advice is this command, and leads back to a healthy cluster with its data."""
     followed = damage.follow_advice(bed)
-    assert followed == [*commands], followed
+    # An apiserver that has long been without its etcd member reconnects late, and a restart is advised meanwhile.
+    assert [one for one in followed if one != "systemctl restart kube-apiserver.service"] == [command], followed
     damage.require_data(bed)

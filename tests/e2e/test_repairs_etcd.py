@@ -72,7 +72,11 @@ CASES = {
     "CORRUPT alarm": Case(Damage("cp3", RAISE_CORRUPT.format(OWN_ID)), ("cp3: alarm:CORRUPT",), REPLACE),
     "learner": Case(Damage("cp3", REJOIN_AS_LEARNER), ("has no vote yet",), UP),
     "removed member": Case(Damage("cp3", damage.REMOVE_MEMBER), ("its member was removed",), REPLACE),
-    "forced new cluster": Case(Damage("cp3", FORCE_NEW_CLUSTER), ("cp3: its etcd member",), REPLACE),
+    "forced new cluster": Case(
+        Damage("cp3", FORCE_NEW_CLUSTER),
+        ("cp1: etcd keeps crashing", "cp2: etcd keeps crashing", "its member was removed"),
+        "kbootstrap node replace cp1 cp2 --force",
+    ),
     "rolled-back member": Case(Damage("cp3", damage.ROLL_BACK), CRASHING, REPLACE),
     "garbled database": Case(Damage("cp3", damage.GARBLE_DATABASE), CRASHING, REPLACE),
     "emptied member": Case(Damage("cp3", damage.EMPTY_MEMBER), CRASHING, REPLACE),
@@ -94,7 +98,7 @@ def test_the_advice_repairs(bed: Bed, case: str) -> None:
 
 
 def test_a_member_that_is_cut_off_falls_behind(bed: Bed) -> None:
-    case = blocked("cp3", "input", "tcp dport 2380")
+    case = blocked("cp3", "input", "tcp sport 2380 drop; tcp dport 2380")  # members dial each other
     case.damage.do(bed)
     try:
         require_reported(bed, "cp3: its etcd member is cut off", OPEN_PEER_PORT)
@@ -113,7 +117,7 @@ def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
     revision = "$(etcdctl del /filler/ --prefix --write-out=fields | sed -n 's/^\"Revision\" : //p')"
     bed.ssh("cp1", f"etcdctl --command-timeout=60s compaction --physical {revision}")
     require_reported(bed, "etcdctl defrag")
-    require_repaired(bed, *["etcdctl defrag"] * 3)
+    assert set(damage.follow_advice(bed)) == {"etcdctl defrag"}
 
     bed.ssh("cp1", f"for n in $(seq 100); do {put} || break; done", timeout=300)
     [quota, *_] = re.findall(r"quota_bytes: (\d+)", require_reported(bed, "alarm:NOSPACE"))

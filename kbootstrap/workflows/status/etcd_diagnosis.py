@@ -36,7 +36,9 @@ def etcd_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
 
 
 def replacement(status: Status, host: str) -> str:
-    """The next step for a member whose data are damaged."""
+    """The next step for a member whose data are damaged, or that was removed."""
+    if host in status.non_members:  # all at once: `node replace` refuses while other hosts are broken
+        return f"`kbootstrap node replace {' '.join(status.non_members)} --force`"
     others = sum(member is not None for name, member in status.members.items() if name != host)
     if others >= quorum(len(status.members)):
         return f"`kbootstrap node replace {host} --force`"
@@ -48,12 +50,13 @@ def replacement(status: Status, host: str) -> str:
 def _quorum(status: Status) -> Iterator[Trouble]:
     """Members on hosts that cannot be read may be healthy; one that knows of a leader proves that there is a quorum."""
     answering = [member for member in status.members.values() if member is not None]
-    unknown = sum(host in status.unreachable for host in status.members)
-    needed = quorum(len(status.members))
+    members = status.members.keys() - status.non_members
+    unknown = sum(host in status.unreachable for host in members)
+    needed = quorum(len(members))
     if len(answering) + unknown < needed:
         yield Trouble(
             "etcd",
-            f"{len(answering)} of {len(status.members)} members answer, {needed} are a quorum: nothing can be written",
+            f"{len(answering)} of {len(members)} members answer, {needed} are a quorum: nothing can be written",
             f"bring the other members back, as listed below; if they are lost for good, {RESTORE}",
         )
     elif answering and not any(member.leader for member in answering):

@@ -177,6 +177,22 @@ def test_a_member_that_was_removed_is_replaced_whatever_its_last_words():
     assert ("its member was removed" in what, advice) == (True, "`kbootstrap node replace cp3 --force`")
 
 
+def test_a_member_that_was_forced_into_a_new_cluster_is_its_quorum():
+    alone = (ListedMember(1, "cp1", (etcd.peer_url(CLUSTER.host("cp1")),), (), False),)
+    leader = replace(member("cp1"), member=1, leader=1)
+    removed = {
+        name: {
+            fact(name, EtcdStatus): None,
+            fact(name, EtcdMembers): (),
+            UnitState("etcd.service"): CRASHED,
+            fact(name, RecentRestarts): {"etcd.service": Restarts(LOOP)},
+        }
+        for name in ("cp2", "cp3")
+    }
+    found = reported(cp1={fact("cp1", EtcdMembers): alone, fact("cp1", EtcdStatus): leader}, **removed)
+    assert {advice for _, _, advice in found} == {"`kbootstrap node replace cp2 cp3 --force`"}
+
+
 def test_no_member_is_replaced_without_a_quorum_of_others():
     found = reported(**{name: crashing(name, "etcd.service", "panic: x") for name in ("cp2", "cp3")})
     assert not any("node replace" in advice for _, _, advice in found)
