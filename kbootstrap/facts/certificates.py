@@ -84,12 +84,11 @@ class Expiry:
         return days_left(self.not_after, now)
 
 
-def first_to_expire(files: tuple[CertificateFile, ...]) -> Expiry | None:
-    """Of all certificates that can be read; None when there is none. A CA comes before what expires with it."""
+def by_expiry(files: tuple[CertificateFile, ...]) -> list[Expiry]:
+    """All certificates that can be read, the first to expire first. A CA comes before what expires with it."""
 
     def order(file: CertificateFile, said: CertificateFacts) -> tuple[datetime, bool, PurePosixPath]:
         return said.not_after, not (said.subject == said.issuer and file.path.suffix == ".crt"), file.path
 
-    known = ((file, said) for file in files for said in inspect_all(file.pem))
-    first = min(known, key=lambda one: order(*one), default=None)
-    return first and Expiry(first[0].path, first[1].subject, first[1].not_after, first[1].not_before)
+    known = sorted(((file, said) for file in files for said in inspect_all(file.pem)), key=lambda one: order(*one))
+    return [Expiry(file.path, said.subject, said.not_after, said.not_before) for file, said in known]

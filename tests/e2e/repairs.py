@@ -58,7 +58,5 @@ def require_reported(bed: Bed, *words: str) -> str:
 
 def require_repaired(bed: Bed, command: str) -> None:
     """The advice is this command, and leads back to a healthy cluster with its data."""
-    followed = damage.follow_advice(bed)
-    # An apiserver that has long been without its etcd member reconnects late, and a restart is advised meanwhile.
-    assert [one for one in followed if one != "systemctl restart kube-apiserver.service"] == [command], followed
+    assert damage.follow_advice(bed) == [command]
     damage.require_data(bed)

@@ -91,18 +91,18 @@ class ReleaseDrift(Inquiring):
     def _change(self, repairs: Sequence[Repair], live: Sequence[Object]) -> Change | None:
         if not repairs:
             return None
-        diff = "\n".join(one.diff for one in repairs)
+        restarts = token_refreshes({one.key for one in repairs if one.is_missing}, live)
+        diff = "\n".join((*(one.diff for one in repairs), *(one.diff for one in restarts)))
         return Change(
             title=f"repair the drift of the release {self.revision.key}",
-            script="\n".join(_script(repairs, live)),
+            script="\n".join((*(one.script for one in restarts), *_script(repairs))),
             fingerprint=fingerprint("release-drift", self.revision.secret, diff),
             diff=diff,
             losses=tuple(one.loss for one in repairs if one.loss),
         )
 
 
-def _script(repairs: Sequence[Repair], live: Sequence[Object]) -> Iterator[str]:
-    yield from token_refreshes({one.key for one in repairs if one.is_missing}, live)
+def _script(repairs: Sequence[Repair]) -> Iterator[str]:
     yield from apply_objects([one.body for one in repairs if one.body], MANAGER)
     yield from reports(repairs)
 

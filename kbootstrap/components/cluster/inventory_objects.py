@@ -209,7 +209,8 @@ class InventoryObjects(Inquiring):
         if live is None:
             response = lookup.get(item)
             if response.status != HTTPStatus.OK:
-                return _Update(key, entry, item, f"create {key}", is_missing=True, record=record)
+                is_missing = response.status == HTTPStatus.NOT_FOUND
+                return _Update(key, entry, item, f"create {key}", is_missing=is_missing, record=record)
             live, diff = response.body, f"take over {key}"
         if is_own(item["apiVersion"]) and (fields := immutable_fields(lookup.dry_run(item, FIELD_MANAGER))):
             return _Update(key, entry, None, _immutable(key, fields))
@@ -263,12 +264,13 @@ class InventoryObjects(Inquiring):
         left = [one.key for one in removals]
         originals = (shown(item) for _, item in self._wanted.values())
         drifted = (one.diff for one in updates if one.is_drift)
-        refreshes = token_refreshes({one.key for one in updates if one.is_missing}, seen[self._there].values())
+        restarts = token_refreshes({one.key for one in updates if one.is_missing}, seen[self._there].values())
+        diffs = (*(one.diff for one in updates), *(one.diff for one in restarts))
         return Change(
             title=_title(updates, removals, kept),
-            script="\n".join((*refreshes, *_script(new, updates, left, old))),
+            script="\n".join((*(one.script for one in restarts), *_script(new, updates, left, old))),
             fingerprint=fingerprint("inventory-objects", *originals, *sorted(left), *drifted),
-            diff="\n".join((*(one.diff for one in updates), *map(deletion, left), *map(_keeping, kept))),
+            diff="\n".join((*diffs, *map(deletion, left), *map(_keeping, kept))),
             losses=tuple(filter(None, (*(one.loss for one in updates), *(one.loss for one in removals)))),
         )
 

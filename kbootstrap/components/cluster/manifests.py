@@ -150,8 +150,9 @@ class Manifests(Inquiring):
             return None
         wanted = {ObjectKey.of(item) for item in self.objects}
         left = [key for key in _kept(seen[PathState(self.file.path)].content) if key not in wanted]
+        restarts = token_refreshes(wanted - there.keys(), there.values())
         apply = (
-            *token_refreshes(wanted - there.keys(), there.values()),
+            *(one.script for one in restarts),
             *apply_objects([*due, *(one.body for one in repairs if one.body)]),
         )
         drifted = (one.diff for one in repairs)
@@ -164,6 +165,7 @@ class Manifests(Inquiring):
                 [
                     *(f"{'change' if ObjectKey.of(item) in there else 'create'} {ObjectKey.of(item)}" for item in due),
                     *(one.diff for one in repairs),
+                    *(one.diff for one in restarts),
                     *(f"delete {key}" for key in left),
                     *([written.diff] if written else []),
                 ]

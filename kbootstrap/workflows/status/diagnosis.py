@@ -6,13 +6,10 @@ from datetime import timedelta
 
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.facts.certificates import APPLICATIONS_FOLDER
 from kbootstrap.facts.proxies import RECOVERING
 from kbootstrap.facts.releases import DEPLOYED
 from kbootstrap.model.addons import PART_OF, is_service
-from kbootstrap.model.served_certificate import SOON
 from kbootstrap.model.settings import Settings
-from kbootstrap.pki.certificate import is_due
 from kbootstrap.workflows.certificates.check import remedy
 from kbootstrap.workflows.converge.members import way_out, way_out_of_role
 from kbootstrap.workflows.history import CUT_SHORT
@@ -197,16 +194,11 @@ def _charts(status: Status, _: Settings) -> Iterator[Trouble]:
             yield Trouble(name, f"its last upgrade is {state}", "`kbootstrap up` goes on, and says what is wrong")
 
 
-def _certificates(status: Status, settings: Settings) -> Iterator[Trouble]:
-    early = timedelta(days=settings.certificates.renew_before_days)
-    for host, first in status.certificates.items():
-        if first is None:
-            continue
-        ours = not first.path.is_relative_to(APPLICATIONS_FOLDER)
-        if is_due(first.not_before, first.not_after, status.seen_at, early if ours else SOON):
-            left = first.days_left(status.seen_at)
-            what = "has expired" if left < 0 else f"expires in {left} days"
-            yield Trouble(host, f"the certificate {first.path} {what}", remedy(first.path))
+def _certificates(status: Status, _: Settings) -> Iterator[Trouble]:
+    for host, first in status.due_certificates.items():
+        left = first.days_left(status.seen_at)
+        what = "has expired" if left < 0 else f"expires in {left} days"
+        yield Trouble(host, f"the certificate {first.path} {what}", remedy(first.path))
 
 
 def backup_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:

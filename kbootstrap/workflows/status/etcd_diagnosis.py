@@ -38,7 +38,8 @@ def etcd_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
 def replacement(status: Status, host: str) -> str:
     """The next step for a member whose data are damaged, or that was removed."""
     if host in status.non_members:  # all at once: `node replace` refuses while other hosts are broken
-        return f"`kbootstrap node replace {' '.join(status.non_members)} --force`"
+        removed = (name for name in status.non_members if name == host or status.is_crashing(name, etcd.UNIT))
+        return f"`kbootstrap node replace {' '.join(removed)} --force`"
     others = sum(member is not None for name, member in status.members.items() if name != host)
     if others >= quorum(len(status.members)):
         return f"`kbootstrap node replace {host} --force`"

@@ -37,11 +37,9 @@ def stopped_units(status: Status, _: Settings) -> Iterator[Trouble]:
 
 
 def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Trouble]]:
-    states = {(service.host, service.unit): service.state for service in status.stopped}
     for host, found in _hosts(status).items():
         for unit, restarts in found.restarts.items():
-            state = states.get((host, unit), "")
-            if state.startswith(("inactive", "not installed")) or not (restarts.looping or "auto-restart" in state):
+            if not status.is_crashing(host, unit):
                 continue
             what = (
                 f"{unit.removesuffix('.service')} keeps crashing ({len(restarts.ages)} times in {WINDOW_MINUTES} min)"

@@ -24,8 +24,9 @@ from kbootstrap.workflows.status.trouble import Trouble
 
 PHASE = "health"
 
-SETTLE_SECONDS = 90
-"""After changes, before the timeouts' scale: for leases, endpoints and restarted pods."""
+SETTLE_SECONDS = 150
+"""After changes, before the timeouts' scale: for leases, endpoints and restarted pods. After a long etcd outage an
+apiserver takes longest: gRPC's reconnect backoff reaches 120 s, plus 20 % of jitter."""
 RETRY_SECONDS = 10
 """A single timeout on a busy host is not a verdict."""
 PAUSE_SECONDS = 1

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from statistics import median
 from typing import Any
 
@@ -14,7 +14,7 @@ from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import NOTE, Owner, parse_note
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.boot import RebootDue
-from kbootstrap.facts.certificates import CertificateFiles, Expiry, first_to_expire
+from kbootstrap.facts.certificates import APPLICATIONS_FOLDER, CertificateFiles, Expiry, by_expiry
 from kbootstrap.facts.disks import DiskSpace, Space
 from kbootstrap.facts.drills import DrillMark, Mark
 from kbootstrap.facts.etcd import EtcdMembers, MemberStatus
@@ -29,7 +29,9 @@ from kbootstrap.facts.workloads import Workload, WorkloadPods
 from kbootstrap.model.addons import chosen
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.membership import astray
+from kbootstrap.model.served_certificate import SOON
 from kbootstrap.pki import paths
+from kbootstrap.pki.certificate import is_due
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.hosts import BACKUPS
 from kbootstrap.workflows.backups.overview import Overview, summarize
@@ -137,6 +139,8 @@ class Status:
     the API does not say."""
     charts: Mapping[str, str] = field(default_factory=dict)
     """What Helm says of each chart of the inventory, such as "deployed"; empty where there is no release."""
+    due_certificates: Mapping[str, Expiry] = field(default_factory=dict)
+    """Of each host, the first to expire among those that are due for renewal."""
     non_members: tuple[str, ...] = ()
     """etcd hosts that the leader does not list as members."""
     foreign_nodes: tuple[str, ...] = ()
@@ -153,6 +157,15 @@ class Status:
         """Whether managed files of a host are known to have been changed or lost."""
         found = self.runtime.hosts.get(host) if self.runtime else None
         return found is not None and bool(found.drifted or found.bad_credentials)
+
+    def is_crashing(self, host: str, unit: str) -> bool:
+        """Whether systemd keeps restarting a unit."""
+        found = self.runtime.hosts.get(host) if self.runtime else None
+        restarts = found.restarts.get(unit) if found else None
+        state = next((one.state for one in self.stopped if (one.host, one.unit) == (host, unit)), "")
+        if restarts is None or state.startswith(("inactive", "not installed")):
+            return False
+        return restarts.looping or "auto-restart" in state
 
     def restart_advice(self, host: str, unit: str) -> str:
         """The next step for a unit that runs and does not work. With damaged files a restart would end it."""
@@ -222,6 +235,7 @@ def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[
     forwarding = forwarded(cluster, seen)
     runs = merge(entry for facts in seen.values() for entry in parse_entries(facts[_JOURNAL]))
     locks = [note[1] for facts in seen.values() if (note := parse_note(facts[_LOCK])) is not None]
+    expiries = {name: by_expiry(facts[_CERTIFICATES]) for name, facts in seen.items()}
     return Status(
         cluster=cluster.name,
         version=str(cluster.kubernetes),
@@ -249,7 +263,8 @@ def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[
         non_members=_non_members(cluster, seen),
         foreign_nodes=_foreign_nodes(cluster, api),
         backups=_backups(cluster, seen, now),
-        certificates={name: first_to_expire(facts[_CERTIFICATES]) for name, facts in seen.items()},
+        certificates={name: next(iter(found), None) for name, found in expiries.items()},
+        due_certificates={name: due for name, found in expiries.items() if (due := _first_due(cluster, found, now))},
         drills={name: mark for name, facts in seen.items() if (mark := facts[_DRILL]) is not None},
         drilled=newest_drills(runs),
         last_run=next(iter(runs[-1:]), None),
@@ -258,6 +273,14 @@ def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[
         addons=_addons(cluster, seen),
         charts=_charts(cluster, seen),
     )
+
+
+def _first_due(cluster: Cluster, expiries: Sequence[Expiry], now: datetime) -> Expiry | None:
+    early = timedelta(days=cluster.settings.certificates.renew_before_days)
+    for one in expiries:
+        if is_due(one.not_before, one.not_after, now, SOON if one.path.is_relative_to(APPLICATIONS_FOLDER) else early):
+            return one
+    return None
 
 
 def _addon_pods(cluster: Cluster) -> WorkloadPods:

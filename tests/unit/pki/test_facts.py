@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.errors import PkiUnusable
-from kbootstrap.facts.certificates import CertificateFiles, first_to_expire
+from kbootstrap.facts.certificates import CertificateFiles, by_expiry
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.paths import ABSENT, PathStat, PathState
 from kbootstrap.facts.pki import ClusterRemains, gather_pki, pki_facts
@@ -118,8 +118,7 @@ def test_every_certificate_is_found_and_no_key_leaves_the_host(tmp_path: Path) -
         "front-proxy-ca.crt": ["CN=kubernetes-front-proxy-ca,O=demo"],
         "torn.pem": [],
     }
-    first = first_to_expire(found)
-    assert first is not None
+    first = by_expiry(found)[0]
     assert (first.path.name, first.days_left(NOW)) == ("admin.conf", 20)
     assert first.days_left(NOW + timedelta(days=20, seconds=1)) == -1
 

@@ -59,7 +59,9 @@ def test_pods_get_new_tokens_when_their_service_account_is_recreated(deleted, re
     [step] = coredns(site(TOPOLOGIES["vip"], "cp1"))
     there = {key: item for key, item in live(step).items() if key.kind != deleted}
     seen = Facts({ManagedObjects.of(step.objects): there, PathState(step.file.path): ABSENT})
-    before, _, _ = step.diff(seen, frozenset()).script.partition("apply --server-side")
+    due = step.diff(seen, frozenset())
+    before, _, _ = due.script.partition("apply --server-side")
+    assert ("restart Deployment kube-system/coredns" in due.diff) is restarts
     assert ("--namespace=kube-system rollout restart deployment/coredns" in before) is restarts
 
 

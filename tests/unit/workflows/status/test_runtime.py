@@ -192,6 +192,12 @@ def test_a_member_that_was_forced_into_a_new_cluster_is_its_quorum():
     found = reported(cp1={fact("cp1", EtcdMembers): alone, fact("cp1", EtcdStatus): leader}, **removed)
     assert {advice for _, _, advice in found} == {"`kbootstrap node replace cp2 cp3 --force`"}
 
+    not_joined = {**removed["cp3"], fact("cp3", RecentRestarts): {}}
+    found = reported(
+        cp1={fact("cp1", EtcdMembers): alone, fact("cp1", EtcdStatus): leader}, cp2=removed["cp2"], cp3=not_joined
+    )
+    assert [advice for _, _, advice in found if "replace" in advice] == ["`kbootstrap node replace cp2 --force`"]
+
 
 def test_no_member_is_replaced_without_a_quorum_of_others():
     found = reported(**{name: crashing(name, "etcd.service", "panic: x") for name in ("cp2", "cp3")})

@@ -321,6 +321,12 @@ def test_a_certificate_that_would_not_be_renewed_yet_is_not_reported() -> None:
     assert wrong(status({"w1": {CertificateFiles(): (short,)}})) == []
 
 
+def test_a_short_lived_certificate_does_not_hide_one_that_is_due() -> None:
+    short = CertificateFile(paths.KUBERNETES / "a.conf", issue(AUTHORITY, CertificateSpec("w1"), NOW, 5)[0])
+    [trouble] = wrong(status({"w1": {CertificateFiles(): (short, *certificate("kubelet.conf", 12))}}))
+    assert trouble.what == "the certificate /etc/kubernetes/kubelet.conf expires in 12 days"
+
+
 def test_a_ca_is_named_rather_than_what_expires_with_it() -> None:
     leaf = issue(AUTHORITY, CertificateSpec("w1"), NOW, 36_500)[0]
     files = (
