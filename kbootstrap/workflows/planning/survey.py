@@ -62,6 +62,8 @@ class Survey:
     plan: Plan
     supplies: Supplies
     steps: Mapping[str, HostSteps] = field(default_factory=dict, repr=False)
+    seen: Mapping[str, Facts] = field(default_factory=dict, repr=False)
+    """All that was read from each host."""
 
 
 INVENTORY_OBJECTS = "inventory-objects"
@@ -142,7 +144,8 @@ def make_survey(
         for name, site in sites.items()
     )
     seen = as_they_come(made, lambda name, own: _second_look(connections[name], facts[name], own))
-    return Survey(sites, leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections), supplies, steps)
+    plan = leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections)
+    return Survey(sites, plan, supplies, steps, {name: facts[name].merged(seen[name]) for name in sites})
 
 
 def _second_look(connection: Connection, first: Facts, steps: HostSteps) -> Facts:

@@ -46,7 +46,7 @@ def ending_healthy(
         yield
         _require_healthy(cluster, connections, survey, emit)
         return
-    known = {name: site.facts.merged(without_drift(cluster)) for name, site in survey.sites.items()}
+    known = {name: facts.merged(without_drift(cluster)) for name, facts in survey.seen.items()}
     with ThreadPoolExecutor(1) as pool:  # nothing changes, so the status can be read during the run's own checks
         first = pool.submit(_read, cluster, connections, known)
         yield

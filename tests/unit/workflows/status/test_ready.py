@@ -24,8 +24,8 @@ def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1"), changes=1):
     monkeypatch.setattr(
         ready, "ask_through", lambda *_: Answers(seen(readings[min(len(slept), len(readings) - 1)]), {})
     )
-    sites = {name: SimpleNamespace(facts=Facts()) for name in hosts}
-    survey = SimpleNamespace(sites=sites, plan=SimpleNamespace(changes=changes))
+    facts = dict.fromkeys(hosts, Facts())
+    survey = SimpleNamespace(sites=facts, seen=facts, plan=SimpleNamespace(changes=changes))
     with ready.ending_healthy(CLUSTER, {}, survey, lambda _: None):
         pass
     return sum(slept)
