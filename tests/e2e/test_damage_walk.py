@@ -4,7 +4,6 @@ leads back to a healthy cluster, and the data are still there.
 `make test-damage SEED=7,8 STEPS=30` takes two other walks on one cluster, of 30 steps each.
 """
 
-import os
 import random
 import time
 from ipaddress import IPv4Network
@@ -16,10 +15,9 @@ from kbootstrap.lab.spec import standard
 from tests.e2e import damage
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
-from tests.e2e.test_walk import REFUSED, change, leave_out, reorder
+from tests.e2e.test_walk import REFUSED, SEED, STEPS, change, leave_out, reorder
 
-SEEDS = (os.environ.get("SEED") or "1").split(",")
-STEPS = int(os.environ.get("STEPS") or 15)
+SEEDS = SEED.split(",")
 SUBNET = IPv4Network("198.18.62.0/24")
 SPREAD_SECONDS = 8
 """For damage to take effect."""

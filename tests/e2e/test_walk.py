@@ -21,7 +21,8 @@ from tests.e2e.damage import UNHEALTHY
 from tests.e2e.observe import running_units
 from tests.e2e.probe import probing
 
-SEED, STEPS = (int(os.environ.get(name) or default) for name, default in (("SEED", "1"), ("STEPS", "15")))
+SEED = os.environ.get("SEED") or "1"
+STEPS = int(os.environ.get("STEPS") or 15)
 SUBNET = IPv4Network("198.18.49.0/24")
 VIP = IPv4Address("198.18.49.100")
 REFUSED = (3, 4, 5)
@@ -141,7 +142,7 @@ def cluster(beds: BedFactory) -> Iterator[Bed]:
 
 
 def test_each_step_arrives_or_changes_nothing(cluster: Bed) -> None:
-    choose = random.Random(SEED)
+    choose = random.Random(int(SEED))
     functions, weights = zip(*KINDS.items(), strict=True)
     for number in range(1, STEPS + 1):
         before = cluster.inventory.read_text()
