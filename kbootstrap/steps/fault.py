@@ -37,7 +37,7 @@ def with_repairs(steps: Sequence[Step], faults: Sequence[Fault]) -> Iterator[Ste
             yield step
             continue
         yield from (_Due(one.what, one.repair) for one in faults if one.repair and one.repair.before == step.name)
-        yield replace(step, faults=tuple(one.what for one in faults if step.name in one.restarts))
+        yield replace(step, faults=(*step.faults, *(one.what for one in faults if step.name in one.restarts)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -227,6 +227,7 @@ def test_what_somebody_else_does_to_the_table_is_put_right(bed: Bed) -> None:
     bed.run("up", timeout=UP_SECONDS).expect(0)
     assert bed.plan() == {}
     bed.ssh("lb1", "ipvsadm --clear")
+    bed.run("status").expect(7, "IPVS forwards nothing", "`kbootstrap up` restores its table")
     assert list(bed.plan()) == ["lb1"]
     bed.run("up", timeout=UP_SECONDS).expect(0)
     assert bed.plan() == {}

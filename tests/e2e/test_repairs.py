@@ -179,6 +179,16 @@ def test_a_run_that_was_killed(bed: Bed) -> None:
     require_repaired(bed, UP)
 
 
+def test_a_reboot_that_was_killed(bed: Bed) -> None:
+    boot_id = "cat /proc/sys/kernel/random/boot_id"
+    before = bed.on_all(boot_id, bed.nodes)
+    bed.kill_after(["reboot", "--limit", "w2"], "PhaseStarted")
+    require_reported(bed, "`kbootstrap reboot` goes on with w2")
+    bed.run("reboot").expect()
+    require_reported(bed)
+    assert [host for host, now in bed.on_all(boot_id, bed.nodes).items() if now != before[host]] == ["w2"]
+
+
 def test_certificates_that_expire_soon(bed: Bed) -> None:
     pki = "/etc/kubernetes/pki"
     authority = Authority(*(bed.ssh("cp1", f"cat {pki}/ca.{part}").encode() for part in ("crt", "key")))

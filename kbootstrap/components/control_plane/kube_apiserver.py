@@ -62,6 +62,8 @@ ISSUER_OF = "https://kubernetes.default.svc."
 AUDIT_BACKUPS = 10
 AUDIT_MEGABYTES = 100
 
+_RECONNECTS_LATE = "its etcd member is replaced, and gRPC's backoff would delay the reconnection by up to 2 min"
+
 
 def kube_apiserver(site: Site) -> list[Step]:
     """The apiserver of this host, at the host's own address and the endpoint's port.
@@ -70,7 +72,9 @@ def kube_apiserver(site: Site) -> list[Step]:
 
     Healthy when `curl --cacert /etc/kubernetes/pki/ca.crt https://HOST:6443/readyz` says ok.
     """
-    return [APISERVER.use(site), *_certificates(site), *_files(site), *_service(site, _issuers_until_known(site))]
+    faults = (_RECONNECTS_LATE,) if site.host.name in site.joining else ()
+    service = _service(site, _issuers_until_known(site), faults)
+    return [APISERVER.use(site), *_certificates(site), *_files(site), *service]
 
 
 def token_issuer(site: Site) -> list[Step]:
@@ -160,7 +164,7 @@ def _files(site: Site) -> list[Step]:
     ]
 
 
-def _service(site: Site, accepted: tuple[str, ...]) -> list[Step]:
+def _service(site: Site, accepted: tuple[str, ...], faults: tuple[str, ...] = ()) -> list[Step]:
     settings = site.cluster.settings
     service = Service(
         description="Kubernetes API server",
@@ -195,7 +199,7 @@ def _service(site: Site, accepted: tuple[str, ...]) -> list[Step]:
         paths.SERVICE_ACCOUNT_PRIVATE,
         *(path.with_name(f"{path.name}{suffix}") for path in CERTIFICATES for suffix in (".crt", ".key")),
     )
-    return [service.file(UNIT), Unit(UNIT, inputs)]
+    return [service.file(UNIT), Unit(UNIT, inputs, faults=faults)]
 
 
 def _arguments(site: Site, accepted: tuple[str, ...]) -> tuple[str, ...]:

@@ -92,9 +92,7 @@ def _vip(status: Status, _: Settings) -> Iterator[Trouble]:
 def _forwarding(status: Status, _: Settings) -> Iterator[Trouble]:
     for one in status.forwarding:
         if one.server is None and not any(service.host == one.host for service in status.stopped):
-            yield Trouble(
-                one.host, f"IPVS forwards nothing for {one.address}", status.restart_advice(one.host, keepalived.UNIT)
-            )
+            yield Trouble(one.host, f"IPVS forwards nothing for {one.address}", "`kbootstrap up` restores its table")
 
 
 def _nodes(status: Status, _: Settings) -> Iterator[Trouble]:

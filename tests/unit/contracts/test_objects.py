@@ -142,6 +142,19 @@ def test_what_was_changed_by_hand_is_repaired(api: Loopback) -> None:
     assert api.kubectl("get configmap web --output=jsonpath={.data.theirs}") == "1"
 
 
+def test_a_workload_restarts_when_its_service_account_is_recreated(api: Loopback) -> None:
+    template = {**WORKLOAD["template"], "spec": {**POD, "serviceAccountName": "api"}}
+    deployment = made("Deployment", "api", APPS, spec={**WORKLOAD, "template": template})
+    steps = inventory(made("ServiceAccount", "api"), deployment)
+    api.up(steps)
+    api.kubectl(f"label serviceaccount api {OWNER}-")
+    assert diff(api.up(steps)) == "take over ServiceAccount api"
+    api.kubectl("delete serviceaccount api")
+    assert "restart Deployment api" in diff(api.up(steps)).replace("default/", "")
+    assert "restartedAt" in api.kubectl("get deployment api --output=yaml")
+    assert not api.plan(steps).changes
+
+
 def test_fields_of_controllers_stay(api: Loopback) -> None:
     aggregation = {"clusterRoleSelectors": [{"matchLabels": {"rbac.authorization.k8s.io/aggregate-to-view": "true"}}]}
     steps = inventory(

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from kbootstrap.components.control_plane import etcd, joining
+from kbootstrap.components.control_plane import etcd, joining, kube_apiserver
 from kbootstrap.components.control_plane.joining import member
 from kbootstrap.facts.fact import Facts
 from kbootstrap.steps.command import Command
@@ -24,6 +24,12 @@ def test_a_newcomer_is_let_in_before_it_starts_and_votes_when_it_has_caught_up()
     steps = member(replace(site(FIVE, "cp4"), joining=frozenset({"cp4", "cp5"})))
     assert [type(step) for step in steps[-3:]] == [Command, Unit, joining.Promotion]
     assert not [step for step in steps if isinstance(step, File) and step.path == etcd.INITIAL_CLUSTER]
+
+
+def test_the_apiserver_of_a_replaced_member_restarts() -> None:
+    for names, restarts in (({"cp2"}, True), ({"cp4"}, False)):
+        unit = kube_apiserver.kube_apiserver(replace(site(FIVE, "cp2"), joining=frozenset(names)))[-1]
+        assert bool(unit.faults) is restarts
 
 
 def test_a_running_learner_does_not_wait_for_members_that_wait_for_it() -> None:
