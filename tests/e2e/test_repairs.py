@@ -154,6 +154,13 @@ def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Be
     assert len(set(bed.kubectl(pods).split()) - before) == 2
 
 
+def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed) -> None:
+    state = "cat /sys/class/net/cni0/ifindex; ls /var/lib/cni/networks/cbr0"
+    before = bed.ssh("w1", state)
+    Case(Damage("w1", "rm /etc/cni/net.d/10-flannel.conflist"), ("no pod can start",), UP).run(bed)
+    assert bed.ssh("w1", state) == before
+
+
 def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.change({"hosts": {"w2": None}})
     try:

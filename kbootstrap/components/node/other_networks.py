@@ -3,6 +3,7 @@
 from ipaddress import IPv4Network
 from pathlib import PurePosixPath
 
+from kbootstrap.components.binaries import OPT
 from kbootstrap.components.service import UNITS
 from kbootstrap.steps.command import Command
 
@@ -10,6 +11,7 @@ BRIDGE = "cni0"
 ASIDE = ".before-kbootstrap"
 """Ends the name of a file of somebody else's that was in the way; `reset` gives it back."""
 FORWARDING = UNITS / "flanneld.service.d/forwarding.conf"
+_HAS_OUR_FLANNELD = f"grep -qs {OPT}/ {UNITS}/flanneld.service"
 
 
 def without_remains(own: PurePosixPath, network: str) -> Command:
@@ -17,7 +19,8 @@ def without_remains(own: PurePosixPath, network: str) -> Command:
     keeps its old address and so takes no pod, and addresses of pods that are gone stay taken.
 
     Until our `own` configuration is there, pods would start in any other network that has one: one in its place, which
-    starts none, lets them wait. What somebody adds later is meant.
+    starts none, lets them wait. What somebody adds later is meant. Once our flanneld is installed, the bridge and the
+    addresses belong to running pods, even if `own` has been deleted.
     """
     folder, bridge, taken = own.parent, f"/sys/class/net/{BRIDGE}", f"/var/lib/cni/networks/{network}"
     others = f"ls {folder} | LC_ALL=C awk '/[.](conf|conflist|json)$/"
@@ -30,7 +33,7 @@ def without_remains(own: PurePosixPath, network: str) -> Command:
         f"rm -rf {taken}\n"
         f"mkdir -p {folder}\n"
         f"echo '{waiting}' >{own}",
-        unless=f'[ -e {own} ] || [ -z "$({others}\'; ls -d {bridge} {taken})" ]',
+        unless=f'[ -e {own} ] || {_HAS_OUR_FLANNELD} || [ -z "$({others}\'; ls -d {bridge} {taken})" ]',
     )
 
 
