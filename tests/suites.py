@@ -104,7 +104,12 @@ SUITES = {
         "repairs",
         artifacts=("local-path-provisioner", "busybox", "helm"),
     ),
-    "repairs-etcd": Suite("The same for etcd and the API's endpoint", 22, "repairs_etcd"),
+    "repairs-etcd": Suite(
+        "The same for etcd and the API's endpoint", 16, "repairs_etcd", select="not test_a_member_is_replaced"
+    ),
+    "repairs-members": Suite(
+        "The same for etcd members that must be replaced", 24, "repairs_etcd", select="test_a_member_is_replaced"
+    ),
     "losses": Suite(
         "Confirmation of losses, drift in the cluster, a dead host's volumes",
         10,

@@ -69,8 +69,10 @@ CASES = {
         UP,
         by_hand=Damage("cp2 cp3", "systemctl start etcd"),
     ),
-    "CORRUPT alarm": Case(Damage("cp3", RAISE_CORRUPT.format(OWN_ID)), ("cp3: alarm:CORRUPT",), REPLACE),
     "learner": Case(Damage("cp3", REJOIN_AS_LEARNER), ("has no vote yet",), UP),
+}
+REPLACEMENTS = {
+    "CORRUPT alarm": Case(Damage("cp3", RAISE_CORRUPT.format(OWN_ID)), ("cp3: alarm:CORRUPT",), REPLACE),
     "removed member": Case(Damage("cp3", damage.REMOVE_MEMBER), ("its member was removed",), REPLACE),
     "forced new cluster": Case(
         Damage("cp3", FORCE_NEW_CLUSTER),
@@ -95,6 +97,12 @@ def bed(beds: BedFactory) -> Bed:
 @pytest.mark.parametrize("case", CASES)
 def test_the_advice_repairs(bed: Bed, case: str) -> None:
     CASES[case].run(bed)
+
+
+@pytest.mark.parametrize("case", REPLACEMENTS)
+def test_a_member_is_replaced(bed: Bed, case: str) -> None:
+    REPLACEMENTS[case].run(bed)
+    bed.run("verify").expect()
 
 
 def test_a_member_that_is_cut_off_falls_behind(bed: Bed) -> None:
