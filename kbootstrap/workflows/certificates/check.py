@@ -95,12 +95,11 @@ def judge(
 ) -> tuple[Judged, ...]:
     """What is to be said of the files of each host."""
     authorities = _authorities(files)
-    early = timedelta(days=cluster.settings.certificates.renew_before_days)
 
     def is_late(path: PurePosixPath, said: CertificateFacts) -> bool:
         if days is not None:
             return said.not_after - now < timedelta(days=days)
-        return is_due(said.not_before, said.not_after, now, SOON if path.is_relative_to(APPLICATIONS_FOLDER) else early)
+        return is_due(said.not_before, said.not_after, now, renew_before(cluster, path))
 
     judged = []
     for host, file in ((host, file) for host, held in files.items() for file in held):
@@ -127,6 +126,13 @@ def unusable_credentials(cluster: Cluster, host: Host, files: Sequence[Certifica
 
 def _credentials(cluster: Cluster, host: Host) -> set[PurePosixPath]:
     return {path for daemon in daemons(cluster, host) for path in daemon.credentials}
+
+
+def renew_before(cluster: Cluster, path: PurePosixPath) -> timedelta:
+    """How long before its expiry the certificate at `path` is due for renewal."""
+    if path.is_relative_to(APPLICATIONS_FOLDER):
+        return SOON
+    return timedelta(days=cluster.settings.certificates.renew_before_days)
 
 
 def remedy(path: PurePosixPath) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from statistics import median
 from typing import Any
 
@@ -14,7 +14,7 @@ from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import NOTE, Owner, parse_note
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.boot import RebootDue
-from kbootstrap.facts.certificates import APPLICATIONS_FOLDER, CertificateFiles, Expiry, by_expiry
+from kbootstrap.facts.certificates import CertificateFiles, Expiry, by_expiry
 from kbootstrap.facts.disks import DiskSpace, Space
 from kbootstrap.facts.drills import DrillMark, Mark
 from kbootstrap.facts.etcd import EtcdMembers, MemberStatus
@@ -29,12 +29,12 @@ from kbootstrap.facts.workloads import Workload, WorkloadPods
 from kbootstrap.model.addons import chosen
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.membership import astray
-from kbootstrap.model.served_certificate import SOON
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import is_due
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.hosts import BACKUPS
 from kbootstrap.workflows.backups.overview import Overview, summarize
+from kbootstrap.workflows.certificates.check import renew_before
 from kbootstrap.workflows.history import PastRun, merge, newest_drills
 from kbootstrap.workflows.hosts.answers import Unread, ask_all, ask_through
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL
@@ -276,11 +276,8 @@ def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[
 
 
 def _first_due(cluster: Cluster, expiries: Sequence[Expiry], now: datetime) -> Expiry | None:
-    early = timedelta(days=cluster.settings.certificates.renew_before_days)
-    for one in expiries:
-        if is_due(one.not_before, one.not_after, now, SOON if one.path.is_relative_to(APPLICATIONS_FOLDER) else early):
-            return one
-    return None
+    due = (one for one in expiries if is_due(one.not_before, one.not_after, now, renew_before(cluster, one.path)))
+    return next(due, None)
 
 
 def _addon_pods(cluster: Cluster) -> WorkloadPods:
