@@ -110,6 +110,7 @@ SUITES = {
     "repairs-members": Suite(
         "The same for etcd members that must be replaced", 24, "repairs_etcd", select="test_a_member_is_replaced"
     ),
+    "member-advice": Suite("The same for a stale member list and a refused change of roles", 8, "member_advice"),
     "losses": Suite(
         "Confirmation of losses, drift in the cluster, a dead host's volumes",
         10,

@@ -19,6 +19,7 @@ from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.observe import belongings, vip_holders
 from tests.e2e.probe import Probe, probing
 from tests.e2e.releases import LATEST, RELEASE_HOSTS, with_release
+from tests.e2e.repairs import require_reported
 from tests.e2e.test_restore import require_as_before, require_secret, write_after, write_before
 from tests.e2e.test_takeover import take_over
 from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
@@ -141,6 +142,9 @@ def test_power_cut(bed: Bed) -> None:
 
 
 def test_upgrade(bed: Bed) -> None:
+    """It is killed once, and continued as `status` advises."""
+    bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
+    require_reported(bed, "was cut short", f"`kbootstrap upgrade --to {NEWER}` goes on")
     done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", "upgrade.html", timeout=1200)
     done.expect(0, f"runs Kubernetes {NEWER}")
     require_unnoticed(report(bed, done, "upgrade"))

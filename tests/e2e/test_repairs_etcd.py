@@ -39,8 +39,19 @@ FORCE_NEW_CLUSTER = (
     "systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true && systemctl restart etcd &&"
     " systemctl unset-environment ETCD_FORCE_NEW_CLUSTER"
 )
+VRRP_PROCESS = "$(pgrep --parent $(systemctl show --property=MainPID --value kube-endpoint-keepalived))"
+MISS_LINK_UP = (
+    f"vrrp={VRRP_PROCESS}; kill -STOP $vrrp; ip link set eth0 down;"
+    " seq 3000 | sed 's/^/link set lo alias /' | ip -batch -; ip link set eth0 up; sleep 2; kill -CONT $vrrp"
+)
+"""keepalived's netlink buffer overflows between the two events, so it takes the interface for down."""
 
 CASES = {
+    "keepalived missed an event": Case(
+        Damage("cp3", MISS_LINK_UP),
+        ("cp3: keepalived is in FAULT",),
+        "systemctl restart kube-endpoint-keepalived.service",
+    ),
     "stopped keepalived": Case(
         Damage(ALL, "systemctl stop kube-endpoint-keepalived"), ("answers nobody", "no host holds the VIP"), UP
     ),
