@@ -5,6 +5,8 @@ packages: [systemd-journal-remote]
 namespace: logs
 ready: [statefulsets/logs, daemonsets/agent]
 volumes: true
+pages:
+  logs: {description: "logs of pods, hosts and the API", service: logs, port: 9428, path: /select/vmui/}
 settings:
   replicas: {type: integer, minimum: 1, default: 2, description: "pods with all logs each; no more than there are nodes"}
   keep_days: {type: integer, minimum: 1, default: 14, description: "how long logs are kept; less when a pod has 18 GB of them"}

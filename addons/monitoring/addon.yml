@@ -6,6 +6,10 @@ packages: [openssl, prometheus-node-exporter]
 namespace: monitoring
 ready: [statefulsets/monitoring, deployments/kube-state-metrics]
 volumes: true
+pages:
+  dashboards: {description: "what is failing, and since when", service: monitoring, port: 8428, path: "/vmui/#/dashboards"}
+  alerts: {description: the built-in alerts and their rules, service: monitoring, port: 8428, path: "/vmui/#/rules"}
+  silences: {description: Alertmanager, service: monitoring, port: 9093}
 settings:
   replicas: {type: integer, minimum: 1, default: 2, description: "pods with all metrics each; no more than there are nodes"}
   interval_seconds: {type: integer, minimum: 5, default: 30, description: how often metrics are read}

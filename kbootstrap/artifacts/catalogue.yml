@@ -26,6 +26,8 @@ releases:
       victoria-metrics: 1.151.0
       vmagent: 1.151.0
       vmalert: 1.151.0
+      vmalert-tool: 1.151.0
+      vmauth: 1.151.0
       alertmanager: 0.35.0
       kube-state-metrics: 2.20.0
       victoria-logs: 1.52.2
@@ -268,9 +270,18 @@ projects:
         vmalert: github.com/VictoriaMetrics/VictoriaMetrics/app/vmalert
       stamp: *victoria-metrics-stamp
 
+  vmauth:
+    optional: true
+    image: {repository: quay.io/victoriametrics/vmauth, tag: "v{version}", path: vmauth-prod}
+    go:
+      module: github.com/VictoriaMetrics/VictoriaMetrics
+      commands:
+        vmauth: github.com/VictoriaMetrics/VictoriaMetrics/app/vmauth
+      stamp: *victoria-metrics-stamp
+
   vmagent:
     optional: true
-    download:
+    download: &vmutils
       file: github.com/VictoriaMetrics/VictoriaMetrics/releases/download/v{version}/vmutils-linux-{arch}-v{version}.tar.gz
       digest: github.com/VictoriaMetrics/VictoriaMetrics/releases/download/v{version}/vmutils-linux-{arch}-v{version}_checksums.txt
       member: vmagent-prod
@@ -278,6 +289,15 @@ projects:
       module: github.com/VictoriaMetrics/VictoriaMetrics
       commands:
         vmagent: github.com/VictoriaMetrics/VictoriaMetrics/app/vmagent
+      stamp: *victoria-metrics-stamp
+
+  vmalert-tool: # runs unit tests of alerting rules, on this machine
+    optional: true
+    download: {<<: *vmutils, member: vmalert-tool-prod}
+    go:
+      module: github.com/VictoriaMetrics/VictoriaMetrics
+      commands:
+        vmalert-tool: github.com/VictoriaMetrics/VictoriaMetrics/app/vmalert-tool
       stamp: *victoria-metrics-stamp
 
   alertmanager:

@@ -77,6 +77,15 @@ class Setting(Section):
         return kind | None if self.default is None and "default" in self.model_fields_set else kind
 
 
+class Page(Section):
+    """A web page of an add-on, for `kbootstrap open`."""
+
+    description: str
+    service: str = Field(description="the Service in the add-on's namespace")
+    port: int = Field(description="of the Service")
+    path: str = "/"
+
+
 class Addon(Section):
     """What an add-on takes. Its pods have the label PART_OF with its name."""
 
@@ -97,6 +106,7 @@ class Addon(Section):
     issuer: str | None = Field(None, description="the ClusterIssuer that needs nobody outside to give certificates")
     enforces_policies: bool = Field(default=False, description="whether NetworkPolicies hold with it")
     chart: Chart | None = Field(None, description="a Helm chart that it brings; values.yaml.j2 has the values")
+    pages: dict[str, Page] = Field({}, description="by the names that `kbootstrap open` takes")
     settings: dict[str, Setting] = Field({}, description="by the keys that the inventory has for it")
     instances: dict[str, Setting] = Field({}, description="the settings of further instances, where there may be some")
 

@@ -259,6 +259,8 @@ Companion = Literal[
     "victoria-metrics",
     "vmagent",
     "vmalert",
+    "vmalert-tool",
+    "vmauth",
     "alertmanager",
     "kube-state-metrics",
     "victoria-logs",
