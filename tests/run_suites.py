@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.e2e.versions import DEFAULT
+from tests.e2e.versions import DEFAULT, SUBSTITUTES
 from tests.suites import SUITES, TESTS, Suite
 
 Command = list[str | Path]
@@ -26,7 +26,8 @@ def fetch_commands(suite: Suite) -> Iterator[Command]:
     for version in dict.fromkeys((DEFAULT, *suite.versions)):
         yield [*fetch, version]
     if suite.artifacts:
-        yield [*fetch, DEFAULT, *suite.artifacts]
+        names = (f"{name}={SUBSTITUTES[name]}" if name in SUBSTITUTES else name for name in suite.artifacts)
+        yield [*fetch, DEFAULT, *names]
 
 
 def pytest_command(suite: Suite) -> Command:

@@ -15,10 +15,10 @@ releases:
       coredns: 1.14.7
       pause: 3.10.2
       flannel: 0.28.4
-      kube-router: 2.10.0
+      kube-router: 2.11.1
       agnhost: 2.63.0
       metrics-server: 0.8.1
-      traefik: 3.6.12
+      traefik: 3.8.0
       local-path-provisioner: 0.0.37
       busybox: 1.37.0
       helm: 4.3.2
@@ -30,8 +30,8 @@ releases:
       vmauth: 1.151.0
       alertmanager: 0.35.0
       kube-state-metrics: 2.20.0
-      victoria-logs: 1.52.2
-      vlagent: 1.52.2
+      victoria-logs: 1.52.0
+      vlagent: 1.52.0
   "1.36": {newest: 1.36.4, companions: *companions}
   "1.37": {newest: 1.37.1, companions: *companions}
 

@@ -2,11 +2,12 @@
 
 import json
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import Annotated
 
 import typer
 
-from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.cache import Stored, default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import addresses as published
@@ -34,7 +35,10 @@ def register(app: typer.Typer) -> None:
     app.add_typer(group)
 
 
-Names = Annotated[list[str] | None, typer.Argument(metavar="NAME", help="Such as kubelet. Default: everything usual.")]
+Names = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="NAME", help="Such as kubelet, or etcd=3.6.15. Default: what every cluster needs."),
+]
 Kubernetes = Annotated[
     str | None, typer.Option("--kubernetes", "-k", help="Version; without it the newest that was tried.")
 ]
@@ -52,7 +56,7 @@ def fetch(
     """Gets artifacts, from releases or by building them."""
     console = Output()
     release = _release(kubernetes)
-    wanted = release.refs(*(names or ()))
+    wanted = _refs(release, names)
     settings = SourceSettings(origin=source, mirror=mirror, arch=arch)
     with watching(console, "artifacts fetch", json_lines=as_json) as emit:
         found = obtain(wanted, settings, default_cache(), emit)
@@ -72,7 +76,7 @@ def addresses(names: Names = None, kubernetes: Kubernetes = None, arch: Arch = "
 
     These are the addresses where release files and their digests are published.
     """
-    for address in published(_release(kubernetes).refs(*(names or ())), arch):
+    for address in published(_refs(_release(kubernetes), names), arch):
         typer.echo(f"https://{address}")
 
 
@@ -96,6 +100,15 @@ def verify(wide: Wide = False, as_json: Json = False) -> None:
 def _release(kubernetes: str | None) -> ReleaseSet:
     catalogue = load_catalogue()
     return catalogue.release(_version(kubernetes) if kubernetes else catalogue.newest())
+
+
+def _refs(release: ReleaseSet, names: list[str] | None) -> tuple[ArtifactRef, ...]:
+    """The artifacts for arguments of the form NAME or NAME=VERSION; without any, those of every cluster."""
+    refs = []
+    for name, equals, version in (argument.partition("=") for argument in names or ()):
+        ref = release.ref(name)
+        refs.append(replace(ref, version=str(_version(version))) if equals else ref)
+    return tuple(dict.fromkeys(refs)) or release.refs()
 
 
 def _version(text: str) -> Version:

@@ -18,6 +18,8 @@ import yaml
 from kbootstrap.lab.inventory import inventory
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import LabSpec
+from kbootstrap.model.addons import known_addons
+from tests.e2e.versions import SUBSTITUTES
 
 PROGRAM = Path(os.environ.get("KBOOTSTRAP", Path(sys.executable).with_name("kbootstrap")))
 """The command line under test; `KBOOTSTRAP` names another one, such as that of an installed package."""
@@ -111,11 +113,12 @@ class Bed:
         wanted = yaml.safe_load(inventory(self.spec))
         for settings in (PATIENT, self.settings, more):
             wanted = _merged(wanted, settings)
-        self.inventory.write_text(yaml.safe_dump(wanted))
+        self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
 
     def change(self, more: Mapping[str, Any]) -> None:
         """Lay `more` over the inventory as it is."""
-        self.inventory.write_text(yaml.safe_dump(_merged(yaml.safe_load(self.inventory.read_text()), more)))
+        wanted = _merged(yaml.safe_load(self.inventory.read_text()), more)
+        self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         """Start a command on the inventory, and do not wait for it."""
@@ -227,6 +230,17 @@ class Bed:
         """A wide terminal that is none, and a journal of this bed's own."""
         own = {"COLUMNS": "200", "NO_COLOR": "1", "XDG_STATE_HOME": str(self.folder / "state")}
         return {**os.environ, **own, **self.environment}
+
+
+def with_substitutes(wanted: dict[str, Any]) -> dict[str, Any]:
+    """An inventory with the substitute versions that its add-ons need, unless it sets those versions itself.
+
+    No others are added: earlier releases read some inventories, and do not know these names.
+    """
+    addons = [addon for name, addon in known_addons().items() if name in wanted.get("addons", {})]
+    used = {name for addon in addons for name in (*addon.images, *addon.programs)}
+    versions = {name: version for name, version in SUBSTITUTES.items() if name in used}
+    return _merged({"artifacts": {"versions": versions}}, wanted) if versions else wanted
 
 
 def _merged(base: dict[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:

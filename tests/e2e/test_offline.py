@@ -12,7 +12,7 @@ from pyrage import x25519
 
 from kbootstrap.lab.spec import standard
 from tests.debian_programs import unpacked
-from tests.e2e.bed import UP_SECONDS, Bed
+from tests.e2e.bed import UP_SECONDS, Bed, with_substitutes
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.test_nodes import lose
 from tests.e2e.versions import NEWER
@@ -71,7 +71,7 @@ def bed(beds: BedFactory) -> Bed:
         "registry": {"users": {"ci": {"file": "./ci"}}},
         "manifests": {"tool": "./tool.yaml"},
     }
-    (keys / "inventory.yml").write_text(yaml.safe_dump({**wanted, **settings}))
+    (keys / "inventory.yml").write_text(yaml.safe_dump(with_substitutes({**wanted, **settings})))
     bed.change(settings)
     assert bed.ssh(ADMIN, "command -v python3 || echo none") == "none"
     assert bed.ssh(ADMIN, "getent hosts deb.debian.org || echo none") == "none"

@@ -57,3 +57,11 @@ def test_a_version_that_is_none_is_the_users_mistake() -> None:
 def test_an_unknown_artifact_is_the_users_mistake() -> None:
     with pytest.raises(ArtifactError, match="kublet"):
         run("fetch", "kublet")
+
+
+def test_a_name_may_have_its_own_version(publisher: Publisher) -> None:
+    publisher.publish(f"{KUBERNETES}/kubelet", b"kubelet")
+    run("fetch", "kubelet=v1.36.4", "--kubernetes", "1.37.1", "--source", "release", "--mirror", publisher.address)
+    assert [(row["name"], row["version"]) for row in json.loads(run("list", "--json"))] == [("kubelet", "1.36.4")]
+    with pytest.raises(InvalidInput, match="no version"):
+        run("fetch", "kubelet=")
