@@ -96,27 +96,27 @@ class Bundle:
                 if item is None or packed is None:
                     continue
                 with gzip.open(packed) if item.kind in SHRINKING else packed as content:
-                    hashed = _Hashed(content)
+                    hashed = _Hashed(content, self.path, item)
                     yield item, hashed
                     if hashed.finish() != item.sha256:
-                        raise ArtifactError(
-                            f"{item.subject} in {self.path} is not what it was: its digest is another", hint=_AGAIN
-                        )
+                        raise _damaged(self.path, f"{item.path} does not match its digest")
                 done += item.size
                 emit(Progress(f"reading {self.path.name}", done, total))
         if items:
-            raise ArtifactError(f"{self.path} lacks {', '.join(item.subject for item in items.values())}", hint=_AGAIN)
+            raise _damaged(self.path, f"it lacks {', '.join(items)}")
 
 
 class _Hashed:
-    """A file that is hashed while it is read."""
+    """A file of a bundle that is hashed while it is read."""
 
-    def __init__(self, content: IO[bytes] | gzip.GzipFile) -> None:
-        self._content = content
+    def __init__(self, content: IO[bytes] | gzip.GzipFile, bundle: Path, item: Item) -> None:
+        self._content, self._bundle, self._item = content, bundle, item
         self._digest = hashlib.sha256()
 
     def read(self, size: int = -1) -> bytes:
-        chunk = self._content.read(size)
+        # Translated here: the caller writes to the cache, and would blame an OSError on that.
+        with _readable(self._bundle, self._item.path):
+            chunk = self._content.read(size)
         self._digest.update(chunk)
         return chunk
 
@@ -131,7 +131,8 @@ def open_bundle(path: Path) -> Bundle:
     """Reads what a bundle says of itself. Raises InvalidInput, and ArtifactError for one that came broken."""
     if not path.is_file():
         raise InvalidInput(f"there is no bundle {path}")
-    listing, signature = _beginning(path)
+    with _readable(path):
+        listing, signature = _beginning(path)
     try:
         contents = Contents.model_validate_json(listing)
     except ValidationError as error:
@@ -177,11 +178,15 @@ def _require_whole(path: Path, listing: int, contents: Contents) -> None:
 
 
 @contextmanager
-def _readable(path: Path) -> Iterator[None]:
-    """Damage becomes an error that says so."""
+def _readable(path: Path, member: str = "the archive") -> Iterator[None]:
+    """Turn errors in reading a bundle, or one `member` of it, into ArtifactError."""
     try:
         yield
     except (tarfile.TarError, EOFError, gzip.BadGzipFile, zlib.error) as error:
-        raise ArtifactError(f"{path} is damaged: {error}", hint=_AGAIN) from error
+        raise _damaged(path, f"{member} cannot be unpacked ({error})") from error
     except OSError as error:
-        raise ArtifactError(f"{path} cannot be read: {error.strerror or error}") from error
+        raise ArtifactError(f"{path} cannot be read: {error.strerror or error}", hint=_AGAIN) from error
+
+
+def _damaged(path: Path, detail: str) -> ArtifactError:
+    return ArtifactError(f"the bundle {path} is damaged: {detail}", hint=_AGAIN)

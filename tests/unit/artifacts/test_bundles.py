@@ -1,5 +1,6 @@
 import json
 import subprocess
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -90,9 +91,32 @@ def test_a_changed_file_is_named(tmp_path: Path, cache: Cache) -> None:
     path, other = made(tmp_path / "a"), made(tmp_path / "b", Packages=b"Package: ngnix\n")
     content = path.read_bytes()
     path.write_bytes(content.replace(b"Package: nginx\n", b"Package: ngnix\n"))
-    with pytest.raises(ArtifactError, match=r"Packages in .* is not what it was"):
+    with pytest.raises(ArtifactError, match="is damaged: packages/bookworm/Packages does not match its digest"):
         open_bundle(path).load(cache, ignore)
     open_bundle(other).check(ignore)
+
+
+def test_any_changed_byte_of_a_compressed_file_is_reported_as_damage(tmp_path: Path, cache: Cache) -> None:
+    path, name = made(tmp_path / "a"), "binaries/kubelet-1.36.4.gz"
+    content = path.read_bytes()
+    with tarfile.open(path) as archive:
+        member = archive.getmember(name)
+    start, end = member.offset_data, member.offset_data + member.size
+    # The magic number, the compressed data, the CRC and the length.
+    for position in (start, (start + end) // 2, end - 8, end - 1):
+        path.write_bytes(content[:position] + bytes([content[position] ^ 0xFF]) + content[position + 1 :])
+        for read in (lambda bundle: bundle.load(cache, ignore), lambda bundle: bundle.check(ignore)):
+            with pytest.raises(ArtifactError, match=f"^the bundle {path} is damaged: {name} ") as caught:
+                read(open_bundle(path))
+            assert "copy it again" in (caught.value.hint or "")
+    assert cache.find({KUBELET: ["build kubelet 1.36.4 ab"]}) == {}
+
+
+def test_a_changed_tar_header_is_reported_as_damage(tmp_path: Path, cache: Cache) -> None:
+    path = made(tmp_path / "a")
+    path.write_bytes(path.read_bytes().replace(b"pause-3.10.2.tar.gz\0", b"pause-3.10.3.tar.gz\0"))
+    with pytest.raises(ArtifactError, match=r"is damaged: it lacks images/pause-3\.10\.2"):
+        open_bundle(path).load(cache, ignore)
 
 
 @pytest.mark.parametrize("content", [b"", b"hello" * 1000, b"\x1f\x8b" + bytes(600)])
