@@ -15,7 +15,7 @@ releases:
       coredns: 1.14.7
       pause: 3.10.2
       flannel: 0.28.4
-      kube-router: 2.11.1
+      kube-router: 2.11.2
       agnhost: 2.63.0
       metrics-server: 0.8.1
       traefik: 3.8.0
@@ -30,8 +30,8 @@ releases:
       vmauth: 1.151.0
       alertmanager: 0.35.0
       kube-state-metrics: 2.20.0
-      victoria-logs: 1.52.0
-      vlagent: 1.52.0
+      victoria-logs: 1.54.0
+      vlagent: 1.54.0
   "1.36": {newest: 1.36.4, companions: *companions}
   "1.37": {newest: 1.37.1, companions: *companions}
 
@@ -132,7 +132,9 @@ projects:
   flannel:
     download:
       file: github.com/flannel-io/flannel/releases/download/v{version}/flannel-v{version}-linux-{arch}.tar.gz
-      digest: api.github.com/repos/flannel-io/flannel/releases/tags/v{version} # it has no digest file of its own
+      digest: # upstream publishes no digest file; GitHub's API allows 60 requests an hour, its pages more
+        - api.github.com/repos/flannel-io/flannel/releases/tags/v{version}
+        - github.com/flannel-io/flannel/releases/expanded_assets/v{version}
       member: flanneld
     go:
       module: github.com/flannel-io/flannel
@@ -148,7 +150,9 @@ projects:
     optional: true
     download:
       file: github.com/cloudnativelabs/kube-router/releases/download/v{version}/kube-router_{version}_linux_{arch}.tar.gz
-      digest: api.github.com/repos/cloudnativelabs/kube-router/releases/tags/v{version} # the name of its file of digests varies
+      digest:
+        - github.com/cloudnativelabs/kube-router/releases/download/v{version}/checksums.txt
+        - api.github.com/repos/cloudnativelabs/kube-router/releases/tags/v{version} # before 2.11 that file had other names
       member: kube-router
     go:
       module: github.com/cloudnativelabs/kube-router/v2

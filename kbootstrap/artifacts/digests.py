@@ -7,14 +7,19 @@ from pathlib import Path, PurePosixPath
 
 _SHA256 = re.compile(r"\b[0-9a-fA-F]{64}\b")
 _WEB_PAGE = re.compile(rb"\s*<(!doctype|html|\?xml)", re.IGNORECASE)
+_WEB_PAGE_ASSET = "Copy to clipboard digest for "
+"""The label before a file's name in the asset list of a GitHub release page."""
 _AROUND_NAMES = "*()"
 """What stands beside a file's name: sha256sum's mark of a binary file, BSD's parentheses."""
 
 
 def find_digest(text: str, file: str) -> str | None:
-    """The SHA-256 of `file` in what is published: a bare digest, lines of sha256sum, or GitHub's description."""
+    """The SHA-256 of `file` in what is published: a bare digest, sha256sum lines, or a GitHub release."""
     if text.lstrip().startswith("{"):
         return _github_digest(text, file)
+    if _WEB_PAGE_ASSET in text:
+        found = re.search(rf'{_WEB_PAGE_ASSET}{re.escape(file)}"[^<>]* value="sha256:([0-9a-f]{{64}})"', text)
+        return found[1] if found else None
     lines = [(found[0].lower(), line.split()) for line in text.splitlines() if (found := _SHA256.search(line))]
     for digest, words in lines:
         if file in (PurePosixPath(word.strip(_AROUND_NAMES)).name for word in words):

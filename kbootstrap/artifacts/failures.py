@@ -19,7 +19,7 @@ _HINTS: Mapping[int, str] = {
 }
 _REFUSED = "have it allowed there; a server of your own network may belong into NO_PROXY instead"
 _UNTRUSTED = "if a proxy or mirror has a CA of its own, install it on this machine, or name its file in SSL_CERT_FILE"
-_TOO_MANY_QUESTIONS = "GitHub counts them by the hour: try again later, name a `mirror`, or use the source `build`"
+_RATE_LIMITED = "the limit is per hour and IP address: try again later, or set `artifacts.mirror`"
 _PASSING = frozenset({HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS})
 _SERVER_FAULT = 500
 _TUNNEL = re.compile(r"Tunnel connection failed: (\d+) ?(.*)")
@@ -82,7 +82,7 @@ def _broken(reason: BaseException | str, asked: Asked, timeout: float) -> Failur
 def _answer(error: urllib.error.HTTPError, asked: Asked) -> Failure:
     """A server's answer; without TLS it may be that of a proxy."""
     if error.headers.get("X-RateLimit-Remaining") == "0":
-        return Failure(f"{asked.host} answers no more questions from here", answered=True, hint=_TOO_MANY_QUESTIONS)
+        return Failure(f"the rate limit of {asked.host} is exceeded", answered=True, hint=_RATE_LIMITED)
     fault = error.code >= _SERVER_FAULT
     return Failure(
         f"{asked.host}{f' by way of {asked.next}' if asked.proxy else ''} answered {error.code} {error.reason}",

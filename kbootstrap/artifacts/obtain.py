@@ -15,7 +15,7 @@ from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.failures import Unavailable, plain_errors
 from kbootstrap.artifacts.pull import PullSource
-from kbootstrap.artifacts.release import ReleaseSource
+from kbootstrap.artifacts.release import ReleaseSource, downloads
 from kbootstrap.artifacts.source import Job, Origin, Source, SourceSettings
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note, Progress, Sink, ignore
@@ -25,6 +25,7 @@ _JOBS_AT_ONCE = 8
 _BUILDS_AT_ONCE = 2
 """A build has every core busy while it compiles and one while it links: two fill each other's gaps."""
 _MEGABYTE = 1_000_000
+_NO_NETWORK = "check the network and proxy settings, or set `artifacts.mirror`"
 
 
 def obtain(
@@ -37,7 +38,7 @@ def obtain(
     ArtifactError with a remedy.
     """
     run = _Run(settings, cache, emit)
-    jobs = [job for job in _jobs(wanted, settings.arch) if not _is_image(job) or settings.images != "registry"]
+    jobs = [job for job in jobs_for(wanted, settings.arch) if not _is_image(job) or settings.images != "registry"]
     with plain_errors("the cache", cache.root):
         found = run.cached(jobs)
     missing = [left for job in jobs if (left := _without(job, found)) is not None]
@@ -48,11 +49,11 @@ def obtain(
 
 def addresses(wanted: Sequence[ArtifactRef], arch: str) -> list[str]:
     """What a mirror of the releases must hold for the wanted artifacts, without the scheme."""
-    release = ReleaseSource(SourceSettings(arch=arch))
-    return [address for job in _jobs(wanted, arch) for address in release.addresses(job)]
+    files = [file for job in jobs_for(wanted, arch) for file in downloads(job).items()]
+    return list(dict.fromkeys(address for file, digests in files for address in (file, *digests)))
 
 
-def _jobs(wanted: Sequence[ArtifactRef], arch: str) -> list[Job]:
+def jobs_for(wanted: Sequence[ArtifactRef], arch: str) -> list[Job]:
     """The wanted artifacts, put together by project and version."""
     catalogue = load_catalogue()
     groups: dict[tuple[str, str], dict[str, None]] = {}
@@ -141,13 +142,30 @@ class _Run:
         return found
 
     def _provide(self, job: Job, work: Path) -> dict[ArtifactRef, Artifact]:
-        if self.settings.origin is not Origin.BUILD and self._may_download(job):
+        if self.settings.origin is Origin.BUILD:
+            return self._build(job, work)
+        if not self._may_download(job):
+            cause = Unavailable(self.release.why_unreachable(job, self.emit) or "", hint=_NO_NETWORK)
+        else:
             try:
                 return self._keep(job, self.pull if _is_image(job) else self.release, work)
             except Unavailable as error:
                 if self.settings.origin is not Origin.AUTO and not _is_image(job):
                     raise
                 self.emit(Note(f"{error}; building {job.subject} instead", level="warning"))
+                cause = error
+        try:
+            return self._build(job, work)
+        except ArtifactError as error:
+            # The user expected a download, so that failure comes first.
+            raise ArtifactError(
+                f"{job.subject} cannot be downloaded: {cause.message}. Building it failed too: {error.message}",
+                command=error.command,
+                output=error.output,
+                hint="; to build it instead: ".join(filter(None, (cause.hint, error.hint))),
+            ) from error
+
+    def _build(self, job: Job, work: Path) -> dict[ArtifactRef, Artifact]:
         with self._builds:
             return self._keep(job, self.build, work)
 

@@ -9,6 +9,7 @@ from kbootstrap.artifacts.artifact import ArtifactKind
 
 _Text = Annotated[str, BeforeValidator(str)]
 """A version may look like a number to YAML."""
+_OneOrMore = Annotated[tuple[str, ...], BeforeValidator(lambda value: (value,) if isinstance(value, str) else value)]
 
 
 class Recipe(BaseModel):
@@ -20,12 +21,12 @@ class Recipe(BaseModel):
 class Download(Recipe):
     """A published file: its address without the scheme, where its digest is published, and what is in it.
 
-    Without `digest` the file is taken only when its digest is pinned. `member` is a path inside an archive;
-    without it the file itself is the binary.
+    The addresses in `digest` are tried in order; without any, the file is used only when its digest is pinned.
+    `member` is a path inside an archive; without it the file itself is the binary.
     """
 
     file: str
-    digest: str | None = None
+    digest: _OneOrMore = ()
     member: str | None = None
 
 

@@ -28,7 +28,7 @@ class ReleaseSource:
     """Downloads, and checks against the pinned digest or the one that is published beside the file."""
 
     settings: SourceSettings
-    _answers: dict[str, bool] = field(default_factory=dict)
+    _silences: dict[str, str | None] = field(default_factory=dict)
     _asking: Lock = field(default_factory=Lock)
 
     def key(self, job: Job, name: str) -> str | None:
@@ -40,23 +40,23 @@ class ReleaseSource:
 
     def answers(self, job: Job, emit: Sink) -> bool:
         """Whether the place that the job's files would come from answers at once (asked once per place)."""
-        if job.project.download is None:
-            return False
-        return self._place_answers(self._url(_filled(job.project.download.file, job, job.names[0])), emit)
+        return job.project.download is not None and self.why_unreachable(job, emit) is None
 
     def registry_answers(self, job: Job, emit: Sink) -> bool:
         """Whether the registry of the job's image answers at once."""
-        image = job.project.image
-        return image is not None and self._place_answers(f"https://{image.repository.split('/', 1)[0]}/v2/", emit)
+        return job.project.image is not None and self.why_unreachable(job, emit) is None
 
-    def addresses(self, job: Job) -> list[str]:
-        """Where the job's files and their digests are published, without the scheme; nothing for images."""
-        download = job.project.download
-        if download is None:
-            return []
-        files = {_filled(download.file, job, name): name for name in job.names}
-        digests = [_filled(download.digest, job, name, file=file) for file, name in files.items() if download.digest]
-        return [*files, *dict.fromkeys(digests)]
+    def why_unreachable(self, job: Job, emit: Sink) -> str | None:
+        """Why the job's registry or download server does not respond; None if it does. Each host is probed once."""
+        image = job.project.image
+        url = f"https://{image.repository.split('/', 1)[0]}/v2/" if image else self.url(next(iter(downloads(job))))
+        host = urlsplit(url).netloc
+        with self._asking:
+            if host not in self._silences:
+                self._silences[host] = silence = _silence(self.web, url, self.settings.probe_timeout)
+                if silence is not None:
+                    emit(Note(f"no downloads: {silence}"))
+            return self._silences[host]
 
     def provide(self, job: Job, work: Path, emit: Sink) -> Provided:
         """Downloads the job's files; archives are unpacked here."""
@@ -71,22 +71,12 @@ class ReleaseSource:
         members = {name: _filled(download.member, job, name) for name in job.names}
         return Provided(extract(archive, members, work), made_from)
 
-    def _place_answers(self, url: str, emit: Sink) -> bool:
-        host = urlsplit(url).netloc
-        with self._asking:
-            if host not in self._answers:
-                silence = _silence(self._web, url, self.settings.probe_timeout)
-                self._answers[host] = silence is None
-                if silence is not None:
-                    emit(Note(f"no downloads: {silence}"))
-            return self._answers[host]
-
     def _file(self, download: Download, job: Job, name: str, work: Path, emit: Sink) -> Path:
         address = _filled(download.file, job, name)
         subject = job.subject if download.member else str(job.ref(name))
-        expected = self._published_digest(download, address, job, name, work)
-        url, target = self._url(address), work / f"{name}.download"
-        digest = fetch(url, target, self._web, self._patience(), lambda done, size: emit(Progress(subject, done, size)))
+        expected = load_digests().get(address) or self._published_digest(job, address, work / f"{name}.digest")
+        url, target = self.url(address), work / f"{name}.download"
+        digest = fetch(url, target, self.web, self._patience(), lambda done, size: emit(Progress(subject, done, size)))
         if digest != expected:
             _require_no_web_page(url, target)
             raise ArtifactError(
@@ -95,22 +85,28 @@ class ReleaseSource:
             )
         return target
 
-    def _published_digest(self, download: Download, address: str, job: Job, name: str, work: Path) -> str:
-        pinned = load_digests().get(address)
-        if pinned is not None:
-            return pinned
-        if download.digest is None:
+    def _published_digest(self, job: Job, address: str, target: Path) -> str:
+        """The digest of the file at `address`, from the first place that provides it."""
+        errors: list[ArtifactError] = []
+        for place in downloads(job)[address]:
+            url = self.url(place)
+            try:
+                text = fetch_text(url, target, self.web, self._patience())
+                if digest := find_digest(text, address.rpartition("/")[2]):
+                    return digest
+                _require_no_web_page(url, target)
+                errors.append(ArtifactError(f"{job.subject}: {url} has no SHA-256 of {address}"))
+            except Unavailable as error:
+                errors.append(error)
+        if not errors:
             raise Unavailable(
                 f"{job.subject} publishes no digest to check {address} against", hint="use the source `build`"
             )
-        url, target = self._url(_filled(download.digest, job, name, file=address)), work / f"{name}.digest"
-        digest = find_digest(fetch_text(url, target, self._web, self._patience()), address.rsplit("/", 1)[-1])
-        if digest is None:
-            _require_no_web_page(url, target)
-            raise ArtifactError(f"{job.subject}: {url} has no SHA-256 of {address}")
-        return digest
+        first = errors[0]
+        raise type(first)("; ".join(error.message for error in errors), hint=first.hint) from first
 
-    def _url(self, address: str) -> str:
+    def url(self, address: str) -> str:
+        """The URL of a published address, on the mirror if there is one. It contains no credentials."""
         mirror, _ = self._mirror
         return f"{mirror}/{address}" if mirror else f"https://{address}"
 
@@ -126,12 +122,24 @@ class ReleaseSource:
         return urlunsplit(address._replace(netloc=host)), {host: login} if login else {}
 
     @cached_property
-    def _web(self) -> Web:
+    def web(self) -> Web:
+        """The HTTP client, with the proxy and the mirror's credentials."""
         return Web(self.settings.proxy, self.settings.no_proxy, self._mirror[1])
 
     def _patience(self) -> Patience:
         settings = self.settings
         return Patience(settings.stall_timeout, settings.download_deadline, settings.retry_pause)
+
+
+def downloads(job: Job) -> dict[str, tuple[str, ...]]:
+    """The addresses of a job's files, without the scheme, each with those of its digest. Empty for an image."""
+    download = job.project.download
+    if download is None:
+        return {}
+    files = {_filled(download.file, job, name): name for name in job.names}
+    return {
+        file: tuple(_filled(place, job, name, file=file) for place in download.digest) for file, name in files.items()
+    }
 
 
 def _require_no_web_page(url: str, file: Path) -> None:

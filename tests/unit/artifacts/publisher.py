@@ -116,6 +116,13 @@ def dripping(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> No
         request.wfile.write(b".")
 
 
+def rate_limited(request: BaseHTTPRequestHandler, _content: bytes, _over: Event) -> None:
+    """GitHub's API after 60 requests in an hour."""
+    request.send_response(403)
+    request.send_header("X-RateLimit-Remaining", "0")
+    request.end_headers()
+
+
 def failing(times: int, status: int = 503) -> Misbehaviour:
     """An error for the first `times` requests, then as it should be."""
     left = [times]

@@ -1,10 +1,10 @@
 import errno
+import hashlib
 import json
+import re
 from collections.abc import Callable
 from dataclasses import replace
-from http.server import BaseHTTPRequestHandler
 from pathlib import Path
-from threading import Event as Flag
 
 import pytest
 from hypothesis import given
@@ -35,6 +35,7 @@ from tests.unit.artifacts.publisher import (
     failing,
     hanging,
     in_turn,
+    rate_limited,
     truncated,
     whole,
 )
@@ -177,18 +178,60 @@ def test_a_portals_page_in_place_of_a_file(
     assert "browser" in str(caught.value.hint)
 
 
-def test_github_that_answers_no_more_questions(
-    publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str
-) -> None:
-    def limited(request: BaseHTTPRequestHandler, _content: bytes, _over: Flag) -> None:
-        request.send_response(403)
-        request.send_header("X-RateLimit-Remaining", "0")
-        request.end_headers()
+FLANNELD = ArtifactRef("flanneld", "0.28.4")
+FLANNEL_RELEASES = "github.com/flannel-io/flannel/releases"
 
-    publisher.misbehaving[f"{kubelet}.sha256"] = limited
-    with pytest.raises(Unavailable, match="answers no more questions from here") as caught:
-        obtain([KUBELET], impatient, cache)
-    assert "hour" in str(caught.value.hint)
+
+@pytest.fixture
+def flannel(publisher: Publisher) -> str:
+    """Publish flannel behind an exhausted GitHub API; return the archive's digest."""
+    packed, api = archive({"flanneld": CONTENT}), "api.github.com/repos/flannel-io/flannel/releases/tags/v0.28.4"
+    publisher.files |= {f"{FLANNEL_RELEASES}/download/v0.28.4/flannel-v0.28.4-linux-amd64.tar.gz": packed, api: b""}
+    publisher.misbehaving[api] = rate_limited
+    return hashlib.sha256(packed).hexdigest()
+
+
+def test_flannels_digest_comes_from_the_release_page_when_the_api_refuses(
+    publisher: Publisher, impatient: SourceSettings, cache: Cache, flannel: str
+) -> None:
+    publisher.files[f"{FLANNEL_RELEASES}/expanded_assets/v0.28.4"] = "".join(
+        f'<clipboard-copy id="clipboard-button-sha256:{digest}" aria-label="Copy to clipboard digest for '
+        f'flannel-v0.28.4-linux-{arch}.tar.gz" type="button" value="sha256:{digest}"></clipboard-copy>'
+        for arch, digest in (("arm", "0" * 64), ("amd64", flannel), ("arm64", "1" * 64))
+    ).encode()
+    assert obtain([FLANNELD], impatient, cache)[FLANNELD].path.read_bytes() == CONTENT
+
+
+def test_kube_router_needs_no_github_api(publisher: Publisher, impatient: SourceSettings, cache: Cache) -> None:
+    ref, packed = ArtifactRef("kube-router", "2.11.2"), archive({"kube-router": CONTENT})
+    place = "github.com/cloudnativelabs/kube-router/releases/download/v2.11.2"
+    name = "kube-router_2.11.2_linux_amd64.tar.gz"
+    publisher.files[f"{place}/{name}"] = packed
+    publisher.files[f"{place}/checksums.txt"] = f"{hashlib.sha256(packed).hexdigest()}  {name}\n".encode()
+    assert obtain([ref], impatient, cache)[ref].path.read_bytes() == CONTENT
+    assert set(publisher.asked) == set(publisher.files)
+
+
+@pytest.mark.usefixtures("flannel")
+@pytest.mark.parametrize(
+    ("mirror", "cause", "advice"),
+    [(None, "rate limit", "per hour"), ("http://127.0.0.1:1", "Connection refused", "network")],
+)
+def test_a_failed_build_does_not_hide_why_the_download_failed(
+    impatient: SourceSettings,
+    cache: Cache,
+    monkeypatch: pytest.MonkeyPatch,
+    mirror: str | None,
+    cause: str,
+    advice: str,
+) -> None:
+    def no_go(*_: object) -> None:
+        raise ArtifactError("building needs Go", hint="install Go")
+
+    monkeypatch.setattr(BuildSource, "provide", no_go)
+    with pytest.raises(ArtifactError, match=f"flannel 0.28.4 cannot be downloaded: .*{cause}.* needs Go") as caught:
+        obtain([FLANNELD], replace(impatient, origin=Origin.AUTO, mirror=mirror or impatient.mirror), cache)
+    assert re.search(f"{advice}.*install Go", str(caught.value.hint))
 
 
 def test_why_releases_are_not_taken_is_said(
