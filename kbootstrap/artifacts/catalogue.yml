@@ -199,7 +199,7 @@ projects:
     optional: true
     licence: MIT
     # Its makers' copy of docker.io/traefik, without the limits of Docker Hub.
-    image: {repository: ghcr.io/traefik/traefik, tag: "v{version}", user: "65532:65532"}
+    image: {repository: ghcr.io/traefik/traefik, tag: "v{version}", user: "65532:65532", ca_certificates: true}
     go:
       module: github.com/traefik/traefik/v3
       commands:
@@ -306,7 +306,12 @@ projects:
 
   alertmanager:
     optional: true
-    image: {repository: quay.io/prometheus/alertmanager, tag: "v{version}", path: bin/alertmanager, user: "65534:65534"}
+    image:
+      repository: quay.io/prometheus/alertmanager
+      tag: v{version}
+      path: bin/alertmanager
+      user: "65534:65534"
+      ca_certificates: true
     go:
       module: github.com/prometheus/alertmanager
       commands:

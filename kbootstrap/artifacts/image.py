@@ -3,17 +3,24 @@
 import hashlib
 import io
 import json
+import re
+import ssl
 import tarfile
 from pathlib import Path
 
 from kbootstrap.artifacts.recipes import Image
+from kbootstrap.errors import ArtifactError
+
+_CA_BUNDLE = "etc/ssl/certs/ca-certificates.crt"
+"""The first file in which Go programs look for trusted CAs."""
+_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 
 
 def write_image(target: Path, binary: Path, reference: str, image: Image, *, name: str, arch: str) -> None:
     """Writes the image `reference`, with `binary` where `image` says, to `target`: same input, same bytes."""
     layer = target.with_suffix(".layer")
     path = image.path or name
-    _write_layer(binary, path, layer)
+    _write_layer(binary, path, layer, _trusted_cas(reference) if image.ca_certificates else None)
     with layer.open("rb") as file:
         layer_digest = hashlib.file_digest(file, "sha256").hexdigest()
     config = json.dumps(_config(path, image, arch, layer_digest)).encode()
@@ -27,12 +34,26 @@ def write_image(target: Path, binary: Path, reference: str, image: Image, *, nam
     layer.unlink()
 
 
-def _write_layer(binary: Path, path: str, target: Path) -> None:
+def _trusted_cas(reference: str) -> bytes:
+    """This machine's CA bundle, which includes the CA of a TLS-inspecting proxy if there is one."""
+    file = ssl.get_default_verify_paths().cafile
+    if file is None:
+        raise ArtifactError(
+            f"the image {reference} needs CA certificates, and this machine has no CA bundle",
+            hint="run `apt-get install ca-certificates`, or set SSL_CERT_FILE to a PEM file",
+        )
+    # Only the certificates: SSL_CERT_FILE may name a file that also holds a private key.
+    return b"".join(block + b"\n" for block in _CERTIFICATE.findall(Path(file).read_bytes()))
+
+
+def _write_layer(binary: Path, path: str, target: Path, cas: bytes | None) -> None:
     scratch = tarfile.TarInfo("tmp")
     scratch.type, scratch.mode = tarfile.DIRTYPE, 0o1777
     with tarfile.open(target, "w") as layer, binary.open("rb") as file:
         layer.addfile(scratch)
         layer.addfile(_member(path, binary.stat().st_size, 0o755), file)
+        if cas is not None:
+            _put(layer, _CA_BUNDLE, cas)
 
 
 def _config(path: str, image: Image, arch: str, layer_digest: str) -> dict[str, object]:

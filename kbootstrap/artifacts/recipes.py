@@ -1,7 +1,7 @@
 """How each project's files are had, as the catalogue's data file says it."""
 
 from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict
 
@@ -75,13 +75,17 @@ class DebianFile(Recipe):
 
 
 class Image(Recipe):
-    """What makes an image of a project's one binary: it is the entry point, and lies at `path`, else at `/NAME`."""
+    """What makes an image of a project's one binary: it is the entry point, and lies at `path`, else at `/NAME`.
+
+    With `ca_certificates`, a built image gets this machine's trusted CAs, for a binary that connects to public servers.
+    """
 
     repository: str
     tag: str = "{version}"
     path: str | None = None
     user: str = ""
     command: tuple[str, ...] = ()
+    ca_certificates: Literal[True] | None = None  # None keeps it out of the cache keys of other images
 
     def reference(self, version: str) -> str:
         """The image's name in a registry, e.g. `registry.k8s.io/pause:3.10.2`."""

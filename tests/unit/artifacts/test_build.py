@@ -7,6 +7,7 @@ import sys
 import tarfile
 import time
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -26,6 +27,7 @@ from kbootstrap.artifacts.source import Job, Origin, SourceSettings
 from kbootstrap.artifacts.toolchain import find_go
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Progress
+from kbootstrap.pki.issue import create_authority
 from tests.unit.artifacts.fake_go import FakeGo
 
 pytestmark = pytest.mark.slow
@@ -208,6 +210,24 @@ def test_an_image_that_hosts_pull_is_not_made_and_not_sent(go: FakeGo, cache: Ca
     assert obtain([COREDNS], replace(BUILD, images="registry"), cache) == {}
 
 
+def test_alertmanagers_image_has_this_machines_cas_and_no_key(
+    go: FakeGo, cache: Cache, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ref = ArtifactRef("alertmanager", "0.35.0", ArtifactKind.IMAGE)
+    (go.home / "module/go.mod").touch()  # it is built in a copy of its module
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cas.pem"))
+    with pytest.raises(ArtifactError, match="no CA bundle"):
+        obtain([ref], BUILD, cache)
+    ca = create_authority("Example CA", "example", datetime.now(UTC), 1)
+    (tmp_path / "cas.pem").write_bytes(ca.key + ca.certificate)
+    with tarfile.open(obtain([ref], BUILD, cache)[ref].path) as archive:
+        (layer,) = (name for name in archive.getnames() if name.endswith("layer.tar"))
+        with tarfile.open(fileobj=archive.extractfile(layer)) as files:
+            content = files.extractfile("etc/ssl/certs/ca-certificates.crt")
+            assert content is not None
+            assert content.read() == ca.certificate
+
+
 def test_the_same_binary_makes_the_same_image(tmp_path: Path) -> None:
     binary = tmp_path / "pause"
     binary.write_bytes(b"pause")
@@ -250,6 +270,7 @@ def test_auto_takes_what_was_built_before(go: FakeGo, cache: Cache) -> None:
 
 OBTAIN = """
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.cache import Cache
