@@ -6,9 +6,9 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.pull import pull
+from kbootstrap.artifacts.pull import image_ref, pull
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.errors import ArtifactError
 from kbootstrap.model.images import ImageName
@@ -46,12 +46,8 @@ def fetch(names: Collection[ImageName], settings: SourceSettings, cache: Cache, 
 
 
 def _cached(name: ImageName, arch: str, cache: Cache) -> Artifact | None:
-    ref = _ref(name)
+    ref = image_ref(name)
     return cache.find({ref: [_place(name, arch)]}).get(ref)
-
-
-def _ref(name: ImageName) -> ArtifactRef:
-    return ArtifactRef(f"{name.registry}/{name.repository}", name.version, ArtifactKind.IMAGE)
 
 
 def _place(name: ImageName, arch: str) -> str:
@@ -71,7 +67,7 @@ def _pull(name: ImageName, settings: SourceSettings, cache: Cache, crane: Path, 
             with file.open("rb") as content:
                 tar.addfile(member, content)
     made_from = f"pulled from {name.registry}"
-    cache.add(_place(name, settings.arch), _ref(name), archive, reference=str(name), made_from=made_from)
+    cache.add(_place(name, settings.arch), image_ref(name), archive, reference=str(name), made_from=made_from)
 
 
 def _digest(archive: Path) -> str:

@@ -47,6 +47,14 @@ def obtain(
     return found
 
 
+def local_crane(settings: SourceSettings, cache: Cache, emit: Sink) -> Path:
+    """The crane binary for this machine's architecture. Raises ArtifactError."""
+    catalogue = load_catalogue()
+    ref = catalogue.release(catalogue.newest()).ref("crane")
+    here = replace(settings, arch=ARCHITECTURES.get(platform.machine(), "amd64"))
+    return obtain([ref], here, cache, emit)[ref].path
+
+
 def addresses(wanted: Sequence[ArtifactRef], arch: str) -> list[str]:
     """What a mirror of the releases must hold for the wanted artifacts, without the scheme."""
     files = [file for job in jobs_for(wanted, arch) for file in downloads(job).items()]
@@ -95,7 +103,7 @@ class _Run:
     def __post_init__(self) -> None:
         self.release = ReleaseSource(self.settings)
         self.build = BuildSource(self.settings)
-        self.pull = PullSource(self.settings, self._crane)
+        self.pull = PullSource(self.settings, lambda: local_crane(self.settings, self.cache, self.emit))
 
     def cached(self, jobs: Sequence[Job]) -> dict[ArtifactRef, Artifact]:
         """What the cache has of the jobs' artifacts, from a source that the settings allow."""
@@ -203,12 +211,6 @@ class _Run:
         if not _is_image(job) or self.settings.origin is Origin.BUILD or self.settings.images == "depot":
             return False
         return self.settings.origin is Origin.RELEASE or self.release.registry_answers(job, self.emit)
-
-    def _crane(self) -> Path:
-        catalogue = load_catalogue()
-        ref = catalogue.release(catalogue.newest()).ref("crane")
-        here = replace(self.settings, arch=ARCHITECTURES.get(platform.machine(), "amd64"))
-        return obtain([ref], here, self.cache, self.emit)[ref].path
 
     def emit(self, event: Event) -> None:
         """Tells the sink, one thread at a time; every job comes by here often, so this is where it stops."""

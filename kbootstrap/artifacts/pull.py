@@ -5,11 +5,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.failures import Unavailable
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.source import Job, Provided, SourceSettings
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Progress, Sink
+from kbootstrap.model.images import ImageName
 
 _DOING = "pulling it"
 _HINT = "crane uses the logins of `docker login` and `podman login`"
@@ -25,7 +28,7 @@ class PullSource:
     def key(self, job: Job, name: str) -> str | None:
         """The image's name in its registry, and the processor."""
         image = job.project.image
-        return f"pull {image.reference(job.version)} {job.arch}" if image else None
+        return _key(image.reference(job.version), job.arch) if image else None
 
     def provide(self, job: Job, work: Path, emit: Sink) -> Provided:
         """Pulls the job's image. Raises Unavailable if its registry does not give it."""
@@ -36,6 +39,30 @@ class PullSource:
         target = work / "image.tar"
         pull(self.crane(), image.reference(job.version), target, (f"--platform=linux/{job.arch}",), self.settings)
         return Provided(dict.fromkeys(job.names, target), f"pulled from {image.repository.split('/', 1)[0]}")
+
+
+def image_ref(name: ImageName) -> ArtifactRef:
+    """The artifact name and version of an image that is not in the catalogue."""
+    return ArtifactRef(f"{name.registry}/{name.repository}", name.version, ArtifactKind.IMAGE)
+
+
+def cached_image(name: ImageName, arch: str, cache: Cache) -> Artifact | None:
+    """The archive that `pull_image` has put into the cache, if any."""
+    ref = image_ref(name)
+    return cache.find({ref: [_key(str(name), arch)]}).get(ref)
+
+
+def pull_image(name: ImageName, settings: SourceSettings, cache: Cache, crane: Path) -> Artifact:
+    """Pull an image by its tag into the cache, as an archive for `ctr images import`. Raises ArtifactError."""
+    key = _key(str(name), settings.arch)
+    with cache.workplace(key.replace("/", "-"), settings.lock_deadline, lambda: None) as work:
+        target = work / "image.tar"
+        pull(crane, str(name), target, (f"--platform=linux/{settings.arch}",), settings)
+        return cache.add(key, image_ref(name), target, reference=str(name), made_from=f"pulled from {name.registry}")
+
+
+def _key(reference: str, arch: str) -> str:
+    return f"pull {reference} {arch}"
 
 
 def pull(crane: Path, reference: str, target: Path, options: Sequence[str], settings: SourceSettings) -> None:

@@ -6,6 +6,8 @@ from typing import Any, Self
 
 DOCKER = "docker.io"
 _CONTAINERS = ("containers", "initContainers", "ephemeralContainers")
+_SOLVER_FLAG = "--acme-http01-solver-image="
+"""cert-manager's controller starts pods with this image for each ACME challenge."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,3 +63,6 @@ def _named(containers: Iterable[Any]) -> Iterator[str]:
     for container in containers:
         if isinstance(container, dict) and isinstance(container.get("image"), str) and container["image"]:
             yield container["image"]
+            if isinstance(arguments := container.get("args"), list):
+                flags = (flag for flag in map(str, arguments) if flag.startswith(_SOLVER_FLAG))
+                yield from (flag.removeprefix(_SOLVER_FLAG) for flag in flags if "$(" not in flag)

@@ -133,7 +133,12 @@ def images(site: Site) -> list[Step]:
     """
     names = (*NODE_IMAGES, *of_addons(site.cluster.settings.addons))
     references = {name: site.release.image_reference(name) for name in names}
+    references |= {  # those of add-ons' charts, which the catalogue does not have
+        name: one.reference
+        for name, one in site.artifacts.items()
+        if one.reference and name not in site.release.entries
+    }
     return [
-        *(ImportedImage(site.artifacts[name], references[name]) for name in names if name in site.artifacts),
+        *(ImportedImage(site.artifacts[name], references[name]) for name in references if name in site.artifacts),
         NoOtherImages(frozenset(reference.rpartition(":")[0] for reference in references.values())),
     ]

@@ -26,6 +26,7 @@ from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.bundles.basket import Basket
+from kbootstrap.workflows.planning.addon_images import addon_images
 from kbootstrap.workflows.planning.charts import Planning
 from kbootstrap.workflows.planning.helm import Helm
 from kbootstrap.workflows.planning.manifests import own_objects
@@ -114,13 +115,14 @@ def _artifacts(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]
     charts = [*of_addons.values(), *cluster.settings.charts.values()]
     more = [*(["helm"] if charts else []), *(["crane"] if cluster.settings.registry.on else [])]
     found = {ref.name: artifact for ref, artifact in obtained(cluster, wanted_artifacts(cluster, *more), emit).items()}
-    yield from found.values()
     way = cluster_way_out(cluster)
     planning = None
     if charts:
         helm = Helm(found["helm"].path, way.environment if way else {})
         yield from (fetched(chart, cluster, helm, cache) for chart in charts if chart.is_remote)
         planning = Planning(cluster, (), None, helm, cache=cache, of_addons=of_addons)
+        found |= addon_images(cluster, helm, cache, emit)
+    yield from found.values()
     if cluster.settings.registry.on:
         emit(Progress("images of manifests and charts", 0, None, "steps"))
         manifests = own_objects(cluster.settings.manifests, found["kubectl"].path)

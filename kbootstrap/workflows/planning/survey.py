@@ -32,6 +32,7 @@ from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.leaders import leaders_last
 from kbootstrap.workflows.hosts.parallel import as_they_come, on_all
+from kbootstrap.workflows.planning.addon_images import addon_images
 from kbootstrap.workflows.planning.charts import Planning, needs_helm
 from kbootstrap.workflows.planning.generic import to_step
 from kbootstrap.workflows.planning.helm import Helm
@@ -72,6 +73,8 @@ CHARTS = "charts"
 """The same for releases of charts."""
 REGISTRY_IMAGES = "registry-images"
 """The same for the images of both, where the control machine has them."""
+NODE_IMAGES = "images"
+"""The component that imports images on the nodes."""
 NEW_VERSION = frozenset({"upgrade", "downgrade"})
 """The playbooks after which Kubernetes is another version."""
 ASKED_ONCE: tuple[Fact[Any], ...] = (InstalledPackages(), Resolver())
@@ -132,10 +135,13 @@ def make_survey(
     applies = INVENTORY_OBJECTS in components
     manifests = own_objects(cluster.settings.manifests, supplies.artifacts["kubectl"].path) if applies else {}
     planning = _charts(cluster, facts, connections, supplies, playbook) if CHARTS in components else None
+    charts = planning.steps() if planning else ()
+    if NODE_IMAGES in components and "helm" in supplies.artifacts:
+        of_addons = addon_images(cluster, _helm(supplies), default_cache(), emit)
+        supplies = replace(supplies, artifacts={**supplies.artifacts, **of_addons})
     if has_images and REGISTRY_IMAGES in components:
         sent = [artifact.reference for artifact in supplies.artifacts.values() if artifact.reference]
         supplies = replace(supplies, images=own_images(cluster, manifests, planning, sent, default_cache()))
-    charts = planning.steps() if planning else ()
     common = _Common(cluster, keys, supplies, manifests, charts, now, limit, joining, leaving)
     sites = {name: common.site(cluster.host(name), facts[name]) for name in connections}
     steps: dict[str, HostSteps] = {}
@@ -167,10 +173,13 @@ def _charts(
     if "helm" not in supplies.artifacts or cluster.control_planes[0].name not in connections:
         return None
     asked = (connection for name, connection in connections.items() if facts[name].get(RELEASES, None) is not None)
-    helm = Helm(supplies.artifacts["helm"].path, supplies.way_out.environment if supplies.way_out else {})
     known, is_new_version = known_releases(facts), playbook.name in NEW_VERSION
     added = addon_files.charts(cluster, supplies.release)
-    return Planning(cluster, known, next(asked, None), helm, is_new_version=is_new_version, of_addons=added)
+    return Planning(cluster, known, next(asked, None), _helm(supplies), is_new_version=is_new_version, of_addons=added)
+
+
+def _helm(supplies: Supplies) -> Helm:
+    return Helm(supplies.artifacts["helm"].path, supplies.way_out.environment if supplies.way_out else {})
 
 
 @dataclass(frozen=True, slots=True)

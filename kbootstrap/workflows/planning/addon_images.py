@@ -1,0 +1,41 @@
+"""The images that the Helm charts of add-ons use, for nodes that do not pull images themselves."""
+
+from dataclasses import replace
+
+from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.obtain import local_crane
+from kbootstrap.artifacts.pull import cached_image, pull_image
+from kbootstrap.artifacts.source import Origin
+from kbootstrap.components.cluster import addon_files
+from kbootstrap.errors import ArtifactError
+from kbootstrap.events import Sink
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.planning.charts import Planning
+from kbootstrap.workflows.planning.helm import Helm
+from kbootstrap.workflows.planning.supplies import release_of, source_settings
+
+
+def addon_images(cluster: Cluster, helm: Helm, cache: Cache, emit: Sink) -> dict[str, Artifact]:
+    """The images to send to the nodes, by artifact name.
+
+    As for the catalogue's images, `artifacts.images` decides: all (`depot`), those in the cache (`auto`), or none.
+    Raises ArtifactError, CommandFailed and InvalidInput.
+    """
+    settings = source_settings(cluster)
+    if settings.images == "registry":
+        return {}
+    without_own_charts = replace(cluster, settings=cluster.settings.model_copy(update={"charts": {}}))
+    charts = addon_files.charts(cluster, release_of(cluster))
+    names = Planning(without_own_charts, (), None, helm, cache=cache, of_addons=charts).images()
+    found = {name: cached_image(name, settings.arch, cache) for name in names}
+    missing = [name for name, image in found.items() if image is None]
+    if missing and settings.images == "depot":
+        if settings.origin is Origin.CACHE:
+            raise ArtifactError(
+                f"images of add-ons are not in the cache: {', '.join(map(str, missing))}",
+                hint="make a bundle for this inventory: `kbootstrap bundle create -i INVENTORY`",
+            )
+        crane = local_crane(settings, cache, emit)
+        found |= {name: pull_image(name, settings, cache, crane) for name in missing}
+    return {image.ref.name: image for image in found.values() if image is not None}

@@ -1,0 +1,109 @@
+"""The images of an add-on's chart reach the nodes through the cache, with the real Helm and crane."""
+
+import json
+import tarfile
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.image import write_image
+from kbootstrap.artifacts.recipes import Image
+from kbootstrap.components.node.images import ImportedImage, NoOtherImages, images
+from kbootstrap.errors import ArtifactError
+from kbootstrap.events import ignore
+from kbootstrap.model.addons import known_addons
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.bundles import create
+from kbootstrap.workflows.planning.addon_images import addon_images
+from kbootstrap.workflows.planning.helm import Helm
+from tests.golden import sites
+from tests.image_registry import ImageRegistry
+from tests.unit.contracts.cached import program
+
+PARTS = ("controller", "acmesolver", "startupapicheck")
+TEMPLATE = """\
+apiVersion: v1
+kind: Pod
+metadata: {name: controller}
+spec: {containers: [{image: "HOST/controller:v1", args: ["--acme-http01-solver-image=HOST/acmesolver:v1"]}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: check, annotations: {helm.sh/hook: post-install}}
+spec: {containers: [{image: "HOST/startupapicheck:v1"}]}
+"""
+
+
+@pytest.fixture
+def helm(tmp_path: Path) -> Helm:
+    return Helm(program("helm"), {f"HELM_{kind}_HOME": str(tmp_path / kind) for kind in ("CONFIG", "CACHE", "DATA")})
+
+
+@pytest.fixture
+def registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ImageRegistry]:
+    crane = program("crane")
+    monkeypatch.setattr("kbootstrap.workflows.planning.addon_images.local_crane", lambda *_: crane)
+    (tmp_path / "binary").write_text("binary")
+    archive = tmp_path / "image.tar"
+    write_image(archive, tmp_path / "binary", "any:1", Image(repository="any"), name="any", arch="amd64")
+    with ImageRegistry("127.0.0.1", dict.fromkeys(PARTS, archive)).serving() as serving:
+        yield serving
+
+
+@pytest.fixture
+def cache(tmp_path: Path, helm: Helm, registry: ImageRegistry) -> Cache:
+    """A cache with a stand-in for cert-manager's chart."""
+    directory, chart = tmp_path / "chart", known_addons()["cert-manager"].chart
+    assert chart is not None
+    (directory / "templates").mkdir(parents=True)
+    (directory / "Chart.yaml").write_text("apiVersion: v2\nname: cert-manager\nversion: 1.0.0\n")
+    (directory / "templates/pods.yaml").write_text(TEMPLATE.replace("HOST", registry.host))
+    filled, ref = Cache(tmp_path / "cache"), ArtifactRef("cert-manager", "1.0.0", ArtifactKind.CHART)
+    filled.add(f"chart  {chart.chart} {chart.version}", ref, helm.package(directory, tmp_path / "packed"))
+    return filled
+
+
+def cluster(**artifacts: str) -> Cluster:
+    return sites.cluster(sites.TOPOLOGIES["vip"].hosts, {"addons": {"cert-manager": {}}, "artifacts": artifacts})
+
+
+def test_a_bundle_without_a_registry_has_them_and_nodes_import_them(
+    helm: Helm, cache: Cache, registry: ImageRegistry, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ref = ArtifactRef("helm", "4.0.0")
+    monkeypatch.setattr(create, "obtained", lambda *_: {ref: Artifact(ref, "", 0, helm.program)})
+    references = {f"{registry.host}/{part}:v1" for part in PARTS}
+    assert {one.reference for one in create._artifacts(cluster(), cache, ignore) if one.reference} == references
+
+    registry.asked.clear()
+    offline = cluster(source="cache", images="depot")
+    found = addon_images(offline, helm, cache, ignore)
+    assert registry.asked == []
+    for image in found.values():
+        with tarfile.open(image.path) as archive:
+            manifest = archive.extractfile("manifest.json")
+            assert manifest is not None
+            assert json.load(manifest)[0]["RepoTags"] == [image.reference]
+    site = sites.site(offline, offline.nodes[0].name)
+    *imported, others = images(replace(site, artifacts={**site.artifacts, **found}))
+    assert references < {step.reference for step in imported if isinstance(step, ImportedImage)}
+    assert isinstance(others, NoOtherImages)
+    assert f"{registry.host}/acmesolver" in others.wanted
+
+
+def test_a_cache_without_them_is_an_error_offline(helm: Helm, cache: Cache) -> None:
+    with pytest.raises(ArtifactError, match=r"not in the cache: .*acmesolver:v1") as caught:
+        addon_images(cluster(source="cache", images="depot"), helm, cache, ignore)
+    assert "bundle create" in (caught.value.hint or "")
+
+
+def test_nodes_pull_them_by_default(helm: Helm, cache: Cache, registry: ImageRegistry) -> None:
+    assert addon_images(cluster(), helm, cache, ignore) == {}
+    assert registry.asked == []
+    sent = addon_images(cluster(images="depot"), helm, cache, ignore)
+    assert addon_images(cluster(), helm, cache, ignore) == sent
+    assert addon_images(cluster(images="registry"), helm, cache, ignore) == {}
