@@ -3,7 +3,7 @@
 import json
 import re
 from contextlib import suppress
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 
 _SHA256 = re.compile(r"\b[0-9a-fA-F]{64}\b")
 _WEB_PAGE = re.compile(rb"\s*<(!doctype|html|\?xml)", re.IGNORECASE)
@@ -27,10 +27,9 @@ def find_digest(text: str, file: str) -> str | None:
     return lines[0][0] if len(lines) == 1 and len(lines[0][1]) == 1 else None
 
 
-def is_web_page(file: Path) -> bool:
+def is_web_page(content: bytes) -> bool:
     """Whether what came as a file was made for a browser, as the pages of portals, proxies and logins are."""
-    with file.open("rb") as content:
-        return _WEB_PAGE.match(content.read(100)) is not None
+    return _WEB_PAGE.match(content) is not None
 
 
 def _github_digest(text: str, file: str) -> str | None:

@@ -32,13 +32,25 @@ class Unavailable(ArtifactError):
 class Failure(Exception):
     """A request that came to nothing.
 
-    `passing` if another attempt may do better; `answered` if the server itself said so, and is well.
+    `passing` if another attempt may do better; `answered` if the server itself said so, and is well; `missing` if
+    the file definitely does not exist. `challenge` is the response's WWW-Authenticate header.
     """
 
-    def __init__(self, message: str, *, passing: bool = False, answered: bool = False, hint: str = ELSEWHERE) -> None:
+    def __init__(
+        self,
+        message: str,
+        *,
+        passing: bool = False,
+        answered: bool = False,
+        missing: bool = False,
+        challenge: str = "",
+        hint: str = ELSEWHERE,
+    ) -> None:
         super().__init__(message)
         self.passing = passing
         self.answered = answered
+        self.missing = missing
+        self.challenge = challenge
         self.hint = hint
 
 
@@ -71,7 +83,7 @@ def _broken(reason: BaseException | str, asked: Asked, timeout: float) -> Failur
         case ssl.SSLCertVerificationError():
             return Failure(f"the certificate of {asked.host} is not trusted: {reason.verify_message}", hint=_UNTRUSTED)
         case FileNotFoundError():
-            return Failure("there is no such file")
+            return Failure("there is no such file", missing=True)
         case TimeoutError():
             return Failure(f"nothing came from {asked.next} for {timeout:g} s", passing=True)
         case OSError(strerror=str(said)):
@@ -88,6 +100,8 @@ def _answer(error: urllib.error.HTTPError, asked: Asked) -> Failure:
         f"{asked.host}{f' by way of {asked.next}' if asked.proxy else ''} answered {error.code} {error.reason}",
         passing=fault or error.code in _PASSING,
         answered=not fault and error.code != HTTPStatus.PROXY_AUTHENTICATION_REQUIRED,
+        missing=error.code in (HTTPStatus.NOT_FOUND, HTTPStatus.GONE),
+        challenge=error.headers.get("WWW-Authenticate", ""),
         hint=_HINTS.get(error.code, ELSEWHERE),
     )
 

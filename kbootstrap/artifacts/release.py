@@ -143,8 +143,9 @@ def downloads(job: Job) -> dict[str, tuple[str, ...]]:
 
 
 def _require_no_web_page(url: str, file: Path) -> None:
-    if is_web_page(file):
-        raise Unavailable(f"{url} leads to a web page instead of the file", hint=_PORTAL)
+    with file.open("rb") as content:
+        if is_web_page(content.read(100)):
+            raise Unavailable(f"{url} leads to a web page instead of the file", hint=_PORTAL)
 
 
 def _silence(web: Web, url: str, timeout: float) -> str | None:

@@ -18,7 +18,7 @@ _CHUNK = 1 << 20
 _ATTEMPTS = 3
 """That bring nothing new, one after the other."""
 _LONGEST_PAUSE = 30.0
-_LARGEST_TEXT = 1 << 20
+LARGEST_TEXT = 1 << 20
 """Bytes of a digest file; the longest published one has a few kilobytes."""
 
 
@@ -102,7 +102,7 @@ def fetch_text(url: str, target: Path, web: Web, patience: Patience) -> str:
     """What is at `url`, as text, by way of `target`; raises what `fetch` raises."""
 
     def bounded(done: int, _size: int | None) -> None:
-        if done > _LARGEST_TEXT:
+        if done > LARGEST_TEXT:
             raise Failure("it is too long for a digest file")
 
     fetch(url, target, web, patience, bounded)

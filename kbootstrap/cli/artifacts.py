@@ -2,27 +2,41 @@
 
 import json
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Annotated
 
 import typer
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
+from kbootstrap.artifacts.availability import Availability, Status, check_availability, worst_of
 from kbootstrap.artifacts.cache import Stored, default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import addresses as published
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
-from kbootstrap.cli.commands import add
+from kbootstrap.cli.commands import CHANGES_PENDING, add
 from kbootstrap.cli.console import watching
 from kbootstrap.cli.options import Json, Wide
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.words import counted
-from kbootstrap.errors import ArtifactError, InvalidInput
+from kbootstrap.errors import ArtifactError, InvalidInput, Unreachable
 from kbootstrap.events import Progress
 from kbootstrap.model.versions import Version
 from kbootstrap.table import Column, Table
+
+_EXIT_CODES = {
+    Status.OK: 0,
+    Status.OUTDATED: CHANGES_PENDING,
+    Status.UNKNOWN: Unreachable.exit_code,
+    Status.MISSING: ArtifactError.exit_code,
+}
+_ADVICE = {
+    Status.OUTDATED: "select newer patches with `cluster.kubernetes` and `artifacts.versions` in the inventory",
+    Status.UNKNOWN: "check the network and HTTPS_PROXY, or try again later",
+    Status.MISSING: "select a published version in the inventory; `artifacts addresses` lists what a mirror needs",
+}
+_STYLES = {Status.OK: "green", Status.OUTDATED: "yellow", Status.UNKNOWN: "yellow", Status.MISSING: "red"}
 
 
 def register(app: typer.Typer) -> None:
@@ -30,6 +44,7 @@ def register(app: typer.Typer) -> None:
     group = typer.Typer(name="artifacts", help="Binaries and images on this machine.", no_args_is_help=True)
     add(group, fetch, exits=(8,))
     add(group, addresses, exits=(8,))
+    add(group, check, exits=tuple(_EXIT_CODES.values()))
     add(group, list_, "list")
     add(group, verify, exits=(8,))
     app.add_typer(group)
@@ -42,6 +57,7 @@ Names = Annotated[
 Kubernetes = Annotated[
     str | None, typer.Option("--kubernetes", "-k", help="Version; without it the newest that was tried.")
 ]
+Mirror = Annotated[str | None, typer.Option(help="Base address of a mirror of the release files.")]
 Arch = Annotated[str, typer.Option(help="The hosts' processor: amd64 or arm64.")]
 
 
@@ -49,7 +65,7 @@ def fetch(
     names: Names = None,
     kubernetes: Kubernetes = None,
     source: Annotated[Origin, typer.Option(help="Where missing ones come from.")] = Origin.AUTO,
-    mirror: Annotated[str | None, typer.Option(help="Base address of a mirror of the release files.")] = None,
+    mirror: Mirror = None,
     arch: Arch = "amd64",
     as_json: Json = False,
 ) -> None:
@@ -78,6 +94,42 @@ def addresses(names: Names = None, kubernetes: Kubernetes = None, arch: Arch = "
     """
     for address in published(_refs(_release(kubernetes), names), arch):
         typer.echo(f"https://{address}")
+
+
+def check(
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="NAME", help="Such as kubelet, or etcd=3.6.15. Default: all.")
+    ] = None,
+    kubernetes: Kubernetes = None,
+    mirror: Mirror = None,
+    arch: Arch = "amd64",
+    as_json: Json = False,
+) -> None:
+    """Checks that artifacts are published and up to date.
+
+    Exits with 8 if something is missing, else with 4 if a server gave no clear response, else with 2 if a newer patch
+    is published.
+    """
+    console, release = Output(), _release(kubernetes)
+    wanted = _refs(release, names or list(release.entries))
+    results = check_availability(wanted, SourceSettings(mirror=mirror, arch=arch))
+    worst = worst_of(result.status for result in results)
+    if as_json:
+        console.print_json(json.dumps([{**asdict(result), "status": result.status} for result in results]))
+    else:
+        console.print(_availability_table(results))
+        if worst is not Status.OK:
+            console.print(f"next: {_ADVICE[worst]}")
+    raise typer.Exit(_EXIT_CODES[worst])
+
+
+def _availability_table(results: Iterable[Availability]) -> Table:
+    table = Table("project", "version", "status", "newer patch", Column("detail", prose=True))
+    for result in results:
+        worst = (one for one in result.lookups if one.status is result.status and one.detail)
+        detail = next((f"{one.address}: {one.detail}" for one in worst), "")
+        table.row(result.name, result.version, (result.status, _STYLES[result.status]), result.newer or "", detail)
+    return table
 
 
 def list_(wide: Wide = False, as_json: Json = False) -> None:

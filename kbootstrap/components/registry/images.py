@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.artifacts.layout import PublishedImage
+from kbootstrap.artifacts.registry import MANIFEST_TYPES
 from kbootstrap.components.binaries import CRANE
 from kbootstrap.components.node.registries import own_servers
 from kbootstrap.components.registry.registry import OWN_USER, SOCKET, own_password
@@ -21,15 +22,6 @@ FOLDER = "/run/kbootstrap/images"
 STORE = "/var/lib/kbootstrap/images"
 SECONDS = 1800
 """For an image to be pushed: some have gigabytes."""
-_ACCEPT = ",".join(
-    f"application/{kind}"
-    for kind in (
-        "vnd.oci.image.index.v1+json",
-        "vnd.oci.image.manifest.v1+json",
-        "vnd.docker.distribution.manifest.list.v2+json",
-        "vnd.docker.distribution.manifest.v2+json",
-    )
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +35,7 @@ class RegistryDigest(Single[str]):
     def command(self) -> str:
         address = quote(f"http://registry/v2/{self.path}/manifests/{self.version}")
         return (
-            f"{CURL} --max-time 5 --head --header 'Accept: {_ACCEPT}' --unix-socket {SOCKET} {address}"
+            f"{CURL} --max-time 5 --head --header 'Accept: {MANIFEST_TYPES}' --unix-socket {SOCKET} {address}"
             " | tr -d '\\r' | sed -n 's/^docker-content-digest: //Ip' || true"
         )
 

@@ -56,6 +56,9 @@ def publishing(tls: ssl.SSLContext | None = None) -> Iterator[Publisher]:
                 whole(self, content, over)
 
         def do_HEAD(self) -> None:
+            if "/manifests/" in self.path:
+                self.do_GET()
+                return
             self.send_response(200)
             self.end_headers()
 

@@ -1,0 +1,163 @@
+"""Checks that downloads, digest files and images are published, and looks for newer patch releases."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from functools import partial
+from pathlib import Path
+from typing import Literal
+from urllib.parse import unquote, urlsplit
+
+from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.catalogue import load_digests
+from kbootstrap.artifacts.digests import find_digest, is_web_page
+from kbootstrap.artifacts.failures import Failure
+from kbootstrap.artifacts.obtain import jobs_for
+from kbootstrap.artifacts.registry import require_manifest
+from kbootstrap.artifacts.release import ReleaseSource, downloads
+from kbootstrap.artifacts.source import Job, SourceSettings
+from kbootstrap.artifacts.transfer import LARGEST_TEXT
+from kbootstrap.model.images import ImageName
+from kbootstrap.model.versions import Version
+
+_CONCURRENCY = 8
+_FIRST_BYTES = 100
+"""Enough to recognise a web page."""
+_SKIPPED_PATCHES = 2
+"""Projects sometimes skip a patch number, so the search goes on past this many that are missing in a row."""
+_MAX_PATCHES = 64
+"""A server that has more newer patches than this probably has a response for any address."""
+
+Kind = Literal["download", "digest", "image"]
+
+
+class Status(StrEnum):
+    """The result of a check, from best to worst."""
+
+    OK = "ok"
+    OUTDATED = "outdated"
+    UNKNOWN = "unknown"
+    MISSING = "missing"
+
+
+@dataclass(frozen=True, slots=True)
+class Lookup:
+    """The result for one URL or image reference; `detail` explains any status but OK."""
+
+    kind: Kind
+    address: str
+    status: Status
+    detail: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Availability:
+    """What is published of one version of a project. `newer` is the latest patch of its minor release, if later."""
+
+    name: str
+    version: str
+    lookups: tuple[Lookup, ...]
+    newer: str | None
+
+    @property
+    def status(self) -> Status:
+        """The worst of its results."""
+        return worst_of([*(lookup.status for lookup in self.lookups), Status.OUTDATED if self.newer else Status.OK])
+
+
+def worst_of(statuses: Iterable[Status]) -> Status:
+    """The worst of one or more statuses."""
+    return max(statuses, key=list(Status).index)
+
+
+def check_availability(wanted: Sequence[ArtifactRef], settings: SourceSettings) -> list[Availability]:
+    """Look up each project of the wanted artifacts, without downloading them. Raises InvalidInput for a bad mirror."""
+    with ThreadPoolExecutor(_CONCURRENCY) as pool:
+        return list(pool.map(_Checker(ReleaseSource(settings)).check, jobs_for(wanted, settings.arch)))
+
+
+@dataclass(frozen=True, slots=True)
+class _Checker:
+    source: ReleaseSource
+
+    def check(self, job: Job) -> Availability:
+        lookups = self._lookups(job)
+        first = next(lookups)
+        if first.status is Status.UNKNOWN:  # further requests would only wait for the same timeout
+            return Availability(job.project_name, job.version, (first,), None)
+        others = tuple(lookups)
+        newer, inconclusive = self._newer_patch(job)
+        return Availability(job.project_name, job.version, (first, *others, *inconclusive), newer)
+
+    def _newer_patch(self, job: Job) -> tuple[str | None, list[Lookup]]:
+        """The latest later patch, and the lookup that cut the search short, if any.
+
+        It tries the addresses of the following patch numbers: a Git tag does not show that anything was published.
+        """
+        current = latest = Version.parse(job.version)
+        for patch in range(current.patch + 1, current.patch + _MAX_PATCHES):
+            candidate = replace(current, patch=patch)
+            lookup = next(self._lookups(replace(job, version=str(candidate))))
+            if lookup.status is Status.OK:
+                latest = candidate
+            elif lookup.status is Status.UNKNOWN or patch - latest.patch > _SKIPPED_PATCHES:
+                inconclusive = [lookup] if lookup.status is Status.UNKNOWN else []
+                return (None if latest == current else str(latest)), inconclusive
+        return None, [replace(lookup, status=Status.UNKNOWN, detail="the server claims to have every version")]
+
+    def _lookups(self, job: Job) -> Iterator[Lookup]:
+        if job.project.image is not None:
+            name = ImageName.parse(job.project.image.reference(job.version))
+            yield _look_up("image", str(name), partial(require_manifest, name, self.source.web, self._timeout))
+        for file, places in downloads(job).items():
+            url = self.source.url(file)
+            yield _look_up("download", url, partial(self._require_file, url))
+            if places:
+                yield self._digest(file, places)
+
+    def _digest(self, file: str, places: Sequence[str]) -> Lookup:
+        """The best result among the alternative places of a file's digest."""
+        failed = []
+        for url in map(self.source.url, places):
+            lookup = _look_up("digest", url, partial(self._require_digest, url, file))
+            if lookup.status is Status.OK:
+                return lookup
+            failed.append(lookup)
+        return next((lookup for lookup in failed if lookup.status is Status.UNKNOWN), failed[0])
+
+    def _require_file(self, url: str) -> None:
+        _refuse_web_page(self._read(url, _FIRST_BYTES))
+
+    def _require_digest(self, url: str, file: str) -> None:
+        content, name = self._read(url, LARGEST_TEXT), file.rpartition("/")[2]
+        digest = find_digest(content.decode("utf-8-sig", errors="replace"), name)
+        if digest is None:
+            _refuse_web_page(content)
+            raise Failure(f"it has no SHA-256 of {name}", missing=True)
+        if digest != load_digests().get(file, digest):
+            raise Failure(f"its SHA-256 of {name} is not the pinned one", missing=True)
+
+    def _read(self, url: str, size: int) -> bytes:
+        root = urlsplit(self.source.url(""))
+        if root.scheme == "file" and not Path(unquote(root.path)).is_dir():
+            raise Failure("the mirror's directory does not exist")
+        with self.source.web.asking(url, self._timeout) as response:
+            return response.read(size)
+
+    @property
+    def _timeout(self) -> float:
+        return self.source.settings.stall_timeout
+
+
+def _look_up(kind: Kind, address: str, request: Callable[[], None]) -> Lookup:
+    try:
+        request()
+    except Failure as failure:
+        return Lookup(kind, address, Status.MISSING if failure.missing else Status.UNKNOWN, str(failure))
+    return Lookup(kind, address, Status.OK)
+
+
+def _refuse_web_page(content: bytes) -> None:
+    if is_web_page(content):
+        raise Failure("the response is a web page, perhaps that of a proxy or a captive portal")
