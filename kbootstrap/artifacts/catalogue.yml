@@ -3,6 +3,7 @@
 # in `download` also {machine}, the processor as some call it (x86_64, arm64).
 
 # Per Kubernetes minor: the newest tried patch, and the companions of every patch of that minor.
+# Each version here needs a record in publications.yml.
 releases:
   "1.35":
     newest: 1.35.8

@@ -1,11 +1,16 @@
+from pathlib import Path
+
 import pytest
 
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.catalogue import UnknownRelease, load_catalogue, load_digests
 from kbootstrap.errors import ArtifactError
+from kbootstrap.model.addons import known_addons
 from kbootstrap.model.settings import Companion
 from kbootstrap.model.versions import Version
+from tests.e2e.versions import SUBSTITUTES
 
+DOCS = Path(__file__).parents[3] / "docs"
 RELEASE = load_catalogue().release(Version.parse("1.36.4"))
 
 
@@ -85,3 +90,18 @@ def test_other_versions_can_be_wanted() -> None:
         "1.8.0",
         RELEASE.ref("runc").version,
     ]
+
+
+def test_the_firewall_list_has_every_server_that_is_used() -> None:
+    projects = load_catalogue().projects.values()
+    places = [project.image.repository for project in projects if project.image]
+    places += [project.download.file for project in projects if project.download]
+    places += [addon.chart.repository or addon.chart.chart for addon in known_addons().values() if addon.chart]
+    rows = (DOCS / "proxy.md").read_text().splitlines()
+    listed = " ".join(row.split("|")[1] for row in rows if row.startswith("|"))
+    assert {host for place in places if (host := place.split("://")[-1].split("/")[0]) not in listed} == set()
+
+
+@pytest.mark.parametrize(("name", "substitute"), SUBSTITUTES.items())
+def test_the_docs_name_each_default_that_the_tests_replace(name: str, substitute: str) -> None:
+    assert f"| {RELEASE.versions[name]} | {substitute}" in (DOCS / "artifacts.md").read_text()

@@ -1,0 +1,83 @@
+# Where the publication of each pinned version was seen: those of catalogue.yml, and the charts of add-ons. A test fails
+# when a pin has no record. After `kbootstrap artifacts check` has found a new pin, record it as `checked`.
+#
+#   checked   the download server or registry itself confirmed it
+#   in-use    public repositories use this file or image, at the address in the catalogue
+#   indirect  only something related was seen; `where` says what
+#
+# The records below come from stored copies of public repositories, searched on 2026-12-26. None is `checked`.
+projects:
+  kubernetes:
+    1.35.8: &kubespray {evidence: in-use, where: "its digests are in kubernetes-sigs/kubespray at 46dbdd39, checksums.yml"}
+    1.36.4: *kubespray
+    1.37.1: {evidence: in-use, where: "install scripts download kubectl of this release from dl.k8s.io"}
+  etcd:
+    3.6.16: &with-digest {evidence: in-use, where: "install scripts download it and pin its SHA-256"}
+  containerd:
+    2.3.7: *with-digest
+  runc:
+    1.5.2: *with-digest
+  cni-plugins:
+    1.9.1: *kubespray
+  crictl:
+    1.36.0: *kubespray
+  flannel:
+    0.28.4:
+      evidence: indirect
+      where: >-
+        the Git tag, whose release workflow uploads dist/flannel*, and install guides that download kube-flannel.yml of
+        this release; the archive itself was not seen
+  kube-router:
+    2.11.2: {evidence: in-use, where: "one project's notes report downloading the archive and checksums.txt"}
+  helm:
+    4.3.2: &downloaded {evidence: in-use, where: install scripts download it}
+  crane:
+    0.22.1: *downloaded
+  vmagent:
+    1.151.0: &vmutils
+      evidence: indirect
+      where: "an installer names the macOS vmutils archive of this release; the Linux one was not seen"
+  vmalert-tool:
+    1.151.0: *vmutils
+  pause:
+    3.10.2: &by-digest {evidence: in-use, where: public repositories pin this tag with its digest}
+  coredns:
+    1.14.7: *by-digest
+  agnhost:
+    2.63.0: *by-digest
+  alertmanager:
+    0.35.0: *by-digest
+  kube-state-metrics:
+    2.20.0: *by-digest
+  metrics-server:
+    0.8.1: &by-tag {evidence: in-use, where: public repositories use this tag}
+  local-path-provisioner:
+    0.0.37: *by-tag
+  busybox:
+    1.37.0: *by-tag
+  traefik:
+    3.8.0:
+      evidence: indirect
+      where: >-
+        the tag is in use on Docker Hub, with a digest; upstream's workflow sync-docker-images.yaml copies tags to
+        ghcr.io, where 3.7.13 is the latest that was seen
+  victoria-metrics:
+    1.151.0: &on-docker-hub
+      evidence: indirect
+      where: >-
+        the tag is in use on Docker Hub, and was not seen on quay.io; upstream's deployment/docker/Makefile pushes each
+        image to both
+  vmalert:
+    1.151.0: *on-docker-hub
+  vmauth:
+    1.151.0: *on-docker-hub
+  victoria-logs:
+    1.54.0: *on-docker-hub
+  vlagent:
+    1.54.0: *on-docker-hub
+
+charts:
+  cert-manager:
+    v1.21.3: {evidence: in-use, where: "install guides use oci://quay.io/jetstack/charts/cert-manager in this version"}
+  headlamp:
+    0.45.0: {evidence: in-use, where: "index.yaml on the gh-pages branch of kubernetes-sigs/headlamp lists it"}
