@@ -10,7 +10,7 @@ from threading import Event as Flag
 from threading import Lock, Semaphore
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.build import BuildSource
+from kbootstrap.artifacts.build import BuildSource, without_cas
 from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.failures import Unavailable, plain_errors
@@ -200,7 +200,8 @@ class _Run:
         allowed = sources.get(self.settings.origin, (self.release, self.build))
         if _is_image(job):
             allowed = (self.build,) if self.settings.origin is Origin.BUILD else (self.pull, self.build)
-        return [key for source in allowed if (key := source.key(job, name)) is not None]
+        jobs = (job, without_cas(job)) if self.settings.origin is Origin.CACHE else (job,)
+        return [key for one in jobs for source in allowed if (key := source.key(one, name)) is not None]
 
     def _may_download(self, job: Job) -> bool:
         if _is_image(job):

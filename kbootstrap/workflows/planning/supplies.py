@@ -77,7 +77,7 @@ def supplies_for(
     )
 
 
-def supplied(cluster: Cluster, **otherwise: str) -> Cluster:
+def supplied(cluster: Cluster, **otherwise: object) -> Cluster:
     """The cluster with other values of the inventory's section `artifacts`."""
     artifacts = cluster.settings.artifacts.model_copy(update=otherwise)
     return replace(cluster, settings=cluster.settings.model_copy(update={"artifacts": artifacts}))

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.build import BuildSource
+from kbootstrap.artifacts.build import BuildSource, without_cas
 from kbootstrap.artifacts.bundles.contents import Contents, Item
 from kbootstrap.artifacts.bundles.writing import write
 from kbootstrap.artifacts.cache import default_cache, sha256_of
@@ -14,7 +14,7 @@ from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.bundles.use import supplied_by
-from kbootstrap.workflows.planning.supplies import wanted_artifacts
+from kbootstrap.workflows.planning.supplies import release_of, wanted_artifacts
 from tests.golden import sites
 
 
@@ -28,13 +28,16 @@ def cluster() -> Cluster:
     return sites.cluster(sites.TOPOLOGIES["vip"].hosts, {"addons": {"metrics-server": {}}})
 
 
-def made_for(cluster: Cluster, folder: Path, *, without: str = "", arch: str = "amd64") -> Path:
+def made_for(
+    cluster: Cluster, folder: Path, *, without: str = "", arch: str = "amd64", former_keys: bool = False
+) -> Path:
     """A bundle with a file for each artifact, under the keys that a build gives."""
     catalogue, source = load_catalogue(), BuildSource(SourceSettings())
     items, files = [], {}
     for ref in wanted_artifacts(cluster):
         project = catalogue.project_of(ref)
         job = Job(project, catalogue.projects[project], ref.version, (ref.name,), "amd64")
+        job = without_cas(job) if former_keys else job
         file = folder / ref.name
         file.write_text(str(ref))
         if ref.name != without:
@@ -55,6 +58,18 @@ def test_everything_comes_from_it(cluster: Cluster, tmp_path: Path) -> None:
     artifacts = supplied.settings.artifacts
     assert (artifacts.source, artifacts.images, artifacts.packages) == ("cache", "depot", "depot")
     assert {one.artifact.ref for one in default_cache().contents()} == set(wanted_artifacts(cluster))
+
+
+def test_a_bundle_of_an_earlier_release_brings_its_own_versions(cluster: Cluster, tmp_path: Path) -> None:
+    def with_versions(**versions: str) -> Cluster:
+        return sites.cluster(cluster.hosts, {"addons": {"traefik": {}}, "artifacts": {"versions": versions}})
+
+    earlier, notes = made_for(with_versions(runc="1.5.2", traefik="3.6.12"), tmp_path, former_keys=True), []
+    release = release_of(supplied_by(with_versions(), earlier, (), notes.append))
+    assert (release.versions["runc"], release.versions["traefik"]) == ("1.5.2", "3.6.12")
+    assert any("runc 1.5.2, traefik 3.6.12" in getattr(note, "text", "") for note in notes)
+    with pytest.raises(ArtifactError, match=r"not in the cache: runc 1\.5\.3"):
+        supplied_by(with_versions(runc="1.5.3"), earlier, (), ignore)
 
 
 def test_one_that_lacks_an_image(cluster: Cluster, tmp_path: Path) -> None:
