@@ -10,12 +10,12 @@ releases:
     companions: &companions
       etcd: 3.6.16
       containerd: 2.3.7
-      runc: 1.5.2
+      runc: 1.5.4
       cni-plugins: 1.9.1
       crictl: 1.36.0
       coredns: 1.14.7
       pause: 3.10.2
-      flannel: 0.28.4
+      flannel: 0.28.10
       kube-router: 2.11.2
       agnhost: 2.63.0
       metrics-server: 0.8.1
@@ -24,11 +24,11 @@ releases:
       busybox: 1.37.0
       helm: 4.3.2
       crane: 0.22.1
-      victoria-metrics: 1.151.0
-      vmagent: 1.151.0
-      vmalert: 1.151.0
-      vmalert-tool: 1.151.0
-      vmauth: 1.151.0
+      victoria-metrics: 1.154.0
+      vmagent: 1.154.0
+      vmalert: 1.154.0
+      vmalert-tool: 1.154.0
+      vmauth: 1.154.0
       alertmanager: 0.35.0
       kube-state-metrics: 2.20.0
       victoria-logs: 1.54.0

@@ -16,13 +16,13 @@ projects:
   containerd:
     2.3.7: *with-digest
   runc:
-    1.5.2: *with-digest
+    1.5.4: {evidence: indirect, where: "the Git tag and its changelog; the binary itself was not seen"}
   cni-plugins:
     1.9.1: *kubespray
   crictl:
     1.36.0: *kubespray
   flannel:
-    0.28.4:
+    0.28.10:
       evidence: indirect
       where: >-
         the Git tag, whose release workflow uploads dist/flannel*, and install guides that download kube-flannel.yml of
@@ -34,11 +34,11 @@ projects:
   crane:
     0.22.1: *downloaded
   vmagent:
-    1.151.0: &vmutils
+    1.154.0: &vmutils
       evidence: indirect
-      where: "an installer names the macOS vmutils archive of this release; the Linux one was not seen"
+      where: "images of this release are in use; the vmutils archive itself was not seen"
   vmalert-tool:
-    1.151.0: *vmutils
+    1.154.0: *vmutils
   pause:
     3.10.2: &by-digest {evidence: in-use, where: public repositories pin this tag with its digest}
   coredns:
@@ -62,15 +62,15 @@ projects:
         the tag is in use on Docker Hub, with a digest; upstream's workflow sync-docker-images.yaml copies tags to
         ghcr.io, where 3.7.13 is the latest that was seen
   victoria-metrics:
-    1.151.0: &on-docker-hub
+    1.154.0: &on-docker-hub
       evidence: indirect
       where: >-
         the tag is in use on Docker Hub, and was not seen on quay.io; upstream's deployment/docker/Makefile pushes each
         image to both
   vmalert:
-    1.151.0: *on-docker-hub
+    1.154.0: *on-docker-hub
   vmauth:
-    1.151.0: *on-docker-hub
+    1.154.0: *on-docker-hub
   victoria-logs:
     1.54.0: *on-docker-hub
   vlagent:
