@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Protocol
 
-from kbootstrap.errors import CommandFailed, Unreachable
+from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
 
 COMMAND_TIMEOUT = 120.0
 """Seconds that a command may take unless its caller says otherwise."""
@@ -52,6 +52,24 @@ class Result:
 
 class RunsNothing(Unreachable):
     """The login does not begin the commands that it is given. The output is all its own."""
+
+
+class DialFailed(CheckFailed):
+    """A TCP connection from a host to another address was refused or timed out."""
+
+
+class Stream(Protocol):
+    """A TCP connection that a host has opened for this machine. The methods are those of a socket."""
+
+    def recv(self, size: int, /) -> bytes: ...
+
+    def sendall(self, data: bytes, /) -> None: ...
+
+    def settimeout(self, seconds: float | None, /) -> None: ...
+
+    def shutdown(self, how: int, /) -> None: ...
+
+    def close(self) -> None: ...
 
 
 class Connection(Protocol):
@@ -122,6 +140,13 @@ class Connection(Protocol):
 
     def tunnel(self, remote_host: str, remote_port: int) -> AbstractContextManager[int]:
         """While open, connections to the yielded local loopback port reach the remote address (ssh -L)."""
+        ...
+
+    def dial(self, remote_host: str, remote_port: int, *, timeout: float) -> Stream:
+        """Opens one TCP connection from the host to the remote address (ssh -W).
+
+        Raises DialFailed when the address does not accept it, Unreachable when sshd does not allow forwarding.
+        """
         ...
 
     def reconnect(self, *, timeout: float) -> None:

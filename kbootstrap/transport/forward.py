@@ -5,10 +5,12 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from paramiko import Channel, SSHException, Transport
+from paramiko import Channel, ChannelException, SSHException, Transport
+from paramiko.common import OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED
 
 from kbootstrap.errors import Unreachable
-from kbootstrap.transport.channel import ordered
+from kbootstrap.transport.channel import Silent, ordered
+from kbootstrap.transport.connection import DialFailed, Stream
 
 LOOPBACK = "127.0.0.1"
 
@@ -26,10 +28,10 @@ class Pipes:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._open: set[tuple[socket.socket, Channel]] = set()
+        self._open: set[tuple[socket.socket, Stream]] = set()
         self._closed = False
 
-    def join(self, local: socket.socket, channel: Channel) -> None:
+    def join(self, local: socket.socket, channel: Stream) -> None:
         """Moves bytes both ways until both sides have ended."""
         pair = (local, channel)
         with self._lock:
@@ -54,7 +56,7 @@ class Pipes:
             _end(pair)
 
 
-def _move(read: Callable[[int], bytes], write: Callable[[bytes], None], target: socket.socket | Channel) -> None:
+def _move(read: Callable[[int], bytes], write: Callable[[bytes], None], target: Stream) -> None:
     """One direction; passes on the end of the stream, so that the other direction may go on."""
     with suppress(OSError, EOFError, SSHException):
         while chunk := read(CHUNK):
@@ -63,51 +65,79 @@ def _move(read: Callable[[int], bytes], write: Callable[[bytes], None], target: 
         target.shutdown(socket.SHUT_WR)
 
 
-def _end(pair: tuple[socket.socket, Channel]) -> None:
+def _end(pair: tuple[socket.socket, Stream]) -> None:
     local, channel = pair
     with suppress(OSError):
         # Wakes the thread that reads it; closing alone does not.
         local.shutdown(socket.SHUT_RDWR)
     local.close()
-    _close(channel)
+    close_stream(channel)
 
 
-def _close(channel: Channel) -> None:
-    """Also when the connection is lost already."""
+def close_stream(channel: Stream) -> None:
+    """Closes a stream, also when its SSH connection is lost already."""
     with suppress(OSError, EOFError, SSHException):
         channel.close()
+
+
+def open_stream(transport: Transport, remote: Address, timeout: float | None = None) -> Stream:
+    """A TCP connection from the host to `remote`. Raises DialFailed, or Unreachable when SSH is the obstacle."""
+    try:
+        return transport.open_channel("direct-tcpip", remote, (LOOPBACK, 0), timeout=timeout)
+    except (SSHException, EOFError, OSError) as error:
+        if not transport.is_active():
+            raise Unreachable("the connection was lost") from error
+        if isinstance(error, ChannelException) and error.code == OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED:
+            raise Unreachable(
+                "sshd does not allow TCP forwarding",
+                hint="set `AllowTcpForwarding yes` in its sshd_config; check also DisableForwarding, PermitOpen and"
+                " the options of your key in authorized_keys",
+            ) from error
+        outcome = "timed out" if isinstance(error, Silent) else "failed"
+        raise DialFailed(f"the connection to {remote[0]}:{remote[1]} {outcome}") from error
 
 
 @contextmanager
 def tunnel(transport: Transport, remote: Address) -> Iterator[int]:
     """A port on the local loopback that leads to `remote` as the host sees it."""
+    with listen(0) as listener, forward(listener, lambda: open_stream(transport, remote)):
+        yield listener.getsockname()[1]
+
+
+def listen(port: int) -> socket.socket:
+    """A listening socket on the local loopback; port 0 picks a free one. Raises OSError."""
+    return socket.create_server((LOOPBACK, port), backlog=128)
+
+
+@contextmanager
+def forward(listener: socket.socket, dial: Callable[[], Stream]) -> Iterator[None]:
+    """While open, joins each connection that `listener` accepts to a new stream from `dial`."""
     pipes = Pipes()
-    with socket.create_server((LOOPBACK, 0), backlog=128) as listener:
-        thread = threading.Thread(target=_accept, args=(listener, transport, remote, pipes), daemon=True)
-        thread.start()
-        try:
-            yield listener.getsockname()[1]
-        finally:
-            with suppress(OSError):
-                listener.shutdown(socket.SHUT_RDWR)
-            thread.join()
-            pipes.close()
+    thread = threading.Thread(target=_accept, args=(listener, dial, pipes), daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        with suppress(OSError):
+            listener.shutdown(socket.SHUT_RDWR)
+        thread.join()
+        pipes.close()
 
 
-def _accept(listener: socket.socket, transport: Transport, remote: Address, pipes: Pipes) -> None:
+def _accept(listener: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
     while True:
         try:
-            local, origin = listener.accept()
+            local, _ = listener.accept()
         except OSError:
             return
-        threading.Thread(target=_outward, args=(local, origin, transport, remote, pipes), daemon=True).start()
+        threading.Thread(target=_outward, args=(local, dial, pipes), daemon=True).start()
 
 
-def _outward(local: socket.socket, origin: Address, transport: Transport, remote: Address, pipes: Pipes) -> None:
+def _outward(local: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
     try:
         local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        channel = transport.open_channel("direct-tcpip", remote, origin)
-    except (SSHException, EOFError, OSError):
+        channel = dial()
+    except (DialFailed, Unreachable, OSError):
         # Refused at the other end: what is connected here sees its connection end.
         local.close()
         return
@@ -152,7 +182,7 @@ class ReverseTunnels:
         channel = ordered(channel)
         served = self._served.get(server[1])
         if served is None:
-            _close(channel)
+            close_stream(channel)
         else:
             threading.Thread(target=_inward, args=(channel, *served), daemon=True).start()
 
@@ -163,6 +193,6 @@ def _inward(channel: Channel, local_port: int, pipes: Pipes) -> None:
         local.settimeout(None)
         local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     except OSError:
-        _close(channel)
+        close_stream(channel)
         return
     pipes.join(local, channel)

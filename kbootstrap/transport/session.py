@@ -12,9 +12,9 @@ import tenacity
 
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.model.cluster import Host
-from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result, RunsNothing
+from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result, RunsNothing, Stream
 from kbootstrap.transport.dial import Dialer, Line
-from kbootstrap.transport.forward import ReverseTunnels, tunnel
+from kbootstrap.transport.forward import ReverseTunnels, open_stream, tunnel
 from kbootstrap.transport.known_hosts import HostKeyRefused
 from kbootstrap.transport.process import CHUNK, Outcome, execute, held
 from kbootstrap.transport.shell import Invocation, Shell
@@ -148,6 +148,10 @@ class SshConnection:
     def tunnel(self, remote_host: str, remote_port: int) -> Iterator[int]:
         with tunnel(self._open_line().transport, (remote_host, remote_port)) as local_port:
             yield local_port
+
+    def dial(self, remote_host: str, remote_port: int, *, timeout: float) -> Stream:
+        with self._named():
+            return open_stream(self._open_line().transport, (remote_host, remote_port), timeout)
 
     def _reverse_tunnels(self) -> ReverseTunnels:
         line = self._open_line()
