@@ -23,6 +23,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "reboot": ("reboot",),
     "node": ("node",),
     "status": ("status",),
+    "pages": ("open",),
     "certs": ("certs",),
     "verify": ("verify",),
     "backup": ("backup",),

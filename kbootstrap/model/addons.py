@@ -84,6 +84,8 @@ class Page(Section):
     service: str = Field(description="the Service in the add-on's namespace")
     port: int = Field(description="of the Service")
     path: str = "/"
+    viewer: str | None = Field(None, description="the ServiceAccount whose token logs in, if the page has a login")
+    admin: str | None = Field(None, description="the ServiceAccount whose token logs in with --admin")
 
 
 class Addon(Section):

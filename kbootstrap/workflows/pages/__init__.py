@@ -1,0 +1,1 @@
+"""`open`: the web pages of add-ons, forwarded over SSH."""

@@ -1,0 +1,33 @@
+"""Short-lived ServiceAccount tokens for pages with a login."""
+
+from collections.abc import Sequence
+
+from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.errors import CheckFailed, Unreachable
+from kbootstrap.facts.fact import at_scale
+from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
+
+TOKEN_MINUTES = 60
+
+
+def create_token(control_planes: Sequence[Connection], namespace: str, account: str) -> str:
+    """A token from the TokenRequest API, through the first host that gets one. Raises CheckFailed.
+
+    It travels on kubectl's standard output only, and is stored nowhere.
+    """
+    command = kubectl(f"--namespace={namespace} create token {account} --duration={TOKEN_MINUTES}m")
+    errors = []
+    for host in control_planes:
+        try:
+            result = host.run_script(at_scale(host.scale) + command, timeout=COMMAND_TIMEOUT * host.scale)
+        except Unreachable as error:
+            errors.append(str(error))
+            continue
+        if result.ok:
+            return result.text
+        errors.append(f"{host.name}: {result.errors}")
+    raise CheckFailed(
+        f"cannot create a token for the ServiceAccount {namespace}/{account}",
+        output="\n".join(errors) or "no control-plane host is reachable",
+        hint="this page needs the Kubernetes API: run `kbootstrap status`; `kbootstrap up` recreates a missing account",
+    )
