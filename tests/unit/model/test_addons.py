@@ -282,7 +282,7 @@ def test_traefik_believes_load_balancers_alone(topology: str, host: str, trusts:
 @pytest.mark.parametrize(("topology", "replicas"), [("addons", 2), ("single", 1)])
 def test_a_chart_has_values_that_fit_the_cluster(topology: str, replicas: int) -> None:
     of = added_to(topology)
-    [chart] = addon_files.charts(of, load_catalogue().release(of.kubernetes)).values()
+    chart = addon_files.charts(of, load_catalogue().release(of.kubernetes))["cert-manager"]
     assert (chart.namespace, chart.is_remote) == ("cert-manager", True)
     for part in (chart.values, chart.values["webhook"], chart.values["cainjector"]):
         assert part["podLabels"] == {PART_OF: "cert-manager"}, "status and checks find the pods by it"
