@@ -1,0 +1,71 @@
+"""`kbootstrap open` reaches the pages of a real cluster, also while the API is down and a worker is off."""
+
+import json
+import select
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from urllib.request import ProxyHandler, build_opener
+
+import pytest
+
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import Shared
+
+OPEN_SECONDS = 120
+PAGES = ("dashboards", "alerts", "silences", "logs")
+
+
+@contextmanager
+def opened(bed: Bed, *arguments: str) -> Iterator[dict[str, str]]:
+    """Runs `open` and yields its `url`, `node` and `token`; Ctrl-C must then end it with exit code 0."""
+    with bed.start("open", *arguments, "--json") as process:
+        assert process.stdout
+        try:
+            assert select.select([process.stdout], [], [], OPEN_SECONDS)[0], "`open` prints nothing"
+            page = json.loads(process.stdout.readline())
+            assert "url" in page, page
+            yield page
+            process.send_signal(signal.SIGINT)
+            assert process.wait(30) == 0
+        finally:
+            process.kill()
+
+
+def fetch(url: str) -> str:
+    with build_opener(ProxyHandler({})).open(url, timeout=60) as response:
+        return response.read().decode()
+
+
+@pytest.fixture(scope="module")
+def bed(shared_cluster: Shared) -> Iterator[Bed]:
+    shared_cluster.make()
+    shared = shared_cluster.bed
+    shared.write({"addons": {"local-path": {}, "monitoring": {}, "logs": {}}})
+    try:
+        shared.run("up").expect()
+        yield shared
+    finally:
+        shared.write({})
+        shared.run("up", "--allow-data-loss").expect()
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_a_page_opens(bed: Bed, name: str) -> None:
+    with opened(bed, name) as page:
+        assert "<html" in fetch(page["url"]).lower()
+
+
+def test_pages_open_without_the_api_and_with_a_dead_pod(bed: Bed) -> None:
+    """Without the API, the Services keep the pods of the dead host."""
+    nodes = bed.kubectl("-n monitoring get pods -l app.kubernetes.io/name=monitoring -o jsonpath={..nodeName}").split()
+    victim = next(node for node in nodes if node not in bed.control_planes)
+    bed.on_all("systemctl stop kube-apiserver", bed.control_planes)
+    try:
+        with bed.without_power(victim):
+            for name in PAGES:
+                with opened(bed, name) as page:
+                    assert all("<html" in fetch(page["url"]).lower() for _ in range(5))
+    finally:
+        bed.on_all("systemctl start kube-apiserver", bed.control_planes)
+        bed.run("up").expect()
