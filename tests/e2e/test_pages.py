@@ -19,6 +19,7 @@ PAGES = ("dashboards", "alerts", "silences", "logs")
 @contextmanager
 def opened(bed: Bed, *arguments: str) -> Iterator[dict[str, str]]:
     """Runs `open` and yields its `url`, `node` and `token`; Ctrl-C must then end it with exit code 0."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job would pass on that it ignores SIGINT
     with bed.start("open", *arguments, "--json") as process:
         assert process.stdout
         try:
