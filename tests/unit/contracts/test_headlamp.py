@@ -41,7 +41,8 @@ def permissions(api: Loopback, account: str) -> set[tuple[str, str]]:
 
 
 def test_a_second_plan_is_empty(api: Loopback) -> None:
-    assert not api.plan([InventoryObjects({"headlamp": objects("headlamp")})]).tasks
+    [task] = api.plan([InventoryObjects({"headlamp": objects("headlamp")})]).tasks
+    assert task.changes == ()
 
 
 def test_permissions_are_minimal(api: Loopback) -> None:
