@@ -17,7 +17,10 @@ class Membership:
 
 
 def membership(cluster: Cluster, name: str, groups: Collection[str] = ()) -> Membership:
-    """Of those groups of a tenant, or else of the first that may edit. Raises InvalidInput where there is none."""
+    """Membership in these groups of a tenant; by default its first `edit` group, else its first `admin` group.
+
+    Raises InvalidInput if there is no such group.
+    """
     tenants = cluster.settings.tenants
     if name not in tenants:
         better = did_you_mean(name, tenants)
@@ -25,7 +28,9 @@ def membership(cluster: Cluster, name: str, groups: Collection[str] = ()) -> Mem
         raise InvalidInput(f"the inventory has no tenant {name}", hint=f"did you mean {better!r}?" if better else known)
     access = {namespace: tenants[name].rules(namespace).access for namespace in tenants[name].namespaces}
     known_groups = dict.fromkeys(group for one in access.values() for _, said in one for group in said)
-    chosen = tuple(groups) or tuple(group for one in access.values() for group in one.edit)[:1]
+    editors = [group for one in access.values() for group in one.edit]
+    admins = [group for one in access.values() for group in one.admin]
+    chosen = tuple(groups or (editors or admins)[:1])
     strangers = [group for group in chosen if group not in known_groups]
     if strangers or not chosen:
         what = f"{', '.join(strangers)} has no rights there" if strangers else "no group may edit there"

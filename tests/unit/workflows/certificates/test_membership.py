@@ -16,6 +16,7 @@ TENANTS = {
     },
     "billing": {"namespaces": ["billing"], "access": {"view": ["support"]}},
     "bare": {"namespaces": ["bare"]},
+    "ops": {"namespaces": ["ops"], "access": {"admin": ["operators"], "view": ["support"]}},
 }
 CLUSTER = replace(cluster(), settings=Settings.model_validate({"tenants": TENANTS}))
 
@@ -37,7 +38,7 @@ def test_a_member_gets_the_namespaces_where_the_group_has_rights(groups: tuple[s
     ("tenant", "groups", "message", "hint"),
     [
         ("shpo", (), "the inventory has no tenant shpo", "did you mean 'shop'?"),
-        ("x", (), "the inventory has no tenant x", "tenants: shop, billing, bare"),
+        ("x", (), "the inventory has no tenant x", "tenants: shop, billing, bare, ops"),
         ("billing", (), "tenant billing: no group may edit there", "--group with one of: support"),
         ("billing", ("leads",), "tenant billing: leads has no rights there", "--group with one of: support"),
         ("bare", (), "tenant bare: no group may edit there", "tenants.bare.access: {edit: [GROUP]}"),
@@ -49,3 +50,7 @@ def test_nobody_gets_rights_that_the_tenant_does_not_give(
     with pytest.raises(InvalidInput) as caught:
         membership(CLUSTER, tenant, groups)
     assert (caught.value.message, caught.value.hint) == (message, hint)
+
+
+def test_an_admin_group_is_the_default_where_there_is_no_edit_group() -> None:
+    assert membership(CLUSTER, "ops") == Membership(("operators",), ("ops",))
