@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -14,6 +15,7 @@ from kbootstrap.model.registries import Registry
 from kbootstrap.workflows.planning.program import output_of
 
 _SPEAKS_HTTP = "server gave HTTP response to HTTPS client"
+_LACKS_DEPENDENCIES = "missing in charts/ directory"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +46,13 @@ class Helm:
 
     def package(self, chart: Path, folder: Path) -> Path:
         """The archive of a chart in a folder. Raises CommandFailed."""
-        self._run("package", str(chart), f"--destination={folder}")
+        try:
+            self._run("package", str(chart), f"--destination={folder}")
+        except CommandFailed as error:
+            if _LACKS_DEPENDENCIES not in error.message:
+                raise
+            hint = f"`helm dependency build {shlex.quote(str(chart))}` downloads them"
+            raise CommandFailed(error.message, hint=hint) from error
         return next(folder.glob("*.tgz"))
 
     def template(self, arguments: Sequence[str]) -> str:

@@ -80,3 +80,10 @@ def test_a_repository_is_asked_once(helm: Helm, repository: str, tmp_path: Path)
     assert planned(helm, tmp_path / "cache", **wanted)
     (tmp_path / "served" / "index.yaml").unlink()
     assert planned(helm, tmp_path / "cache", **wanted)
+
+
+def test_a_chart_without_its_dependencies_names_the_command(helm: Helm, chart: Path, tmp_path: Path) -> None:
+    (chart / "Chart.yaml").write_text(f"{ABOUT.format(name='shop')}dependencies: [{{name: db, version: 1.0.0}}]\n")
+    with pytest.raises(InvalidInput) as caught:
+        planned(helm, tmp_path, chart=str(chart))
+    assert caught.value.problems[0].hint == f"`helm dependency build {chart}` downloads them"
