@@ -22,6 +22,8 @@ class ArtifactKind(StrEnum):
     """An operating-system package (.deb)."""
     CHART = "chart"
     """A packed Helm chart."""
+    MANIFEST = "manifest"
+    """A file of Kubernetes objects."""
 
 
 @dataclass(frozen=True, slots=True)
