@@ -21,6 +21,29 @@ MAX_BYTES = 16 * 2**20
 
 DEFAULT_NAMESPACE = "default"
 
+CLUSTER_SCOPED = frozenset(
+    (group, kind)
+    for group, kinds in {
+        "": "Namespace Node PersistentVolume",
+        "admissionregistration.k8s.io": """
+            MutatingAdmissionPolicy MutatingAdmissionPolicyBinding MutatingWebhookConfiguration
+            ValidatingAdmissionPolicy ValidatingAdmissionPolicyBinding ValidatingWebhookConfiguration
+        """,
+        "apiextensions.k8s.io": "CustomResourceDefinition",
+        "apiregistration.k8s.io": "APIService",
+        "certificates.k8s.io": "CertificateSigningRequest",
+        "flowcontrol.apiserver.k8s.io": "FlowSchema PriorityLevelConfiguration",
+        "networking.k8s.io": "IngressClass IPAddress ServiceCIDR",
+        "node.k8s.io": "RuntimeClass",
+        "rbac.authorization.k8s.io": "ClusterRole ClusterRoleBinding",
+        "resource.k8s.io": "DeviceClass ResourceSlice",
+        "scheduling.k8s.io": "PriorityClass",
+        "storage.k8s.io": "CSIDriver CSINode StorageClass VolumeAttachment VolumeAttributesClass",
+    }.items()
+    for kind in kinds.split()
+)
+"""Built-in kinds without a namespace. Other such kinds may be given one: the API ignores it."""
+
 RELATIVE = "paths are relative to the inventory; ~ is your home folder"
 """What to know where there is no file."""
 
@@ -74,9 +97,13 @@ Known = dict[ObjectKey, str]
 
 @dataclass(slots=True)
 class Reading:
-    """The objects of an entry, and everything that is wrong with them; `known` are those of other entries."""
+    """The objects of an entry, and everything that is wrong with them.
+
+    `known` are those of other entries; `namespace` is given to objects that name none.
+    """
 
     known: Known = field(default_factory=dict)
+    namespace: str | None = None
     objects: list[Object] = field(default_factory=list)
     problems: list[Problem] = field(default_factory=list)
     empty_files: list[Path] = field(default_factory=list)
@@ -102,11 +129,11 @@ class Reading:
                     self.empty_files.append(file)
         return self.require_objects(path)
 
-    def require_objects(self, path: Path) -> Self:
+    def require_objects(self, place: Path | str) -> Self:
         """Refuses an entry without objects: a truncated file must not pass for the wish to delete them all."""
         if not self.objects and not self.problems:
             hint = f"restore its content; {_TO_DELETE}"
-            self.problems.append(Problem("there are no Kubernetes objects in it", str(path), hint=hint))
+            self.problems.append(Problem("there are no Kubernetes objects in it", str(place), hint=hint))
         return self
 
     def take(self, text: str, file: str) -> Self:
@@ -128,6 +155,8 @@ class Reading:
         if faults or not isinstance(node, MapNode):
             return
         item = _object(node, str)
+        if self.namespace and ObjectKey.of(item)[:2] not in CLUSTER_SCOPED:
+            item = in_namespace(item, self.namespace)
         place = f"{file}:{node.mark.line}"
         first = self.known.setdefault(ObjectKey.of(item), place)
         if first is not place:
@@ -136,6 +165,12 @@ class Reading:
 
     def _refuse(self, file: str, mark: Mark, message: str, hint: str | None = None) -> None:
         self.problems.append(Problem(message, file, mark.line, mark.column, hint))
+
+
+def in_namespace(item: Object, namespace: str) -> Object:
+    """The object in this namespace, unless it names one."""
+    metadata = item["metadata"]
+    return {**item, "metadata": {**metadata, "namespace": metadata.get("namespace") or namespace}}
 
 
 def syntax_problems(error: Malformed, text: str) -> list[Problem]:

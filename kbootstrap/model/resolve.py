@@ -27,6 +27,7 @@ from kbootstrap.model.cluster import (
 from kbootstrap.model.host_patterns import members
 from kbootstrap.model.inventory import HostDefaults, HostEntry, Inventory, SshEntry
 from kbootstrap.model.passwords import PasswordEntry, SecretSource
+from kbootstrap.model.manifest_sources import ManifestSource
 from kbootstrap.model.proxy import Proxy
 from kbootstrap.model.settings import Settings, Tuning
 
@@ -182,7 +183,7 @@ def _settings(inventory: Inventory, around: Surroundings) -> Settings:
     sections["registry"] = inventory.registry.model_copy(update={"users": users})
     sections["applications"] = {name: _application(one, around) for name, one in inventory.applications.items()}
     sections["addons"] = located(inventory.addons, around.path)
-    sections["manifests"] = {name: around.path(path) for name, path in inventory.manifests.items()}
+    sections["manifests"] = {name: _manifest(source, around) for name, source in inventory.manifests.items()}
     sections["charts"] = {name: _chart(chart, around) for name, chart in inventory.charts.items()}
     return Settings.model_construct(endpoint=inventory.cluster.endpoint, **sections)
 
@@ -207,6 +208,10 @@ def _proxy(proxy: Proxy, around: Surroundings) -> Proxy:
 def _application(application: Application, around: Surroundings) -> Application:
     paths = {"certificate": application.certificate, "key": application.key}
     return application.model_copy(update={name: around.path(path) for name, path in paths.items() if path is not None})
+
+
+def _manifest(source: ManifestSource, around: Surroundings) -> ManifestSource:
+    return source if source.path is None else source.model_copy(update={"path": around.path(source.path)})
 
 
 def _chart(chart: Chart, around: Surroundings) -> Chart:

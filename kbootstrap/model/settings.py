@@ -7,7 +7,6 @@ measured or published figure, its source stands beside it.
 import re
 from ipaddress import IPv4Network
 from math import ceil
-from pathlib import Path
 from typing import Annotated, Any, Literal, Self
 
 from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator, WithJsonSchema, model_validator
@@ -39,6 +38,7 @@ from kbootstrap.model.fields import (
 from kbootstrap.model.host import HostPreparation
 from kbootstrap.model.image_registry import ImageRegistry
 from kbootstrap.model.load_balancer import LoadBalancer
+from kbootstrap.model.manifest_sources import ManifestEntry
 from kbootstrap.model.proxy import Proxy
 from kbootstrap.model.registries import Registry, registry_name, split_login
 from kbootstrap.model.section import Section as Section  # noqa: PLC0414 - engine/playbook.py has it from here
@@ -381,8 +381,8 @@ class Tuning(Section):
         {}, description="what the load balancers make reachable from outside, by name"
     )
     addons: Addons = Addons()
-    manifests: dict[DnsLabel, Path] = Field(
-        {}, description="objects of your own, by a name of your choice: a file, a folder of files or a kustomization"
+    manifests: dict[DnsLabel, ManifestEntry] = Field(
+        {}, description="objects of your own, by a name of your choice: a file, a directory, a kustomization or a URL"
     )
     charts: dict[ReleaseName, Chart] = Field({}, description="Helm charts, by the names of their releases")
     tenants: dict[DnsLabel, Tenant] = Field({}, description="teams that share the cluster, by name")

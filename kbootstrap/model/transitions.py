@@ -93,6 +93,8 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "the next request needs the new login": "registry.users registry.users.file",
             "the next run with a bundle brings them": "registry.images",
             "objects are applied, changed and deleted in the cluster": f"addons manifests {_OF_ADDONS}",
+            "objects are applied and deleted to match": "manifests.path manifests.url manifests.sha256",
+            "its objects are deleted, and created in the new one": "manifests.namespace",
             "Helm installs, upgrades or uninstalls the release": """
                 charts charts.chart charts.repository charts.version charts.namespace charts.values charts.values_files
             """,

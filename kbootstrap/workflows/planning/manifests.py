@@ -1,38 +1,49 @@
-"""People's own objects for the cluster, with those that kustomize builds from a folder."""
+"""The objects of the inventory's `manifests`: read from files, built by kustomize, or downloaded."""
 
-from collections.abc import Mapping
+import os
 from pathlib import Path
 
-from kbootstrap.errors import CommandFailed, InvalidInput, Problem
-from kbootstrap.model.manifests import Known, Object, Reading, is_kustomization
+from kbootstrap.artifacts.cache import Cache
+from kbootstrap.errors import ArtifactError, CommandFailed, InvalidInput, Problem
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.document import read_text
+from kbootstrap.model.manifests import MAX_BYTES, Known, Object, Reading, is_kustomization
 from kbootstrap.workflows.planning.program import output_of
+from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
+from kbootstrap.workflows.planning.supplies import cluster_way_out
 
 
-def own_objects(manifests: Mapping[str, Path], kubectl: Path) -> dict[str, tuple[Object, ...]]:
+def own_objects(cluster: Cluster, kubectl: Path, cache: Cache) -> dict[str, tuple[Object, ...]]:
     """The objects of every entry. Raises InvalidInput with everything that is wrong with them."""
     known: Known = {}
-    readings = {name: _read(Reading(known), path, kubectl) for name, path in manifests.items()}
+    readings = {name: Reading(known, source.namespace) for name, source in cluster.settings.manifests.items()}
+    for name, source in cluster.settings.manifests.items():
+        reading, path = readings[name], source.path
+        try:
+            if path is None:
+                text = read_text(fetch_manifest(name, source, cluster, cache).path, at_most=MAX_BYTES)
+                reading.take(text, str(source.url)).require_objects(str(source.url))
+            elif is_kustomization(path):
+                reading.take(_kustomize(path, kubectl, cluster), f"{path} (as built)").require_objects(path)
+            else:
+                reading.read(path)
+        except (ArtifactError, CommandFailed) as error:
+            reading.problems.append(Problem(error.message, str(path or f"manifests.{name}"), hint=error.hint))
+        except InvalidInput as error:
+            found = error.problems or [Problem(error.message, hint=error.hint)]
+            reading.problems += [Problem(one.message, f"manifests.{name}", hint=one.hint) for one in found]
     problems = [problem for reading in readings.values() for problem in reading.problems]
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
     return {name: tuple(reading.objects) for name, reading in readings.items()}
 
 
-def _read(reading: Reading, path: Path, kubectl: Path) -> Reading:
-    if not is_kustomization(path):
-        return reading.read(path)
+def _kustomize(path: Path, kubectl: Path, cluster: Cluster) -> str:
+    """Builds a kustomization, whose remote bases come through the inventory's proxy. Raises CommandFailed."""
+    proxy = cluster_way_out(cluster)
+    environment = {**os.environ, **(proxy.environment if proxy else {})}
     try:
-        built = _built(path, kubectl)
-    except CommandFailed as error:
-        reading.problems.append(Problem(error.message, str(path), hint=error.hint))
-        return reading
-    return reading.take(built, f"{path} (as built)").require_objects(path)
-
-
-def _built(path: Path, kubectl: Path) -> str:
-    """What kustomize makes of a folder. Raises CommandFailed."""
-    try:
-        return output_of("kubectl kustomize", [str(kubectl), "kustomize", str(path)])
+        return output_of("kubectl kustomize", [str(kubectl), "kustomize", str(path)], environment=environment)
     except OSError as error:  # it is the hosts' kubectl, and their processors may be others
         raise CommandFailed(
             f"kubectl does not run on this machine: {error.strerror}",

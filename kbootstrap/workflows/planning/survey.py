@@ -130,7 +130,7 @@ def make_survey(
     supplies = supplies_for(cluster, facts, connections, emit, more=more_programs)
     components = {name for phase in playbook.phases for name in phase.components}
     applies = INVENTORY_OBJECTS in components
-    manifests = own_objects(cluster.settings.manifests, supplies.artifacts["kubectl"].path) if applies else {}
+    manifests = own_objects(cluster, supplies.artifacts["kubectl"].path, default_cache()) if applies else {}
     planning = _charts(cluster, facts, connections, supplies, playbook) if CHARTS in components else None
     if has_images and REGISTRY_IMAGES in components:
         sent = [artifact.reference for artifact in supplies.artifacts.values() if artifact.reference]

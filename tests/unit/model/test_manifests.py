@@ -27,7 +27,7 @@ def test_paths_are_relative_to_the_inventory(desk: Desk) -> None:
     (desk.folder / "deploy").mkdir()
     (desk.folder / "deploy/shop.yaml").write_text(CONFIG)
     cluster = desk.load(f"{GOOD}manifests: {{shop: deploy/shop.yaml}}\n")
-    assert cluster.settings.manifests == {"shop": desk.folder / "deploy/shop.yaml"}
+    assert cluster.settings.manifests["shop"].path == desk.folder / "deploy/shop.yaml"
 
 
 def test_everything_wrong_is_told_at_once(desk: Desk) -> None:
@@ -204,3 +204,40 @@ def test_damage_from_copying_is_named_without_showing_the_line() -> None:
     [problem] = read(CONFIG.replace("apiVersion: ", "apiVersion:\u00a0")).problems
     assert "no-break space" in (problem.hint or "")
     assert problem.excerpt is None
+
+
+def test_the_namespace_of_an_entry_is_for_namespaced_objects_without_one() -> None:
+    text = """
+    {apiVersion: v1, kind: List, items: [
+      {apiVersion: v1, kind: Secret, metadata: {name: a}},
+      {apiVersion: v1, kind: Secret, metadata: {name: b, namespace: default}},
+      {apiVersion: v1, kind: Namespace, metadata: {name: c}},
+      {apiVersion: example.com/v1, kind: Node, metadata: {name: d, namespace: ""}}]}
+    """
+    objects = Reading(namespace="cd").take(text, "file").objects
+    assert [item["metadata"].get("namespace") for item in objects] == ["cd", "default", None, "cd"]
+
+
+def test_one_file_may_serve_two_namespaces(desk: Desk) -> None:
+    (desk.folder / "a.yaml").write_text("{apiVersion: v1, kind: Secret, metadata: {name: a}}")
+    entries = "manifests: {one: {path: a.yaml, namespace: one}, two: {path: a.yaml, namespace: NAME}}\n"
+    desk.load(GOOD + entries.replace("NAME", "two"))
+    assert "Secret one/a is in" in desk.problem(GOOD + entries.replace("NAME", "one")).message
+
+
+@pytest.mark.parametrize(
+    ("entry", "message"),
+    [
+        ("'https://example.com/a.yaml'", "this is a URL, not a path"),
+        ("{path: 'https://example.com/a.yaml'}", "this is a URL, not a path"),
+        ("{url: 'https://example.com/a.yaml'}", "'url' needs 'sha256'"),
+        ("{url: 'https://example.com/a.yaml', sha256: 12}", "'12' is not a SHA-256 digest"),
+        ("{url: 'https://me:secret@example.com/a.yaml', sha256: DIGEST}", "a login does not belong"),
+        ("{url: 'https://example.com/a.yaml', sha256: DIGEST, path: a.yaml}", "either 'path' or 'url'"),
+        ("{namespace: shop}", "either 'path' or 'url'"),
+        ("null", "either 'path' or 'url'"),
+        ("{path: a.yaml, sha256: DIGEST}", "'sha256' applies only to a 'url'"),
+    ],
+)
+def test_an_entry_has_one_source(desk: Desk, entry: str, message: str) -> None:
+    assert message in desk.problem(f"{GOOD}manifests: {{shop: {entry.replace('DIGEST', '1' * 64)}}}\n").message

@@ -1,0 +1,48 @@
+"""Manifests that the inventory names by URL, in this machine's cache."""
+
+from urllib.parse import urlsplit
+
+from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.failures import ELSEWHERE, Failure, Unavailable, plain_errors
+from kbootstrap.artifacts.transfer import Patience, fetch
+from kbootstrap.artifacts.web import Web, login_for
+from kbootstrap.errors import ArtifactError
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.manifest_sources import ManifestSource
+from kbootstrap.model.manifests import MAX_BYTES
+from kbootstrap.workflows.planning.supplies import source_settings
+
+_CHECK_URL = "check the URL and the inventory's `proxy`, or download the file yourself and name it under `path`"
+
+
+def fetch_manifest(name: str, source: ManifestSource, cluster: Cluster, cache: Cache) -> Artifact:
+    """The verified file of an entry with a URL: from the cache, else downloaded. Raises ArtifactError."""
+    url, sha256 = source.url or "", source.sha256 or ""
+    ref = ArtifactRef(name, sha256[:12], ArtifactKind.MANIFEST)
+    key = f"manifest {url} {sha256}"  # a new URL with a forgotten digest must not find the old file
+    if found := cache.find({ref: [key]}).get(ref):
+        return found
+    if cluster.settings.artifacts.source == "cache":
+        hint = "create the bundle with this inventory, or run once with another `artifacts.source`"
+        raise ArtifactError(f"{url} is not in the cache", hint=hint)
+    settings, server = source_settings(cluster), urlsplit(url)
+    login = login_for(server.hostname or "")
+    web = Web(settings.proxy, settings.no_proxy, {server.netloc: login} if login else {})
+    timeouts = Patience(settings.stall_timeout, settings.download_deadline, settings.retry_pause)
+    with plain_errors(url, cache.root), cache.workplace(f"manifest-{name}", timeouts.deadline, lambda: None) as work:
+        try:
+            actual = fetch(url, work / name, web, timeouts, _limit_size)
+        except Unavailable as error:
+            raise ArtifactError(error.message, hint=_CHECK_URL if error.hint == ELSEWHERE else error.hint) from error
+        if actual != sha256:
+            raise ArtifactError(
+                f"the SHA-256 digest of {url} is {actual}, not {sha256}",
+                hint="name the URL of a fixed version; if you trust the file as it is now, update `sha256`",
+            )
+        return cache.add(key, ref, work / name, made_from=url)
+
+
+def _limit_size(received: int, _total: int | None) -> None:
+    if received > MAX_BYTES:
+        raise Failure(f"it is larger than {MAX_BYTES // 2**20} MiB")
