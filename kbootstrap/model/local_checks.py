@@ -117,9 +117,9 @@ def _manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterat
         for name, tenant in settings.tenants.items()
         for namespace in tenant.namespaces
     }
-    for name, path in settings.manifests.items():
-        if is_checked(path) and not is_kustomization(path):
-            reading = Reading(known).read(path)
+    for name, source in settings.manifests.items():
+        if source.path is not None and is_checked(source.path) and not is_kustomization(source.path):
+            reading = Reading(known, source.namespace).read(source.path)
             for problem in reading.problems:
                 yield Finding(("manifests", name), f"{problem.place}: {problem.message}", problem.hint)
             for file in () if reading.problems else reading.empty_files:

@@ -123,7 +123,7 @@ def _artifacts(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]
         planning = Planning(cluster, (), None, helm, cache=cache, of_addons=of_addons)
     if cluster.settings.registry.on:
         emit(Progress("images of manifests and charts", 0, None, "steps"))
-        manifests = own_objects(cluster.settings.manifests, found["kubectl"].path)
+        manifests = own_objects(cluster, found["kubectl"].path, cache)
         sent = [artifact.reference for artifact in found.values() if artifact.reference]
         images = own_images(cluster, manifests, planning, sent, cache, found["crane"].path)
         yield from (image.archive for image in images)
