@@ -2,7 +2,7 @@
 
 import http.client
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -81,6 +81,13 @@ class SmallCluster:
         return replace(self.maker, database=snapshot.read_bytes(), facts=facts)
 
 
+class _WithWebhooks(Scratch):
+    """Starts the apiserver with the admission webhooks that a rehearsal turns off. Their Services stay unreachable."""
+
+    def start(self, name: str, argv: Sequence[object]) -> None:
+        super().start(name, [word for word in argv if not str(word).startswith("--disable-admission-plugins=")])
+
+
 @contextmanager
 def small_cluster(folder: Path) -> Iterator[SmallCluster]:
     """One that runs; backups go to `folder`."""
@@ -88,7 +95,7 @@ def small_cluster(folder: Path) -> Iterator[SmallCluster]:
     pki = create_pki(CLUSTER, datetime.now(UTC), 3650)
     keys = {file.path: file.content for file in pki_files(pki)}
     with private_folder() as place:
-        scratch = Scratch(place)
+        scratch = _WithWebhooks(place)
         client, peer = (f"https://{LOOPBACK}:{port}" for port in free_ports(2))
         member = _credentials(scratch, pki, client, tools.etcdctl)
         scratch.start(

@@ -1,5 +1,25 @@
-"""Servers that other tests have, too."""
+"""Servers that several test modules use."""
 
+from collections.abc import Iterator
+
+import pytest
+
+from kbootstrap.components.cluster.inventory_objects import MEMORY
+from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster
 from tests.unit.transport.conftest import make_server
 
 __all__ = ["make_server"]
+
+
+@pytest.fixture(scope="module")
+def loopback(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Loopback]:
+    with loopback_cluster(tmp_path_factory.mktemp("objects")) as found:
+        yield found
+
+
+@pytest.fixture
+def api(loopback: Loopback) -> Loopback:
+    """The cluster, without records of the objects and releases of other tests."""
+    for label in (MEMORY, "owner=helm"):
+        loopback.kubectl(f"delete secrets --all-namespaces --selector={label}")
+    return loopback

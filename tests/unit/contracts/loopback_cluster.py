@@ -25,7 +25,7 @@ from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.workflows.converge.losses import confirm_losses
 from kbootstrap.workflows.planning.survey import _second_look
 from kbootstrap.workflows.rehearsal.apiserver import USER
-from tests.e2e.small_cluster import small_cluster
+from tests.e2e.small_cluster import SmallCluster, small_cluster
 from tests.golden.bare import bare
 from tests.local_host import LocalConnection
 from tests.unit.contracts.cached import program
@@ -42,9 +42,10 @@ SCALE = 4.0
 class Loopback(LocalConnection):
     """Runs a host's scripts with this machine's paths in place of the host's. `trips` counts them."""
 
-    def __init__(self, directory: Path, paths: Mapping[object, object]) -> None:
+    def __init__(self, directory: Path, paths: Mapping[object, object], control_plane: SmallCluster) -> None:
         super().__init__("cp1", scale=SCALE)
         self.directory, self.paths, self.trips = directory, paths, 0
+        self.control_plane = control_plane
 
     def run_script(
         self, script: str, *, timeout: float = COMMAND_TIMEOUT, on_line: Callable[[str], None] | None = None
@@ -85,6 +86,13 @@ class Loopback(LocalConnection):
         return plan
 
 
+def made(kind: str, name: str, api: str = "v1", **more: object) -> dict[str, Any]:
+    """`name` may be NAMESPACE/NAME."""
+    namespace, _, name = name.rpartition("/")
+    metadata = {"name": name} | ({"namespace": namespace} if namespace else {})
+    return {"apiVersion": api, "kind": kind, "metadata": metadata, **more}
+
+
 def diff(plan: Plan) -> str:
     return "\n".join(change.diff for task in plan.tasks for change in task.changes)
 
@@ -119,4 +127,4 @@ def loopback_cluster(directory: Path) -> Iterator[Loopback]:
             manifests.FOLDER: directory / "addons",
             "root:root": f"{directory.owner()}:{directory.group()}",
         }
-        yield Loopback(directory, paths)
+        yield Loopback(directory, paths, small)

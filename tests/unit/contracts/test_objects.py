@@ -1,7 +1,6 @@
 """Losses and drift of manifests, add-ons and charts, with a real apiserver, kubectl and Helm."""
 
 import json
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ from kbootstrap.components.cluster.additions import inventory_objects
 from kbootstrap.components.cluster.addons import coredns, rbac
 from kbootstrap.components.cluster.chart_drift import ReleaseDrift
 from kbootstrap.components.cluster.charts import Departure, Release, charts
-from kbootstrap.components.cluster.inventory_objects import MEMORY, OWNER, InventoryObjects
+from kbootstrap.components.cluster.inventory_objects import OWNER, InventoryObjects
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
@@ -28,7 +27,7 @@ from kbootstrap.workflows.planning.charts import Planning
 from kbootstrap.workflows.planning.helm import Helm
 from tests.golden import sites
 from tests.unit.contracts.cached import program
-from tests.unit.contracts.loopback_cluster import Loopback, diff, loopback_cluster
+from tests.unit.contracts.loopback_cluster import Loopback, diff, made
 
 POD = {"containers": [{"name": "web", "image": "web:1", "resources": {"requests": {"cpu": 0.5}}}], "hostPID": False}
 WORKLOAD = {
@@ -38,27 +37,6 @@ WORKLOAD = {
 }
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 APPS, RBAC = "apps/v1", "rbac.authorization.k8s.io/v1"
-
-
-@pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Loopback]:
-    with loopback_cluster(tmp_path_factory.mktemp("objects")) as found:
-        yield found
-
-
-@pytest.fixture
-def api(running: Loopback) -> Loopback:
-    """The cluster, without records of the objects and releases of other tests."""
-    for label in (MEMORY, "owner=helm"):
-        running.kubectl(f"delete secrets --all-namespaces --selector={label}")
-    return running
-
-
-def made(kind: str, name: str, api: str = "v1", **more: object) -> dict[str, Any]:
-    """`name` may be NAMESPACE/NAME."""
-    namespace, _, name = name.rpartition("/")
-    metadata = {"name": name} | ({"namespace": namespace} if namespace else {})
-    return {"apiVersion": api, "kind": kind, "metadata": metadata, **more}
 
 
 def inventory(*objects: Object) -> list[Step]:
@@ -239,7 +217,7 @@ def test_built_in_objects_and_add_ons(api: Loopback) -> None:
     [dns] = coredns(site)
     assert isinstance(dns, Manifests)
     text = dns.content.replace(str(site.cluster.dns_addresses[0]).encode(), b"10.0.0.10")  # this apiserver's CIDR
-    [addons] = inventory_objects(site)
+    *_, addons = inventory_objects(site)
     assert isinstance(addons, InventoryObjects)
     entries = {name: addons.entries[name] for name in ("local-path", "monitoring", "logs", "traefik", "tenants")}
     steps = [*rbac(site), Manifests.from_yaml("coredns", text), InventoryObjects(entries)]
