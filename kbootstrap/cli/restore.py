@@ -21,7 +21,7 @@ from kbootstrap.cli.supply import Supply
 from kbootstrap.cli.timing import Timings, timed
 from kbootstrap.cli.verify import verified
 from kbootstrap.errors import CheckFailed
-from kbootstrap.events import Event, Sink, ignore
+from kbootstrap.events import Event, Note, Sink, ignore
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
@@ -132,6 +132,8 @@ def _restore(cluster: "Cluster", order: "Order", screen: _Screen, *, ask: bool) 
             targets = stack.enter_context(target_sources(cluster, screen.emit))
             order = replace(order, targets=targets)
             ready = stack.enter_context(workflow.prepared(cluster, order, new_owner("restore"), screen.emit))
+            for warning in ready.volumes if screen.json_ else ():
+                screen.emit(Note(warning, level="warning"))
         if not screen.json_:
             _show(ready, order, screen)
         if ask:
@@ -157,6 +159,8 @@ def _show(ready: "Ready", order: "Order", screen: _Screen) -> None:
         screen.say(f"[bold red]What was written since is lost: {lost.revisions} revisions[/] of etcd.")
     else:
         screen.say(f"[bold red]What was written since is lost[/]; how much cannot be told: {lost.why_unknown}.")
+    for warning in ready.volumes:
+        screen.say(f"[yellow]{escape(warning)}[/]")
     if not ready.fresh:
         screen.say(f"The old data stay on the hosts, in {ready.restoration.record.aside}; --undo puts them back.")
     if order.without:
@@ -184,6 +188,7 @@ def _undo(cluster: "Cluster", screen: _Screen, *, ask: bool) -> float:
             )
             if ready.ended:
                 screen.say("[bold red]What was written since the restore is lost[/]; it stays beside the data.")
+                screen.say("Volumes that were created since then lose their claims, and deleted ones return empty.")
         if ask:
             screen.confirm(cluster.name)
         began = time.monotonic()

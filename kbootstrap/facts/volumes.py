@@ -7,7 +7,8 @@ from typing import Any
 from kbootstrap.facts.api import answers, ask, items
 from kbootstrap.facts.fact import Single
 
-_QUERIES = ("/api/v1/persistentvolumes", "/api/v1/persistentvolumeclaims")
+_VOLUMES = "/api/v1/persistentvolumes"
+_QUERIES = (_VOLUMES, "/api/v1/persistentvolumeclaims")
 _HOSTNAME = "kubernetes.io/hostname"
 
 
@@ -44,6 +45,21 @@ class LocalVolumes(Single[tuple[LocalVolume, ...] | None]):
         }
         found = (_volume(one) for one in lists["PersistentVolumeList"])
         return tuple(volume for volume in found if volume.nodes and (volume.namespace, volume.claim) in staying)
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimedVolumes(Single[tuple[LocalVolume, ...] | None]):
+    """All volumes that have or had a claim, on any storage; None if the API does not respond."""
+
+    waits = True
+
+    @property
+    def command(self) -> str:
+        return ask([_VOLUMES], patient=True)
+
+    def value(self, output: bytes) -> tuple[LocalVolume, ...] | None:
+        answer = next(answers(output), None)
+        return None if answer is None else tuple(one for one in map(_volume, items(answer)) if one.claim)
 
 
 def _volume(volume: Mapping[str, Any]) -> LocalVolume:

@@ -18,8 +18,10 @@ from kbootstrap.engine.journal import now
 from kbootstrap.engine.lock import Owner
 from kbootstrap.engine.runner import reach
 from kbootstrap.errors import CommandFailed
-from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import Fact
+from kbootstrap.events import Note, Sink, ignore
+from kbootstrap.facts.fact import Fact, read
+from kbootstrap.facts.releases import RELEASES
+from kbootstrap.facts.volumes import ClaimedVolumes, LocalVolume
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.authority import Pki
 from kbootstrap.private import private_folder
@@ -27,6 +29,7 @@ from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.archive import Archive, opened
 from kbootstrap.workflows.archives.export import exported_keys
+from kbootstrap.workflows.archives.faults import Unproven
 from kbootstrap.workflows.archives.sources import LATEST, Source, found
 from kbootstrap.workflows.converge.apply import Run, exclusive, execute
 from kbootstrap.workflows.converge.converge import look_around
@@ -39,11 +42,12 @@ from kbootstrap.workflows.nodes.forgotten import forget_nodes
 from kbootstrap.workflows.nodes.remaining import remaining
 from kbootstrap.workflows.planning.supplies import obtained, release_of
 from kbootstrap.workflows.planning.survey import FirstLook, first_look, make_survey
-from kbootstrap.workflows.rehearsal.etcd import require_snapshot
+from kbootstrap.workflows.rehearsal.etcd import Programs, require_snapshot, start_member
 from kbootstrap.workflows.rehearsal.on_host import host_scratch
-from kbootstrap.workflows.rehearsal.scratch import Scratch, why_not_runnable
+from kbootstrap.workflows.rehearsal.scratch import Place, Scratch, why_not_runnable
 from kbootstrap.workflows.restore.judgement import (
     ETCD_FACTS,
+    SPARE_BYTES,
     Loss,
     begun,
     loss,
@@ -55,6 +59,7 @@ from kbootstrap.workflows.restore.keys import restored_keys
 from kbootstrap.workflows.restore.record import Record
 from kbootstrap.workflows.restore.steps import FINISHED, SNAPSHOT, STAGE, Restoration
 from kbootstrap.workflows.restore.survey import restoring_survey
+from kbootstrap.workflows.restore.volumes import stored_volumes, volume_changes
 
 SEND_SECONDS = 900.0
 START_SECONDS = kube_apiserver.START_SECONDS + 30.0
@@ -97,6 +102,8 @@ class Ready:
     run: Run
     without: tuple[str, ...] = ()
     """Hosts that are given up; `cluster` has them no more."""
+    volumes: tuple[str, ...] = ()
+    """Warnings about claims that the restore separates from their data."""
 
 
 @contextmanager
@@ -116,26 +123,64 @@ def prepared(cluster: Cluster, order: Order, owner: Owner, emit: Sink) -> Iterat
         run = stack.enter_context(exclusive(cluster, connections, owner, emit))
         looks = look_around(cluster, connections, connections, run.emit, _more_facts)
         ready = _judged(cluster, archive, backup.where, connections, looks, run)
-        yield replace(ready, without=order.without)
+        yield replace(ready, without=order.without, volumes=_volume_warnings(ready))
 
 
 def _require_database(cluster: Cluster, archive: Archive, emit: Sink) -> None:
-    """etcdutl of the version that will restore it reads the same as when the backup was made.
+    """etcdutl of the version that will restore it reads the same as when the backup was made."""
+    [etcdutl] = _binaries(cluster, emit, "etcdutl")
+    with _scratch(cluster, etcdutl, archive.manifest.db_bytes + etcdutl.stat().st_size, emit) as place:
+        require_snapshot(place, place.bring(etcdutl), place.bring(archive.database), archive.manifest)
 
-    It runs here, or on a host if this machine cannot run the hosts' binaries.
-    """
-    wanted = release_of(cluster).ref("etcdutl")
-    program = obtained(cluster, [wanted], emit)[wanted].path
-    with private_folder() as folder:
-        reason = why_not_runnable(Scratch(folder), program)
+
+def _volume_warnings(ready: Ready) -> tuple[str, ...]:
+    """Compares the cluster's volumes with the backup's. A failure of that does not stop a restore."""
+    if ready.fresh or ready.resumed:  # the API has no state from before the restore
+        return ()
+    serving = (name for name, look in ready.looks.items() if look.facts.get(RELEASES, None) is not None)
+    host = next(serving, None)
+    try:
+        live = read(ready.connections[host], [ClaimedVolumes()])[ClaimedVolumes()] if host else None
+        if live is not None:
+            return tuple(volume_changes(_backup_volumes(ready), live))
+        reason = "the API does not respond"
+    except (CommandFailed, Unproven, ValueError) as error:
+        reason = str(error)
+    return (f"Claims that were created or deleted since the backup cannot be listed: {reason}.",)
+
+
+def _backup_volumes(ready: Ready) -> dict[LocalVolume, bool]:
+    """Reads them from a scratch etcd with the backup's data. Raises CommandFailed, Unproven, ValueError."""
+    archive = ready.archive
+    *of_etcd, apiserver = _binaries(ready.cluster, ready.run.emit, "etcd", "etcdctl", "etcdutl", "kube-apiserver")
+    needed = 2 * archive.manifest.db_bytes + SPARE_BYTES + sum(file.stat().st_size for file in of_etcd)
+    with phase(ready.run.emit, "volumes"), _scratch(ready.cluster, of_etcd[-1], needed, ignore) as place:
+        server, etcdctl, etcdutl = map(place.bring, of_etcd)
+        programs = Programs(server, etcdctl, etcdutl, apiserver)
+        member = start_member(place, programs, place.bring(archive.database), archive.manifest, ready.pki)
+        return stored_volumes(place, member)
+
+
+def _binaries(cluster: Cluster, emit: Sink, *names: str) -> list[Path]:
+    wanted = [release_of(cluster).ref(name) for name in names]
+    found = obtained(cluster, wanted, emit)
+    return [found[ref].path for ref in wanted]
+
+
+@contextmanager
+def _scratch(cluster: Cluster, etcdutl: Path, needed_bytes: int, emit: Sink) -> Iterator[Place]:
+    """A place to examine the snapshot: this machine, or a host if this machine cannot run the hosts' binaries."""
+    with private_folder() as folder, ExitStack() as stack:
+        here = Scratch(folder)
+        stack.callback(here.stop)
+        reason = why_not_runnable(here, etcdutl)
         if not reason:
-            require_snapshot(Scratch(folder), program, archive.database, archive.manifest)
+            yield here
             return
     host = cluster.etcd_members[0]
     emit(Note(f"{reason}; checking the snapshot on {host.name} instead"))
-    needed = archive.manifest.db_bytes + program.stat().st_size
-    with opened_hosts(cluster, [host]) as connections, host_scratch(connections[host.name], needed) as place:
-        require_snapshot(place, place.bring(program), place.bring(archive.database), archive.manifest)
+    with opened_hosts(cluster, [host]) as connections, host_scratch(connections[host.name], needed_bytes) as place:
+        yield place
 
 
 def _more_facts(host: Host) -> tuple[Fact[Any], ...]:

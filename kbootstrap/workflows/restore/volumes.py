@@ -1,0 +1,57 @@
+"""Volumes that were created or deleted since a backup: a restore brings back their objects, but not their data."""
+
+import base64
+import json
+from collections.abc import Iterator, Sequence
+
+from kbootstrap.facts.volumes import LocalVolume
+from kbootstrap.workflows.rehearsal.etcd import Member
+from kbootstrap.workflows.rehearsal.scratch import Place
+from kbootstrap.workflows.restore.protobuf import field
+
+_PREFIX = "/registry/persistentvolumes/"
+_MAGIC = b"k8s\0"
+"""Precedes the protobuf of a stored object."""
+
+# Field numbers, from generated.proto in k8s.io/apimachinery/pkg/runtime and k8s.io/api/core/v1.
+_RAW = 2
+_NAME = (1, 1)  # metadata.name
+_CLAIM_NAMESPACE = (2, 4, 2)  # spec.claimRef.namespace
+_CLAIM_NAME = (2, 4, 3)  # spec.claimRef.name
+_PHASE = (3, 1)  # status.phase
+
+
+def stored_volumes(place: Place, member: Member) -> dict[LocalVolume, bool]:
+    """The claimed PersistentVolumes in an etcd member, each with whether its claim still existed.
+
+    Raises CommandFailed, and ValueError if they are not stored as plain protobuf.
+    """
+    found = {}
+    for entry in json.loads(member.ask(place, "get", _PREFIX, "--prefix")).get("kvs") or ():
+        value = base64.b64decode(entry["value"])
+        if not value.startswith(_MAGIC):
+            raise ValueError("its PersistentVolumes are encrypted, or not stored as protobuf")
+        stored = field(value.removeprefix(_MAGIC), _RAW)
+        name, namespace, claim, phase = (
+            field(stored, *path).decode() for path in (_NAME, _CLAIM_NAMESPACE, _CLAIM_NAME, _PHASE)
+        )
+        if claim:
+            found[LocalVolume(namespace, claim, frozenset(), name)] = phase != "Released"
+    return found
+
+
+def volume_changes(stored: dict[LocalVolume, bool], live: Sequence[LocalVolume]) -> Iterator[str]:
+    """A warning for each claim that the restore separates from its data."""
+    before, now = ({(one.namespace, one.claim, one.name): one for one in volumes} for volumes in (stored, live))
+    for volume in (now[key] for key in sorted(now.keys() - before.keys())):
+        place = f" at {volume.path}" if volume.path else ""
+        place += f" on {', '.join(sorted(volume.nodes))}" if volume.nodes else ""
+        yield (
+            f"Claim {volume.namespace}/{volume.claim} got the volume {volume.name} after the backup:"
+            f" its data stay{place}, but nothing uses or deletes them."
+        )
+    for volume in (before[key] for key in sorted(before.keys() - now.keys()) if stored[before[key]]):
+        yield (
+            f"Claim {volume.namespace}/{volume.claim} lost the volume {volume.name} after the backup:"
+            " both return, but its pods may find the volume empty or missing."
+        )
