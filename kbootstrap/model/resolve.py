@@ -26,8 +26,8 @@ from kbootstrap.model.cluster import (
 )
 from kbootstrap.model.host_patterns import members
 from kbootstrap.model.inventory import HostDefaults, HostEntry, Inventory, SshEntry
-from kbootstrap.model.passwords import PasswordEntry, SecretSource
 from kbootstrap.model.manifest_sources import ManifestSource
+from kbootstrap.model.passwords import PasswordEntry, SecretSource
 from kbootstrap.model.proxy import Proxy
 from kbootstrap.model.settings import Settings, Tuning
 

@@ -7,6 +7,7 @@ from kbootstrap.components.cluster.manifests import ManagedObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.components.node.registries import RegistryFiles
+from kbootstrap.facts.api_requests import Request, Response
 from kbootstrap.facts.binaries import NOT_DELIVERED, Delivered
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.guard import Guard
@@ -34,6 +35,7 @@ _NOTHING: dict[type[Fact[Any]], object] = {
     ManagedObjects: {},
     AppliedObjects: {},
     Memories: {},
+    Request: Response(),
     ClusterNodes: {},
     RegistryFiles: (),
 }

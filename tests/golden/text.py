@@ -7,6 +7,7 @@ import yaml
 from kbootstrap.components.cluster.cordons import Uncordoned
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.manifests import Manifests
+from kbootstrap.components.cluster.namespaces import Namespaces
 from kbootstrap.components.cluster.node_labels import NodeLabels
 from kbootstrap.components.endpoint.lvs import Table
 from kbootstrap.components.endpoint.returns import Returned
@@ -44,6 +45,8 @@ def step_text(step: Step) -> str:
                 f"=== objects of {entry}\n{yaml.safe_dump_all(objects, sort_keys=False)}"
                 for entry, objects in entries.items()
             )
+        case Namespaces(wanted):
+            return f"=== namespaces {' '.join(wanted)}\n"
         case Block(path, marker, content):
             return f"=== block {marker} in {path}\n{content}"
         case Directory(path, mode, owner, group):

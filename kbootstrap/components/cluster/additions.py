@@ -4,9 +4,16 @@ from collections.abc import Iterator, Mapping
 
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.cluster.addons import coredns, is_first, rbac
+from kbootstrap.components.cluster.changes import NAMESPACE
 from kbootstrap.components.cluster.charts import installed
-from kbootstrap.components.cluster.inventory_objects import InventoryObjects, Memory
+from kbootstrap.components.cluster.inventory_objects import PERMANENT, InventoryObjects, Memory
 from kbootstrap.components.cluster.manifests import Manifests
+from kbootstrap.components.cluster.namespaces import (
+    Namespaces,
+    named_namespaces,
+    namespace_object,
+    templated_namespaces,
+)
 from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.components.site import Site
 from kbootstrap.errors import InvalidInput, Problem
@@ -40,7 +47,8 @@ def inventory_objects(site: Site) -> list[Step]:
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
     entries = {**addons, **({TENANTS: tenants} if tenants else {}), **site.manifests}
-    return [InventoryObjects(entries, _late(site, entries))]
+    objects = InventoryObjects(entries, _late(site, entries), namespaces=named_namespaces(site))
+    return [*_namespaces(site, entries), objects]
 
 
 def custom_objects(site: Site) -> list[Step]:
@@ -52,7 +60,18 @@ def custom_objects(site: Site) -> list[Step]:
         return []
     entries = {**_of_addons(site, {}), **site.manifests}
     late = _late(site, entries)
-    return [InventoryObjects(entries, late, after_charts=True)] if late else []
+    return [InventoryObjects(entries, late, after_charts=True, namespaces=named_namespaces(site))] if late else []
+
+
+def _namespaces(site: Site, entries: Mapping[str, tuple[Object, ...]]) -> list[Step]:
+    """The step that creates the namespaces of charts and entries, except those that are objects of an entry."""
+    keys = [ObjectKey.of(item) for objects in entries.values() for item in objects]
+    declared = PERMANENT | {key.name for key in keys if key[:2] == NAMESPACE}
+    wanted = {name: namespace_object(name) for name in sorted(named_namespaces(site))}
+    used = {*wanted, *(key.namespace for key in keys)}
+    wanted |= {name: item for name, item in templated_namespaces(site).items() if name in used}
+    wanted = {name: item for name, item in wanted.items() if name not in declared}
+    return [Namespaces(wanted)] if wanted else []
 
 
 def _has_charts(site: Site) -> bool:

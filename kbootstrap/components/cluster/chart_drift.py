@@ -11,12 +11,13 @@ from typing import Any
 
 from kbootstrap.components.cluster.drift import Repair, expires, find_drift, reports
 from kbootstrap.components.cluster.lookup import Lookup
-from kbootstrap.components.cluster.manifests import MANAGED_BY, apply_objects
+from kbootstrap.components.cluster.manifests import MANAGED_BY
 from kbootstrap.components.cluster.service_accounts import token_refreshes
+from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, apply_with_webhooks
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.api_requests import Resources
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.releases import Revision, StoredRevisions, content_of
+from kbootstrap.facts.releases import ReleaseKey, Revision, StoredRevisions, content_of
 from kbootstrap.model.manifests import Object, ObjectKey, rendered_objects
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 
@@ -70,23 +71,13 @@ class ReleaseDrift(Inquiring):
         response, path = lookup.get(item), lookup.path(item)
         if path is None:
             return Repair(ObjectKey.of(item), None, f"{ObjectKey.of(item)} is missing, and so is its CRD: apply that")
-        wanted = self._as_applied(item, namespaced="/namespaces/" in path.rsplit("/", 2)[0])
+        wanted = as_applied(item, self.revision.key, namespaced="/namespaces/" in path.rsplit("/", 2)[0])
         key = ObjectKey.of(wanted)
         if response.status == HTTPStatus.OK:
             return find_drift(lookup, wanted, response.body, MANAGER)
         if response.status != HTTPStatus.NOT_FOUND:
             return Repair(key, None, f"the drift of {key} is unknown: it cannot be read")
         return None if expires(item) else Repair(key, wanted, f"create {key}", is_missing=True)
-
-    def _as_applied(self, item: Object, *, namespaced: bool) -> Object:
-        """The object with the namespace, label and annotations that Helm adds."""
-        release, metadata = self.revision.key, dict(item["metadata"])
-        namespace = metadata.pop("namespace", None) or release.namespace
-        owner = {"meta.helm.sh/release-name": release.name, "meta.helm.sh/release-namespace": release.namespace}
-        metadata |= {"namespace": namespace} if namespaced else {}
-        metadata["labels"] = {**(metadata.get("labels") or {}), MANAGED_BY: "Helm"}
-        metadata["annotations"] = {**(metadata.get("annotations") or {}), **owner}
-        return {**item, "metadata": metadata}
 
     def _change(self, repairs: Sequence[Repair], live: Sequence[Object]) -> Change | None:
         if not repairs:
@@ -98,12 +89,24 @@ class ReleaseDrift(Inquiring):
             script="\n".join((*(one.script for one in restarts), *_script(repairs))),
             fingerprint=fingerprint("release-drift", self.revision.secret, diff),
             diff=diff,
+            seconds=WEBHOOK_SECONDS,
             losses=tuple(one.loss for one in repairs if one.loss),
         )
 
 
+def as_applied(item: Object, release: ReleaseKey, *, namespaced: bool) -> Object:
+    """An object of a release with the namespace, label and annotations that Helm adds."""
+    metadata = dict(item["metadata"])
+    namespace = metadata.pop("namespace", None) or release.namespace
+    owner = {"meta.helm.sh/release-name": release.name, "meta.helm.sh/release-namespace": release.namespace}
+    metadata |= {"namespace": namespace} if namespaced else {}
+    metadata["labels"] = {**(metadata.get("labels") or {}), MANAGED_BY: "Helm"}
+    metadata["annotations"] = {**(metadata.get("annotations") or {}), **owner}
+    return {**item, "metadata": metadata}
+
+
 def _script(repairs: Sequence[Repair]) -> Iterator[str]:
-    yield from apply_objects([one.body for one in repairs if one.body], MANAGER)
+    yield from apply_with_webhooks([one.body for one in repairs if one.body], MANAGER)
     yield from reports(repairs)
 
 

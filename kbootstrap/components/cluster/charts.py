@@ -16,6 +16,7 @@ from kbootstrap.checks.catalogue import not_running
 from kbootstrap.components.binaries import HELM
 from kbootstrap.components.cluster.addons import is_first
 from kbootstrap.components.cluster.changes import (
+    CRD,
     HOLDS_DATA,
     STATEFUL_SET,
     deletion,
@@ -23,17 +24,18 @@ from kbootstrap.components.cluster.changes import (
     difference,
     update_loss,
 )
-from kbootstrap.components.cluster.chart_drift import ReleaseDrift
+from kbootstrap.components.cluster.chart_drift import MANAGER, ReleaseDrift
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.manifests import patiently
+from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, await_webhooks
 from kbootstrap.components.site import Site
 from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.fact import Fact, Facts, scaled
 from kbootstrap.facts.releases import CONTENT, DEPLOYED, OWNER, ReleaseKey, Revision, known_releases, newest
 from kbootstrap.grouping import grouped
 from kbootstrap.model.chart_files import Archive
-from kbootstrap.model.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
+from kbootstrap.model.manifests import DEFAULT_NAMESPACE, Object, ObjectKey, in_namespace
 from kbootstrap.steps.step import Change, Inquiring, Paths, Step, fingerprint, quote
 
 FOLDER = PurePosixPath("/run/kbootstrap/helm")
@@ -166,7 +168,7 @@ class Release(Inquiring):
             script="\n".join((_PREPARED, *self._script(self._protected(lookup)))),
             fingerprint=fingerprint("release", packed.key, packed.content),
             diff="\n".join((*self._differences(), *map(deletion, gone))) or "its objects stay as they are",
-            seconds=packed.seconds,
+            seconds=WEBHOOK_SECONDS + packed.seconds,
             losses=tuple(f"upgrade the release {packed.key}, and so {loss}" for loss in lost),
         )
 
@@ -201,6 +203,8 @@ class Release(Inquiring):
             yield _NOT_INSTALLED.format(
                 revisions=revisions, deployed=DEPLOYED, content=packed.content, release=packed.key
             )
+        changed = (item for key, item in self.after.items() if item != self.before.get(key) and key[:2] != CRD)
+        yield from await_webhooks([in_namespace(item, packed.key.namespace) for item in changed], MANAGER)
         if self.stuck is not None:
             yield _file("stuck.json", json.dumps(self.stuck).encode())
             yield kubectl(f"replace --filename={FOLDER}/stuck.json >/dev/null")

@@ -28,7 +28,9 @@ from kbootstrap.components.cluster.drift import expires, find_drift, immutable_f
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.manifests import ManagedObjects, apply_objects, deleted, digest_of, marked, patiently
+from kbootstrap.components.cluster.namespaces import namespace_object
 from kbootstrap.components.cluster.service_accounts import token_refreshes
+from kbootstrap.components.cluster.webhooks import CONFIGURATIONS, WEBHOOK_SECONDS, apply_with_webhooks
 from kbootstrap.facts.api import answers, ask, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, Single, scaled
 from kbootstrap.facts.packed import pack, unpack
@@ -54,9 +56,7 @@ STARTED = "started.jobs"
 
 _FIRST = (NAMESPACE, CRD)
 """What others need: applied before all others, and deleted after them."""
-_PERMANENT = frozenset(
-    ObjectKey(*NAMESPACE, "", name) for name in ("default", "kube-node-lease", "kube-public", "kube-system")
-)
+PERMANENT = frozenset(("default", "kube-node-lease", "kube-public", "kube-system"))
 """The namespaces that every cluster has; the API refuses to delete most of them."""
 
 
@@ -145,11 +145,13 @@ class InventoryObjects(Inquiring):
     """All objects that the inventory adds to the cluster, by their entry.
 
     Those that are `late` wait for charts, which may bring their kinds, and are a step of their own `after_charts`.
+    `namespaces` are named elsewhere in the inventory, and stay when no entry has them any more.
     """
 
     entries: Mapping[str, tuple[Object, ...]]
     late: frozenset[ObjectKey] = frozenset()
     after_charts: bool = False
+    namespaces: frozenset[str] = frozenset()
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (Memories(), self._there)
@@ -219,26 +221,26 @@ class InventoryObjects(Inquiring):
     def _has_lost_namespace(self, lookup: Lookup, key: ObjectKey) -> bool:
         """Whether the object's namespace was deleted and is created again: what a Job did there is gone with it."""
         namespace = ObjectKey(*NAMESPACE, "", key.namespace)
-        if namespace not in self._wanted or namespace in lookup.seen[self._there]:
+        is_created = namespace in self._wanted or key.namespace in self.namespaces
+        if not is_created or namespace in lookup.seen[self._there]:
             return False
-        return lookup.get(self._wanted[namespace][1]).status == HTTPStatus.NOT_FOUND
+        return lookup.get(namespace_object(key.namespace)).status == HTTPStatus.NOT_FOUND
 
     def _removals(self, lookup: Lookup) -> list[_Removal]:
-        """In the reverse order of their creation. Without those that are kept, or no longer have our label."""
+        """In the order of their deletion. Without those that are kept, or no longer have our label."""
         gone = [one for one in self._gone(lookup.seen) if not _is_kept(one.item)]
         # An object of a kind without namespaces is the same one, whatever namespace its manifest names.
         wanted = {lookup.path(item) for _, item in self._wanted.values()} - {None} if gone else set()
         return [
             replace(one, loss=deletion_loss(lookup, one.item))
-            for one in gone
+            for one in sorted(gone, key=_deletion_order)
             if lookup.path(one.item) not in wanted and not _is_released(lookup, one.item)
         ]
 
     def _gone(self, seen: Facts) -> list[_Removal]:
         before = {} if self.after_charts else _recorded(seen)  # the step before has seen to them
-        return [
-            _Removal(key, *before[key]) for key in reversed(before) if key not in self._wanted and key not in _PERMANENT
-        ]
+        staying = {*self._wanted, *(ObjectKey(*NAMESPACE, "", name) for name in PERMANENT | self.namespaces)}
+        return [_Removal(key, *before[key]) for key in reversed(before) if key not in staying]
 
     def _records(self, seen: Facts, pending: Sequence[Memory]) -> tuple[list[Memory], list[str]]:
         """The records to write before any object is applied, and the names of those to delete at the end."""
@@ -271,6 +273,7 @@ class InventoryObjects(Inquiring):
             script="\n".join((*(one.script for one in restarts), *_script(new, updates, left, old))),
             fingerprint=fingerprint("inventory-objects", *originals, *sorted(left), *drifted),
             diff="\n".join((*diffs, *map(deletion, left), *map(_keeping, kept))),
+            seconds=WEBHOOK_SECONDS,
             losses=tuple(filter(None, (*(one.loss for one in updates), *(one.loss for one in removals)))),
         )
 
@@ -285,6 +288,11 @@ def _live(there: Mapping[ObjectKey, Object], key: ObjectKey) -> Object | None:
     """The live object. The API ignores the namespace that a manifest names for a kind without namespaces."""
     found = there.get(key) or there.get(key._replace(namespace=""))
     return found if key in there or (found and "namespace" not in found["metadata"]) else None
+
+
+def _deletion_order(removal: _Removal) -> tuple[bool, bool]:
+    """Custom resources go while their operator still handles finalizers, then webhooks while their pods still run."""
+    return is_own(removal.item["apiVersion"]), removal.key[:2] not in CONFIGURATIONS
 
 
 def _is_kept(item: Object) -> bool:
@@ -318,7 +326,7 @@ def _script(
     if kinds:
         limit = f"--timeout={scaled(ESTABLISHED_SECONDS)}s"
         yield patiently(kubectl(f"wait --for=condition=Established {' '.join(map(quote, kinds))} {limit}"))
-    yield from apply_objects([item for key, item in due.items() if key[:2] not in _FIRST])
+    yield from apply_with_webhooks([item for key, item in due.items() if key[:2] not in _FIRST])
     for one in updates:
         if one.body and one.record:
             yield from _once(one.body, one.record)
@@ -338,7 +346,7 @@ def _once(job: Object, record: Memory) -> Iterator[str]:
     """Shell that starts a Job unless it is on record. It looks itself: the API may have been down for the plan."""
     find = kubectl(f"--namespace={MEMORY_NAMESPACE} get secret {record.name} --ignore-not-found --output=name")
     yield f'started=$({find})\nif [ -z "$started" ]; then'
-    yield from apply_objects([job])
+    yield from apply_with_webhooks([job])
     yield from apply_objects([record.secret()])
     yield "fi"
 

@@ -63,6 +63,7 @@ done"""
 _DELETED = """\
 said=$({delete} 2>&1 >/dev/null) || case $said in
   *"doesn't have a resource type"*) ;;
+  *'timed out waiting'*) echo {stuck} >&2; exit 1 ;;
   *) printf '%s\\n' "$said" >&2; exit 1 ;;
 esac"""
 """Of a kind whose definition has gone, there are no objects either."""
@@ -207,9 +208,14 @@ def patiently(command: str) -> str:
 def apply_objects(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[str]:
     """Shell that applies objects, in this order."""
     if objects:
-        encoded = base64.encodebytes("\n".join(map(json.dumps, objects)).encode()).decode()
-        yield f"objects() {{ base64 -d <<'END_OF_OBJECTS'\n{encoded}END_OF_OBJECTS\n}}"
+        yield define_objects(objects)
         yield patiently(f"objects | {applied('-', manager)}")
+
+
+def define_objects(objects: Sequence[Object]) -> str:
+    """Shell that defines the function `objects`, which prints them."""
+    encoded = base64.encodebytes("\n".join(map(json.dumps, objects)).encode()).decode()
+    return f"objects() {{ base64 -d <<'END_OF_OBJECTS'\n{encoded}END_OF_OBJECTS\n}}"
 
 
 def applied(file: PurePosixPath | str, manager: str = FIELD_MANAGER) -> str:
@@ -226,7 +232,11 @@ def deleted(key: ObjectKey, selector: str = OURS, seconds: int = APPLY_SECONDS) 
     where = f" --namespace={quote(key.namespace)}" if key.namespace else ""
     chosen = f"--selector={selector} --field-selector=metadata.name={quote(key.name)}"
     command = f"delete {quote(kind)}{where} {chosen} --timeout={scaled(seconds)}s"
-    return _DELETED.format(delete=kubectl(command, timeout=APPLY_SECONDS))
+    stuck = (
+        f"{key} is still terminating: `kubectl get {quote(kind)} {quote(key.name)}{where} --output=yaml` shows the"
+        " finalizers that it waits for, whose controller must run"
+    )
+    return _DELETED.format(delete=kubectl(command, timeout=APPLY_SECONDS), stuck=quote(stuck))
 
 
 def marked(item: Object, label: str = MANAGED_BY, value: str = FIELD_MANAGER) -> Object:

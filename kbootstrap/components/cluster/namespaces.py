@@ -1,0 +1,77 @@
+"""Namespaces that the inventory names for a chart or for an entry of `manifests`: created first, and never deleted."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote as quote_url
+
+from kbootstrap.components.cluster.changes import NAMESPACE
+from kbootstrap.components.cluster.chart_drift import MANAGER, as_applied
+from kbootstrap.components.cluster.charts import Release
+from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.manifests import apply_objects
+from kbootstrap.components.site import Site
+from kbootstrap.facts.api_requests import Request
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.model.addons import chosen
+from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.steps.step import Change, Paths, fingerprint, quote
+
+
+def named_namespaces(site: Site) -> frozenset[str]:
+    """The namespaces of all charts, also of add-ons, and of the entries of `manifests`."""
+    settings = site.cluster.settings
+    of_addons = (one.addon.namespace for one in chosen(settings.addons) if one.addon.chart)
+    of_charts = (chart.namespace for chart in settings.charts.values())
+    of_manifests = (source.namespace for source in settings.manifests.values())
+    return frozenset(filter(None, (*of_addons, *of_charts, *of_manifests)))
+
+
+def templated_namespaces(site: Site) -> dict[str, Object]:
+    """The Namespaces among the objects of the releases that are due, marked so that Helm adopts them."""
+    return {
+        key.name: as_applied(item, step.key, namespaced=False)
+        for step in site.charts
+        if isinstance(step, Release)
+        for key, item in step.after.items()
+        if key[:2] == NAMESPACE
+    }
+
+
+def namespace_object(name: str) -> Object:
+    """A Namespace with nothing but its name."""
+    return {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
+
+
+@dataclass(frozen=True, slots=True)
+class Namespaces:
+    """These namespaces exist; one that does is left as it is. They get no label or record that leads to a deletion."""
+
+    wanted: Mapping[str, Object]
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return tuple(map(_request, self.wanted))
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        missing = {name: item for name, item in self.wanted.items() if seen[_request(name)].status != HTTPStatus.OK}
+        if not missing:
+            return None
+        return Change(
+            title=f"create the namespace{'s' if len(missing) > 1 else ''} {', '.join(missing)}",
+            script="\n".join(line for name, item in missing.items() for line in _create(name, item)),
+            fingerprint=fingerprint("namespaces", *missing),
+            diff="\n".join(f"create {ObjectKey.of(item)}" for item in missing.values()),
+        )
+
+
+def _request(name: str) -> Request:
+    return Request(f"/api/v1/namespaces/{quote_url(name, safe='')}")
+
+
+def _create(name: str, item: Object) -> Iterator[str]:
+    """Shell that creates a namespace unless it exists. It checks again: the API may have been down for the plan."""
+    find = kubectl(f"get namespace {quote(name)} --ignore-not-found --output=name")
+    yield f'found=$({find})\nif [ -z "$found" ]; then'
+    yield from apply_objects([item], MANAGER)  # Helm may go on to manage its fields
+    yield "fi"

@@ -1,0 +1,59 @@
+"""Waiting for webhooks: the API rejects an operator's objects until it runs and its certificate is trusted."""
+
+from collections.abc import Iterator, Sequence
+
+from kbootstrap.components.cluster.kubectl import FIELD_MANAGER
+from kbootstrap.components.cluster.manifests import applied, define_objects, patiently
+from kbootstrap.facts.fact import scaled
+from kbootstrap.model.manifests import Object, ObjectKey
+
+WEBHOOK_SECONDS = 300
+"""For an operator to pull its image and start, scaled."""
+
+CONFIGURATIONS = frozenset(
+    ("admissionregistration.k8s.io", f"{kind}WebhookConfiguration") for kind in ("Mutating", "Validating")
+)
+
+_RETRY = """\
+deadline=$(( $(date +%s) + {seconds} )); announced=
+until output=$( (
+{command}
+) 2>&1 >/dev/null ); do
+  webhook=$(printf '%s\\n' "$output" | sed -n -e 's/.*failed calling webhook [\\\\"]*\\([^\\\\"]*\\).*/\\1/p' \\
+    -e 's/.*conversion webhook for \\(.*Kind=[[:alnum:]]*\\).*/of \\1/p' | sed -n 1p)
+  if [ -z "$webhook" ] || [ "$(date +%s)" -ge "$deadline" ]; then {give_up}; fi
+  [ "$webhook" = "$announced" ] || tell "waiting for the webhook $webhook"
+  announced=$webhook; sleep 2
+done"""
+"""Repeats a command while a webhook cannot be called. A webhook that denies a request is not waited for."""
+
+_FAIL = """\
+printf '%s\\n' "$output" >&2
+[ -z "$webhook" ] || echo "the webhook $webhook did not respond in time: find its pod with" \\
+  '`kubectl get pods --all-namespaces`, and repair it' >&2
+exit 1"""
+
+
+def apply_with_webhooks(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[str]:
+    """Shell that applies objects in this order, and waits for the webhooks that they need."""
+    configurations = [item for item in objects if ObjectKey.of(item)[:2] in CONFIGURATIONS]
+    others = [item for item in objects if ObjectKey.of(item)[:2] not in CONFIGURATIONS]
+    apply = f"objects | {applied('-', manager)}"
+    retry = _RETRY.format(seconds=scaled(WEBHOOK_SECONDS), command=patiently(apply), give_up=_FAIL)
+    if configurations and others:
+        # Configurations are not retried with the others: that would reset a caBundle that has just been injected.
+        yield from (define_objects(objects), f"if ! {apply} >/dev/null 2>&1; then")
+        yield from (define_objects(configurations), retry, define_objects(others), retry, "fi")
+    elif objects:
+        yield from (define_objects(objects), retry)
+
+
+def await_webhooks(objects: Sequence[Object], manager: str) -> Iterator[str]:
+    """Shell that waits until a dry run of the objects reaches all their webhooks. It never fails.
+
+    For Helm, which cannot simply be retried: a second attempt is an upgrade, and skips the hooks of the installation.
+    """
+    if objects:
+        yield define_objects(objects)
+        dry_run = f"objects | {applied('-', manager)} --dry-run=server"
+        yield _RETRY.format(seconds=scaled(WEBHOOK_SECONDS), command=dry_run, give_up="break")
