@@ -39,7 +39,7 @@ def added_to(topology: str) -> Cluster:
 
 def objects(name: str, of: Cluster = ADDONS, host: str = "cp1") -> tuple[Object, ...]:
     """Those of an add-on."""
-    [step] = inventory_objects(site(of, host))
+    *_, step = inventory_objects(site(of, host))
     assert isinstance(step, InventoryObjects)
     return step.entries[name]
 
@@ -291,7 +291,7 @@ def test_a_chart_has_values_that_fit_the_cluster(topology: str, replicas: int) -
 
 def test_what_a_chart_brings_the_kind_of_waits_for_it() -> None:
     due = replace(site(ADDONS, "cp1"), charts=(File(PurePosixPath("/chart"), b""),))
-    [first], [then] = inventory_objects(due), custom_objects(due)
+    [*_, first], [then] = inventory_objects(due), custom_objects(due)
     assert isinstance(first, InventoryObjects)
     assert isinstance(then, InventoryObjects)
     assert {key.kind for key in first.late} == {"ClusterIssuer", "Certificate", "GatewayClass"}
@@ -341,7 +341,7 @@ def test_an_acme_server_with_a_certificate_of_ones_own(desk: Desk) -> None:
     (desk.folder / "ca.crt").write_bytes(pem)
     cluster = desk.load(account)
     due = replace(site(cluster, "cp1"), files=named_files(cluster))
-    [step] = inventory_objects(due)
+    *_, step = inventory_objects(due)
     assert isinstance(step, InventoryObjects)
     [acme] = (item for item in step.entries["cert-manager"] if item["metadata"]["name"] == "acme")
     assert b64decode(acme["spec"]["acme"]["caBundle"]) == pem
