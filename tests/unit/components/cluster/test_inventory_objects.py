@@ -151,9 +151,7 @@ def test_kinds_of_others_are_asked_for_by_their_name() -> None:
     assert AppliedObjects.parse([fact], answers)[fact] == {ObjectKey.of(WIDGET): marked(WIDGET)}
 
 
-@pytest.mark.parametrize(
-    ("says", "code"), [('the server doesn\'t have a resource type "Widget"', 0), ("timed out waiting", 1)]
-)
+@pytest.mark.parametrize(("says", "code"), [('the server doesn\'t have a resource type "Widget"', 0), ("forbidden", 1)])
 def test_a_kind_that_has_gone_has_no_objects(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, says: str, code: int
 ) -> None:
