@@ -32,6 +32,7 @@ from kbootstrap.workflows.planning.helm import Helm
 from kbootstrap.workflows.planning.manifests import own_objects
 from kbootstrap.workflows.planning.own_images import own_images
 from kbootstrap.workflows.planning.remote_charts import fetched
+from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
 from kbootstrap.workflows.planning.supplies import cluster_way_out, obtained, release_of, supplied, wanted_artifacts
 
 ARCH = "amd64"
@@ -123,6 +124,9 @@ def _artifacts(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]
         planning = Planning(cluster, (), None, helm, cache=cache, of_addons=of_addons)
         found |= addon_images(cluster, helm, cache, emit)
     yield from found.values()
+    yield from (
+        fetch_manifest(name, one, cluster, cache) for name, one in cluster.settings.manifests.items() if one.url
+    )
     if cluster.settings.registry.on:
         emit(Progress("images of manifests and charts", 0, None, "steps"))
         manifests = own_objects(cluster, found["kubectl"].path, cache)
@@ -151,6 +155,8 @@ def _place(artifact: Artifact) -> str:
             return f"images/{name}.tar.gz"
         case ArtifactKind.CHART:  # two repositories may have different ones of the same name
             return f"charts/{artifact.sha256[:8]}/{name}.tgz"
+        case ArtifactKind.MANIFEST:
+            return f"manifests/{artifact.sha256}.yaml"
         case _:
             return f"binaries/{name}.gz"
 
