@@ -205,6 +205,10 @@ projects:
       module: github.com/traefik/traefik/v3
       commands:
         traefik: github.com/traefik/traefik/v3/cmd/traefik
+      # Since 3.7 it embeds two empty types from a nested module, which is not published.
+      missing:
+        pkg/config/dynamic/ext/go.mod: "module github.com/traefik/traefik/dynamic/ext\n"
+        pkg/config/dynamic/ext/ext.go: "package ext\n\ntype HTTP struct{}\n\ntype Router struct{}\n"
       stamp:
         github.com/traefik/traefik/v3/pkg/version.Version: "{version}"
 

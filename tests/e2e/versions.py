@@ -15,5 +15,5 @@ NEWER = "1.37.1"
 PATH = ("1.35.8", "1.36.4", "1.37.0", "1.37.1")
 """An upgrade path of two minor versions and one patch."""
 
-SUBSTITUTES = {"kube-router": "2.10.0", "victoria-logs": "1.52.2", "vlagent": "1.52.2"}
+SUBSTITUTES = {"kube-router": "2.10.0", "traefik": "3.6.12", "victoria-logs": "1.52.2", "vlagent": "1.52.2"}
 """Versions that replace the catalogue's defaults, whose Go modules the test machine cannot get."""
