@@ -6,7 +6,7 @@ import platform
 import re
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, MACHINES
@@ -187,9 +187,3 @@ class _Compiling:
     def finished(self) -> None:
         """All of them."""
         self._emit(Progress(self._subject, self._total, self._total, "steps"))
-
-
-def without_cas(job: Job) -> Job:
-    """The job as earlier releases had it, whose images had no CA certificates. Their bundles have its key."""
-    image = job.project.image and job.project.image.model_copy(update={"ca_certificates": None})
-    return replace(job, project=job.project.model_copy(update={"image": image}))

@@ -165,3 +165,8 @@ def sha256_of(path: Path) -> str:
 def _sync(path: Path) -> None:
     with path.open("rb") as file:
         os.fsync(file.fileno())
+
+
+def bundled_key(name: str, version: str, arch: str) -> str:
+    """The key of a binary or image from a bundle. Unlike a build's key, it outlives a change of the recipe."""
+    return f"bundle {name} {version} {arch}"

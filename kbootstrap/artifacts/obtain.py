@@ -10,8 +10,8 @@ from threading import Event as Flag
 from threading import Lock, Semaphore
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.build import BuildSource, without_cas
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.build import BuildSource
+from kbootstrap.artifacts.cache import Cache, bundled_key
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.failures import Unavailable, plain_errors
 from kbootstrap.artifacts.pull import PullSource
@@ -200,18 +200,8 @@ class _Run:
         allowed = sources.get(self.settings.origin, (self.release, self.build))
         if _is_image(job):
             allowed = (self.build,) if self.settings.origin is Origin.BUILD else (self.pull, self.build)
-        jobs = (job, without_cas(job)) if self.settings.origin is Origin.CACHE else (job,)
-        return [key for one in jobs for source in allowed if (key := source.key(one, name)) is not None]
-
-    def _may_download(self, job: Job) -> bool:
-        if _is_image(job):
-            return self.release.registry_answers(job, self.emit)
-        return self.settings.origin is Origin.RELEASE or self.release.answers(job, self.emit)
-
-    def _hosts_pull(self, job: Job) -> bool:
-        if not _is_image(job) or self.settings.origin is Origin.BUILD or self.settings.images == "depot":
-            return False
-        return self.settings.origin is Origin.RELEASE or self.release.registry_answers(job, self.emit)
+        keys = [key for source in allowed if (key := source.key(job, name)) is not None]
+        return [*keys, bundled_key(name, job.version, job.arch)] if self.settings.origin is Origin.CACHE else keys
 
     def emit(self, event: Event) -> None:
         """Tells the sink, one thread at a time; every job comes by here often, so this is where it stops."""

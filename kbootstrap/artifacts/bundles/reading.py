@@ -17,7 +17,7 @@ from pydantic import ValidationError
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import FORMAT, Contents, Item
 from kbootstrap.artifacts.bundles.writing import LISTING, SHRINKING, SIGNATURE
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.cache import Cache, bundled_key
 from kbootstrap.artifacts.failures import plain_errors
 from kbootstrap.artifacts.repositories import PACKAGES
 from kbootstrap.errors import ArtifactError, InvalidInput
@@ -51,6 +51,11 @@ class Bundle:
         for _ in self._opened(lambda _item: True, emit):
             pass
 
+    def _own_keys(self, item: Item) -> set[tuple[str, str]]:
+        """The further key of a built binary or image, with its digest."""
+        is_built = any(key.startswith("build ") for key in item.keys)
+        return {(bundled_key(item.name, item.version, self.contents.arch), item.sha256)} if is_built else set()
+
     def load(self, cache: Cache, emit: Sink) -> None:
         """Puts what hosts get into the cache, as far as it is not there. Raises ArtifactError."""
         known = {(stored.key, stored.artifact.sha256) for stored in cache.contents() if stored.sound}
@@ -63,6 +68,7 @@ class Bundle:
                 f"{', '.join(left_out)}",
                 hint="load the earlier bundle first: `kbootstrap bundle load FILE`",
             )
+        missing |= {item for item in self.contents.items if item.packed and self._own_keys(item) - known}
         documents = {item for item in self.contents.items if item.path.endswith(PACKAGES)}
         place = cache.root / "bundles" / self.digest
         missing |= {item for item in documents if not (place / item.path).is_file()}
@@ -78,7 +84,7 @@ class Bundle:
                 with file.open("wb") as written:
                     shutil.copyfileobj(content, written, 1 << 20)
                 if item.keys:
-                    key, *more = item.keys
+                    key, *more = (*item.keys, *(one for one, _ in self._own_keys(item)))
                     ref = ArtifactRef(item.name, item.version, ArtifactKind(item.kind))
                     cache.add(key, ref, file, reference=item.reference, made_from=item.made_from, more_keys=more)
                 else:

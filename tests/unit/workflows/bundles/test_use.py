@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.build import BuildSource, without_cas
+from kbootstrap.artifacts.build import BuildSource
 from kbootstrap.artifacts.bundles.contents import Contents, Item
 from kbootstrap.artifacts.bundles.writing import write
 from kbootstrap.artifacts.cache import default_cache, sha256_of
@@ -37,13 +37,13 @@ def made_for(
     for ref in wanted_artifacts(cluster):
         project = catalogue.project_of(ref)
         job = Job(project, catalogue.projects[project], ref.version, (ref.name,), "amd64")
-        job = without_cas(job) if former_keys else job
+        key = f"{source.key(job, ref.name)}{'-of-a-former-recipe' * former_keys}"
         file = folder / ref.name
         file.write_text(str(ref))
         if ref.name != without:
             items.append(
                 Item(path=ref.name, kind=ref.kind, name=ref.name, version=ref.version, sha256=sha256_of(file),
-                     size=file.stat().st_size, keys=(source.key(job, ref.name) or "",))
+                     size=file.stat().st_size, keys=(key,))
             )  # fmt: skip
             files[ref.name] = file
     contents = Contents(
