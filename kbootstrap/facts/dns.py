@@ -24,7 +24,11 @@ use Socket;
 my ($source, $query, $seconds, %port) = @ARGV;
 socket(my $udp, PF_INET, SOCK_DGRAM, 0) or exit 1;
 for (1 .. 4 * $seconds) {
-  send($udp, pack("H*", $query), 0, pack_sockaddr_in($port{$_}, inet_aton($_))) for keys %port;
+  for my $to (keys %port) {
+    next if send($udp, pack("H*", $query), 0, pack_sockaddr_in($port{$to}, inet_aton($to))) or !$!{ENETUNREACH};
+    print "$source $to unroutable\\n";
+    delete $port{$to};
+  }
   while (%port) {
     vec(my $readable = "", fileno($udp), 1) = 1;
     last unless select($readable, undef, undef, 0.25) > 0;
@@ -50,13 +54,14 @@ class DnsResponse:
     """The result of one query.
 
     `source` is "host", or "pod" for the network namespace of a DNS pod on this node. `node` is where the queried pod
-    runs, None for the Service. `rcode` is None after a timeout.
+    runs, None for the Service. `rcode` is None after a timeout, or if the sender has no route to the address.
     """
 
     source: str
     address: str
     node: str | None
     rcode: int | None
+    unroutable: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +101,9 @@ wait"""
         nodes = _nodes(first)
         rows = (line.split() for line in rest.decode(errors="replace").splitlines())
         return tuple(
-            DnsResponse(row[0], row[1], nodes.get(row[1]), int(row[2]) if row[2].isdigit() else None)
+            DnsResponse(
+                row[0], row[1], nodes.get(row[1]), int(row[2]) if row[2].isdigit() else None, row[2] == "unroutable"
+            )
             for row in rows
             if len(row) == 3
         )

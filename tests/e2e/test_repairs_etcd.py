@@ -39,10 +39,12 @@ FORCE_NEW_CLUSTER = (
     "systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true && systemctl restart etcd &&"
     " systemctl unset-environment ETCD_FORCE_NEW_CLUSTER"
 )
+DEFAULT_ROUTE = "ip route replace default dev eth0"
 VRRP_PROCESS = "$(pgrep --parent $(systemctl show --property=MainPID --value kube-endpoint-keepalived))"
 MISS_LINK_UP = (
     f"vrrp={VRRP_PROCESS}; kill -STOP $vrrp; ip link set eth0 down;"
-    " seq 3000 | sed 's/^/link set lo alias /' | ip -batch -; ip link set eth0 up; sleep 2; kill -CONT $vrrp"
+    " seq 3000 | sed 's/^/link set lo alias /' | ip -batch -; ip link set eth0 up; sleep 2; kill -CONT $vrrp;"
+    f" {DEFAULT_ROUTE}"
 )
 """keepalived's netlink buffer overflows between the two events, so it takes the interface for down."""
 
@@ -51,6 +53,11 @@ CASES = {
         Damage("cp3", MISS_LINK_UP),
         ("cp3: keepalived is in FAULT",),
         "systemctl restart kube-endpoint-keepalived.service",
+    ),
+    "no default route": Case(
+        Damage("cp3", "ip route flush exact 0.0.0.0/0"),
+        ("cp3: it has no route to the Service CIDR", "restore the host's default route"),
+        by_hand=Damage("cp3", DEFAULT_ROUTE),
     ),
     "stopped keepalived": Case(
         Damage(ALL, "systemctl stop kube-endpoint-keepalived"), ("answers nobody", "no host holds the VIP"), UP

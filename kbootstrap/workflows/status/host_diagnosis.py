@@ -123,6 +123,9 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Trouble]:
             sender = "its pods" if all(response.source == "pod" for response in lost) else "it"
             what = f"{sender} cannot reach the CoreDNS pods on {named(nodes)}"
             yield Trouble(host, what, _path_advice(settings, remote=nodes != [host]))
+        elif any(response.unroutable for response in lost):
+            what = f"it has no route to the Service CIDR {settings.network.services}"
+            yield Trouble(host, what, "restore the host's default route; a reboot does, if its network is configured")
         elif lost:
             what = f"the DNS Service at {lost[0].address} does not respond here, though its pods do"
             yield Trouble(host, what, status.restart_advice(host, kube_proxy.UNIT))

@@ -254,6 +254,11 @@ def test_coredns_deleted_or_scaled_to_zero():
         (DnsResponse("host", "10.244.0.2", "cp1", None), "it cannot reach the CoreDNS pods on cp1", "UDP port 8472"),
         (DnsResponse("pod", "10.244.0.2", "cp1", None), "its pods cannot reach", "UDP port 8472"),
         (DnsResponse("host", "10.96.0.10", None, None), "DNS Service at 10.96.0.10", "systemctl restart kube-proxy"),
+        (
+            DnsResponse("host", "10.96.0.10", None, None, unroutable=True),
+            "no route to the Service CIDR",
+            "default route",
+        ),
         (DnsResponse("host", "10.96.0.10", None, 2), "cannot resolve kubernetes.default", UP),
     ],
 )
