@@ -81,7 +81,7 @@ SUITES = {
     ),
     "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
     "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes"),
-    "etcd": Suite("etcd moves to its own hosts and back; alarms and damaged members", 15, "etcd_moves"),
+    "etcd": Suite("etcd moves to its own hosts and back; alarms and damaged members", 18, "etcd_moves role_change"),
     "changes": Suite(
         "A running cluster gets another VIP, domain, service CIDR and endpoint mode",
         20,
@@ -110,7 +110,6 @@ SUITES = {
     "repairs-members": Suite(
         "The same for etcd members that must be replaced", 24, "repairs_etcd", select="test_a_member_is_replaced"
     ),
-    "member-advice": Suite("The same for a stale member list and a refused change of roles", 8, "member_advice"),
     "losses": Suite(
         "Confirmation of losses, drift in the cluster, a dead host's volumes",
         10,

@@ -1,0 +1,21 @@
+"""The hint of a refused change of roles, followed literally."""
+
+from ipaddress import IPv4Network
+
+from kbootstrap.lab.spec import standard
+from tests.e2e.bed import CHANGES
+from tests.e2e.conftest import PREFIX, BedFactory
+
+SUBNET = IPv4Network("198.18.68.0/24")
+
+
+def test_a_node_becomes_an_etcd_host_as_the_refusal_says(beds: BedFactory) -> None:
+    bed = beds(standard(name=f"{PREFIX}roles", subnet=SUBNET))
+    bed.run("up").expect()
+    etcd_only = {"hosts": {"w2": {"roles": ["etcd"]}}}
+    bed.write(etcd_only)
+    bed.run("up").expect(5, "give w2 its former roles again", "`kbootstrap node remove w2`")
+    bed.write({})
+    bed.run("node", "remove", "w2", "--yes", "--no-verify").expect()
+    bed.write(etcd_only)
+    bed.run("plan").expect(CHANGES, "etcd.service")
