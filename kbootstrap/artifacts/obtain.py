@@ -203,6 +203,16 @@ class _Run:
         keys = [key for source in allowed if (key := source.key(job, name)) is not None]
         return [*keys, bundled_key(name, job.version, job.arch)] if self.settings.origin is Origin.CACHE else keys
 
+    def _may_download(self, job: Job) -> bool:
+        if _is_image(job):
+            return self.release.registry_answers(job, self.emit)
+        return self.settings.origin is Origin.RELEASE or self.release.answers(job, self.emit)
+
+    def _hosts_pull(self, job: Job) -> bool:
+        if not _is_image(job) or self.settings.origin is Origin.BUILD or self.settings.images == "depot":
+            return False
+        return self.settings.origin is Origin.RELEASE or self.release.registry_answers(job, self.emit)
+
     def emit(self, event: Event) -> None:
         """Tells the sink, one thread at a time; every job comes by here often, so this is where it stops."""
         if self._stop.is_set():
