@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
+from kbootstrap.model.addons import chosen, ingress_controllers, settings_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.document import Location
 from kbootstrap.model.fields import Refused, dns_label
@@ -14,6 +15,7 @@ from kbootstrap.model.tenants import Rules, Tenant
 def namespaces(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
     """Each belongs to one tenant, and none to the cluster itself."""
     owners: dict[str, str] = {}
+    of_addons = {one.addon.namespace for one in chosen(cluster.settings.addons)}
     for name, tenant in cluster.settings.tenants.items():
         for namespace in tenant.namespaces:
             where = ("tenants", name, "namespaces", namespace)
@@ -21,11 +23,46 @@ def namespaces(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
                 dns_label(namespace)
             except Refused as error:
                 yield Finding(where, str(error), error.hint)
-            if namespace == "default" or namespace.startswith("kube-"):
+            if namespace in ("default", *of_addons) or namespace.startswith("kube-"):
                 yield Finding(where, "this namespace is the cluster's own", "one of the tenant's own")
             owner = owners.setdefault(namespace, name)
             if owner != name:
                 yield Finding(where, f"{owner} has this namespace already", "a namespace belongs to one tenant")
+
+
+def route_names(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """No tenant can take over another's backend: Traefik identifies one by NAMESPACE-SERVICE-PORT."""
+    if not ingress_controllers(cluster.settings.addons):
+        return
+    owners = {namespace: name for name, one in cluster.settings.tenants.items() for namespace in one.namespaces}
+    for namespace, name in owners.items():
+        for prefix in (namespace[:at] for at, character in enumerate(namespace) if character == "-"):
+            if owners.get(prefix, name) != name:
+                message = f"Traefik cannot tell its Services from those of {prefix}, which belongs to {owners[prefix]}"
+                hint = f"a name that does not begin with '{prefix}-'"
+                yield Finding(("tenants", name, "namespaces", namespace), message, hint, warning=True)
+
+
+def hostnames(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """No wildcard of one tenant covers a hostname of another. Tenants may share a name by both listing it."""
+    tenants = cluster.settings.tenants
+    for owner, wide in tenants.items():
+        for name, tenant in tenants.items():
+            for hostname in tenant.hostnames if name != owner else ():
+                if wide.is_given(hostname) and hostname not in wide.hostnames:
+                    message = f"{hostname} is also below a wildcard of {owner}"
+                    yield Finding(("tenants", name, "hostnames"), message, f"give {owner} narrower names")
+
+
+def views(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """The add-on `tenant-views` has somebody to show something to."""
+    addons, where = cluster.settings.addons, ("addons", "tenant-views")
+    if settings_of(addons, "tenant-views") is None:
+        return
+    if not cluster.settings.tenants:
+        yield Finding(where, "the inventory has no tenants", "add `tenants`, or remove this add-on")
+    if settings_of(addons, "monitoring") is None and settings_of(addons, "logs") is None:
+        yield Finding(where, "there are no metrics or logs to show", "add `monitoring: {}` or `logs: {}`")
 
 
 def amounts(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:

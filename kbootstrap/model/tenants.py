@@ -7,12 +7,15 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, GetJsonSchemaHandler
 from pydantic_core import CoreSchema
 
+from kbootstrap.model.applications import ServerName
 from kbootstrap.model.fields import NonEmpty, Refused
 from kbootstrap.model.quantities import Quantity
 from kbootstrap.model.section import Section
 
 ENTRY = "tenants"
 """Of all their objects, among what the inventory adds to the cluster."""
+LABEL = "kbootstrap.io/tenant"
+"""The label of a namespace that names its tenant."""
 
 REQUESTS: Mapping[str, str] = MappingProxyType({"cpu": "100m", "memory": "128Mi"})
 """Of containers that name none, where the inventory says nothing else. With a quota, the API refuses those without."""
@@ -101,6 +104,13 @@ class Tenant(Rules):
     namespaces: Annotated[dict[str, Rules], BeforeValidator(_by_name), _OrNames()] = Field(
         min_length=1, description="their names, or by name what is different there"
     )
+    hostnames: tuple[ServerName, ...] = Field(
+        (), description="reserved for it, and the only ones it may use; default: those that it uses first"
+    )
+
+    def is_given(self, hostname: str) -> bool:
+        """Whether `hostnames` has a name, or a wildcard above it."""
+        return any(hostname == one or (one[0] == "*" and hostname.endswith(one[1:])) for one in self.hostnames)
 
     def rules(self, namespace: str) -> Rules:
         """All that holds in one of its namespaces: single values are the namespace's own, groups add up."""

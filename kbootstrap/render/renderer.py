@@ -1,6 +1,7 @@
 """Jinja2 templates, each with one typed context; a name that the context lacks is an error, not an empty string."""
 
 import dataclasses
+import hashlib
 import json
 import shlex
 from base64 import b64encode
@@ -31,6 +32,7 @@ def _environment(templates: Path) -> Environment:
     environment.filters["json"] = partial(json.dumps, ensure_ascii=False)  # YAML and TOML refuse surrogate pairs
     environment.filters["shell"] = lambda value: shlex.quote(str(value))
     environment.filters["base64"] = lambda content: b64encode(content).decode()
+    environment.filters["sha256"] = lambda text: hashlib.sha256(text.encode()).hexdigest()
     return environment
 
 

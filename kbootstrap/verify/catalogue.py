@@ -31,7 +31,7 @@ def host_suites(cluster: Cluster, host: Host) -> tuple[str, ...]:
 
 def cluster_suites(cluster: Cluster) -> tuple[str, ...]:
     """The suites about all hosts together."""
-    more = ("applications",) if cluster.settings.applications else ()
+    more = [name for name in ("applications", "tenants") if getattr(cluster.settings, name)]
     addons = dict.fromkeys(one.addon.name.replace("-", "_") for one in chosen(cluster.settings.addons))
     return tuple(f"cluster/test_{name}.py" for name in (*_CLUSTER_SUITES, *more, *addons))
 
@@ -42,6 +42,7 @@ def live_suites(cluster: Cluster) -> tuple[str, ...]:
     more = {
         "ingress": bool(ingress_controllers(addons)),
         "policies": cluster.enforces_policies,
+        "tenant_network": cluster.enforces_policies and bool(cluster.settings.tenants),
         "storage": bool(storage_classes(addons)),
         "certificates": bool(issuers(addons)),
     }

@@ -3,14 +3,14 @@
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.private import private_folder
-from kbootstrap.verify.api import SERVER_NAME, ApiAccess
+from kbootstrap.verify.api import SERVER_NAME, USER, ApiAccess
 
 if TYPE_CHECKING:
     from kubernetes.client import ApiClient
@@ -38,6 +38,11 @@ class Kube:
     client: "ApiClient"
     seconds: float = REQUEST_SECONDS
     """For each answer."""
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+    def impersonating(self, group: str) -> "Kube":
+        """The API with the permissions of a member of `group`."""
+        return replace(self, headers={"Impersonate-User": f"{USER.common_name}-member", "Impersonate-Group": group})
 
     def get(self, path: str, **query: str) -> Object:
         return self._object("GET", path, query=query)
@@ -90,7 +95,7 @@ class Kube:
         from urllib3.exceptions import HTTPError  # noqa: PLC0415 - comes with the client
 
         url = f"{self.client.configuration.host}{path}{'?' + urlencode(query) if query else ''}"
-        headers = {"Accept": "application/json, */*", "Content-Type": "application/json"}
+        headers = {"Accept": "application/json, */*", "Content-Type": "application/json", **self.headers}
         try:
             answer: Any = self.client.call_api(method, url, headers, body, _request_timeout=self.seconds)
             content: str = answer.read().decode(errors="replace")

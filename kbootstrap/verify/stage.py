@@ -13,7 +13,7 @@ from kbootstrap.verify import manifests
 from kbootstrap.verify.kube import NOT_FOUND, ApiRefused, Kube, Object, why_unready
 from kbootstrap.verify.waiting import INTERVAL, still_missing
 
-GONE_SECONDS = 30.0
+GONE_SECONDS = 60.0
 PODS_SECONDS = 60.0
 """Both before the inventory's scale."""
 

@@ -64,4 +64,5 @@ def test_two_teams_share_a_cluster(shared: Bed) -> None:
     assert "leave Namespace shop with everything in it as it is" in planned["cp1"][-1]
     assert "is forbidden" in refused
     assert "pod/web" in pods.splitlines()
-    assert shared.kubectl(OURS) == before
+    kept = "validatingadmissionpolicy.admissionregistration.k8s.io/kbootstrap-hostnames-ingress"
+    assert {*shared.kubectl(OURS).split()} == {*before.split(), kept}

@@ -1,20 +1,26 @@
 """What tenants have in the cluster: namespaces, quotas, defaults, rights, and policies that keep them apart."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from kbootstrap.components.cluster.inventory_objects import KEPT, OWNER
+from kbootstrap.components.cluster.inventory_objects import KEPT
+from kbootstrap.components.cluster.tenant_admission import admission_policies
+from kbootstrap.components.cluster.tenant_hostnames import hostname_policies
+from kbootstrap.model.addons import PART_OF, chosen, ingress_controllers
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.manifests import Object
+from kbootstrap.model.tenants import LABEL as TENANT
 from kbootstrap.model.tenants import Rules
 
-TENANT = "kbootstrap.io/tenant"
-"""Label of a namespace: whose it is."""
 NAME = "kbootstrap"
 """Of the objects in a tenant's namespace, beside the team's own."""
 
-_POLICY = "kbootstrap-tenants"
 _RBAC = "rbac.authorization.k8s.io"
+_NAMESPACE_NAME = "kubernetes.io/metadata.name"
+_INGRESS_PORTS = (8000, 8443)
+"""Traefik's entry points for HTTP and HTTPS."""
+_MAX_SUBNETS = 8192
+"""That a NetworkPolicy lists; with more it would come close to etcd's limit for an object."""
 _GREEDY = {
     "priority": {
         "scopeName": "PriorityClass",
@@ -24,31 +30,17 @@ _GREEDY = {
     "affinity": {"scopeName": "CrossNamespacePodAffinity", "operator": "Exists"},
 }
 """Pods that take the room of other tenants': the scheduler evicts others for some, and keeps others away from some."""
-_MEMBERS = "!authorizer.group('').resource('namespaces').name(request.namespace).check('delete').allowed()"
-"""Who may not delete the namespace; its controllers may."""
-_FORBIDDEN = {
-    "change this": (
-        "request.resource.resource != 'services' && oldObject != null"
-        f" && '{OWNER}' in oldObject.metadata.?labels.orValue({{}})"
-    ),
-    "make egress rules": (
-        "request.resource.resource == 'networkpolicies' && object != null && has(object.spec.egress)"
-    ),
-    "give a Service external IPs": (
-        "request.resource.resource == 'services' && object.spec.?externalIPs.orValue([]).exists(address,"
-        " oldObject == null || !(address in oldObject.spec.?externalIPs.orValue([])))"
-    ),
-}
-"""What members' roles let them do, but would open their isolation, or get them what others send to an address."""
 
 
-def tenant_objects(cluster: Cluster) -> tuple[Object, ...]:
-    """All objects of the inventory's tenants; none without tenants."""
+def tenant_objects(cluster: Cluster, manifests: Collection[Object] = ()) -> tuple[Object, ...]:
+    """All objects of the inventory's tenants; none without tenants. The hostnames in `manifests` are protected."""
     tenants = cluster.settings.tenants
     if not tenants:
         return ()
     return (
-        *_protection(),
+        *admission_policies(cluster),
+        *hostname_policies(cluster, manifests),
+        *_closed_addons(cluster),
         *(
             item
             for name, tenant in tenants.items()
@@ -56,38 +48,6 @@ def tenant_objects(cluster: Cluster) -> tuple[Object, ...]:
             for item in _in_namespace(cluster, name, namespace, tenant.rules(namespace))
         ),
     )
-
-
-def _protection() -> Iterator[Object]:
-    """Members may change NetworkPolicies, RoleBindings and Services: their own, and not past their tenant's limits."""
-    api, kind = "admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy"
-    rules = [
-        _rule("networking.k8s.io", "networkpolicies", "CREATE", "UPDATE", "DELETE"),
-        _rule(_RBAC, "rolebindings", "UPDATE", "DELETE"),
-        _rule("", "services", "CREATE", "UPDATE"),
-    ]
-    yield _object(
-        api,
-        kind,
-        _POLICY,
-        spec={
-            "failurePolicy": "Fail",
-            "matchConstraints": {
-                "namespaceSelector": {"matchExpressions": [{"key": TENANT, "operator": "Exists"}]},
-                "resourceRules": rules,
-            },
-            "matchConditions": [{"name": "members", "expression": _MEMBERS}],
-            "validations": [
-                {"expression": f"!({condition})", "message": f"only administrators of the cluster {what}"}
-                for what, condition in _FORBIDDEN.items()
-            ],
-        },
-    )
-    yield _object(api, f"{kind}Binding", _POLICY, spec={"policyName": _POLICY, "validationActions": ["Deny"]})
-
-
-def _rule(group: str, resource: str, *operations: str) -> Mapping[str, Any]:
-    return {"apiGroups": [group], "apiVersions": ["*"], "operations": [*operations], "resources": [resource]}
 
 
 def _in_namespace(cluster: Cluster, tenant: str, namespace: str, rules: Rules) -> Iterator[Object]:
@@ -122,18 +82,61 @@ def _in_namespace(cluster: Cluster, tenant: str, namespace: str, rules: Rules) -
 
 
 def _isolation(cluster: Cluster, tenant: str) -> Mapping[str, Any]:
-    """Its pods reach all but the pods of other tenants.
+    """The tenant's pods reach everything but other tenants and add-ons; of ingress controllers, the public ports.
 
-    It is said where connections begin: at their end, those of other nodes come from addresses among those of pods.
+    These are egress rules, because at the receiving end a node's traffic has a source address in the pod CIDR.
     """
-    network = cluster.settings.network
-    pods = [str(range_) for range_ in (network.pods, *network.former_pods)]
+    network, addons = cluster.settings.network, cluster.settings.addons
+    pods = [str(cidr) for cidr in (network.pods, *network.former_pods)]
+    no_tenant = {"key": TENANT, "operator": "DoesNotExist"}
+    of_addons = sorted({"kube-system", *(one.addon.namespace for one in chosen(addons))})
+    names = [one.name for one in chosen(addons)]
     peers = [
         {"namespaceSelector": {"matchLabels": {TENANT: tenant}}},
-        {"namespaceSelector": {"matchExpressions": [{"key": TENANT, "operator": "DoesNotExist"}]}},
+        {"namespaceSelector": {"matchExpressions": [no_tenant, _expression(_NAMESPACE_NAME, "NotIn", of_addons)]}},
+        _pods(of_addons, "NotIn", names),
         {"ipBlock": {"cidr": "0.0.0.0/0", "except": pods}},
     ]
-    return {"podSelector": {}, "policyTypes": ["Egress"], "egress": [{"to": peers}]}
+    rules: list[Mapping[str, Any]] = [{"to": peers}]
+    if controllers := list(ingress_controllers(addons)):
+        ports = [{"port": port, "protocol": "TCP"} for port in _INGRESS_PORTS]
+        rules.append({"to": [_pods(of_addons, "In", controllers)], "ports": ports})
+    return {"podSelector": {}, "policyTypes": ["Egress"], "egress": rules}
+
+
+def _closed_addons(cluster: Cluster) -> Iterator[Object]:
+    """Ingress policies for the add-ons without a login. They stop a new pod before its own policy is in effect.
+
+    With flannel, a node's traffic comes from the first two addresses of its subnet; of other CNIs that is not known.
+    kube-router's --netpol-default-deny is no alternative: it rejects those addresses, too.
+    """
+    network = cluster.settings.network
+    cidrs = (network.pods, *network.former_pods)
+    if (
+        network.cni != "flannel"
+        or sum(cidr.num_addresses for cidr in cidrs) >> (32 - network.node_prefix) > _MAX_SUBNETS
+    ):
+        return
+    subnets = (subnet for cidr in cidrs for subnet in cidr.subnets(new_prefix=max(network.node_prefix, cidr.prefixlen)))
+    peers = [
+        {"namespaceSelector": {"matchExpressions": [{"key": TENANT, "operator": "DoesNotExist"}]}},
+        {"ipBlock": {"cidr": "0.0.0.0/0", "except": [str(cidr) for cidr in cidrs]}},
+        *({"ipBlock": {"cidr": f"{subnet.network_address}/31"}} for subnet in subnets),
+    ]
+    for one in chosen(cluster.settings.addons):
+        if one.addon.private:
+            spec = {"podSelector": {"matchLabels": {PART_OF: one.name}}, "ingress": [{"from": peers}]}
+            yield _object("networking.k8s.io/v1", "NetworkPolicy", f"{NAME}-tenants", one.addon.namespace, spec=spec)
+
+
+def _pods(namespaces: list[str], operator: str, addons: list[str]) -> Mapping[str, Any]:
+    """The pods in some namespaces that are (`In`) or are not (`NotIn`) part of some add-ons."""
+    peer = {"namespaceSelector": {"matchExpressions": [_expression(_NAMESPACE_NAME, "In", namespaces)]}}
+    return peer | ({"podSelector": {"matchExpressions": [_expression(PART_OF, operator, addons)]}} if addons else {})
+
+
+def _expression(key: str, operator: str, values: list[str]) -> Mapping[str, Any]:
+    return {"key": key, "operator": operator, "values": values}
 
 
 def _object(

@@ -123,3 +123,22 @@ def test_quantities(text: str, value: float) -> None:
 def test_what_is_no_quantity(text: str) -> None:
     with pytest.raises(Refused):
         amount(text)
+
+
+@pytest.mark.parametrize(
+    ("shop", "more", "message"),
+    [
+        ("namespaces: [shop], hostnames: ['*.test']", "", "bank.test is also below a wildcard of shop"),
+        ("namespaces: [shop], hostnames: ['https://shop.test']", "", "is no domain name"),
+        ("namespaces: [logs]", "addons: {logs: {}}", "this namespace is the cluster's own"),
+        ("namespaces: [shop]", "addons: {tenant-views: {}}", "there are no metrics or logs to show"),
+    ],
+)
+def test_what_would_open_the_isolation_is_refused(desk: Desk, shop: str, more: str, message: str) -> None:
+    tenants = f"tenants: {{shop: {{{shop}}}, bank: {{namespaces: [bank], hostnames: [bank.test]}}}}"
+    assert message in desk.problem(f"{GOOD}{tenants}\n{more}\n").message
+
+
+def test_namespaces_that_traefik_confuses_are_warned_of(desk: Desk) -> None:
+    desk.load(f"{GOOD}addons: {{traefik: {{}}}}\ntenants: {{a: {{namespaces: [a, a-c]}}, b: {{namespaces: [a-b]}}}}\n")
+    assert ["namespaces.a-b" in str(note) for note in desk.notes if "Traefik cannot tell" in str(note)] == [True]

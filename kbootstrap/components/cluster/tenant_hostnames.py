@@ -1,0 +1,158 @@
+"""Hostnames belong to a tenant: those that the inventory gives it, else those that it uses first.
+
+The apiserver enforces both, without a webhook. For first use, the routes of other namespaces are the parameters of a
+policy. A binding selects parameters in one namespace only, so every namespace that the inventory knows has a binding.
+"""
+
+import json
+from collections.abc import Collection, Iterator, Mapping
+
+from kbootstrap.components.cluster.inventory_objects import KEPT
+from kbootstrap.components.cluster.tenant_admission import binding, forbid, policy, rule
+from kbootstrap.model.addons import chosen
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.manifests import Object
+from kbootstrap.model.tenants import LABEL
+
+_GATEWAY, _CERT_MANAGER = "gateway.networking.k8s.io", "cert-manager.io"
+_ROUTES = ("HTTPRoute", "GRPCRoute", "TLSRoute")
+_RULES = (
+    rule("networking.k8s.io", ["ingresses"]),
+    rule(_GATEWAY, [f"{kind.lower()}s" for kind in _ROUTES]),
+    rule(_CERT_MANAGER, ["certificates", "certificaterequests"]),
+)
+_CONDITIONS = {
+    "changed": "oldObject == null || object.spec != oldObject.spec",
+    # A namespace's own Issuer is not trusted by others.
+    "public": f"request.kind.group != '{_CERT_MANAGER}'"
+    " || dyn(object).spec.issuerRef.?kind.orValue('') == 'ClusterIssuer'",
+}
+_NAMES = (
+    "(dyn({0}).spec.?rules.orValue([]).map(rule, rule.?host.orValue(''))"
+    " + dyn({0}).spec.?hostnames.orValue([]) + dyn({0}).spec.?dnsNames.orValue([])"
+    " + [dyn({0}).spec.?commonName.orValue('')]).filter(name, name != '').map(name, name.lowerAscii())"
+)
+"""CEL: the hostnames of an Ingress, a route or a Certificate."""
+_COVERS = "({0} == {1} || {0}.startsWith('*.') && {1}.endsWith({0}.substring(1)))"
+_OVERLAP = f"({_COVERS.format('name', 'other')} || {_COVERS.format('other', 'name')})"
+
+
+def hostname_policies(cluster: Cluster, manifests: Collection[Object]) -> Iterator[Object]:
+    """The policies and their bindings. `manifests` are the inventory's own objects."""
+    given = _given(cluster)
+    yield from (given, binding(given))
+    owners = _namespaces(cluster, manifests)
+    yield from _first_use(cluster, "networking.k8s.io/v1", "Ingress", owners)
+    if any(getattr(one.settings, "gateway_api", False) for one in chosen(cluster.settings.addons)):
+        yield from _first_use(cluster, f"{_GATEWAY}/v1", "HTTPRoute", owners)
+
+
+def _given(cluster: Cluster) -> Object:
+    """The policy for the names in the inventory, and against objects that would apply to every name."""
+    tenants = cluster.settings.tenants
+    reserved = [*(name for one in tenants.values() for name in one.hostnames), *_service_names(cluster, "*")]
+    restricted = [name for name, one in tenants.items() if one.hostnames]
+    catch_all = (
+        "request.kind.kind == 'Ingress' && !(dyn(object).spec.?ingressClassName.orValue('') in variables.private)"
+        " && (has(dyn(object).spec.defaultBackend)"
+        " || dyn(object).spec.?rules.orValue([]).exists(rule, rule.?host.orValue('') == ''))"
+        f" || request.kind.group == '{_GATEWAY}' && size(dyn(object).spec.?hostnames.orValue([])) == 0"
+    )
+    is_controller = (
+        f"authorizer.group('{_CERT_MANAGER}').resource('certificaterequests').subresource('status')"
+        ".check('update').allowed()"
+    )
+    validations = [
+        forbid(catch_all, "a tenant's routes need a hostname: without one they would get other tenants' requests"),
+        _refuse(
+            f"variables.tenant in {json.dumps(restricted)} && name.contains('.')",
+            "' is not among the hostnames of the tenant ' + variables.tenant",
+        ),
+        _refuse(f"{json.dumps(reserved)}.exists(other, {_OVERLAP})", "' belongs to another tenant, or to the cluster'"),
+        forbid(
+            f"request.kind.kind == 'CertificateRequest' && !{is_controller}",
+            "create a Certificate instead: the hostnames in a CertificateRequest cannot be checked",
+        ),
+    ]
+    variables = [*_variables(cluster), {"name": "private", "expression": _of_tenant(_private_classes(cluster))}]
+    return policy("kbootstrap-hostnames", _RULES, validations, conditions=_CONDITIONS, variables=variables)
+
+
+def _first_use(cluster: Cluster, api: str, kind: str, owners: Mapping[str, str | None]) -> Iterator[Object]:
+    """The policy that protects the hostnames in objects of one kind, and a binding for each namespace."""
+    in_use = _refuse(f"{_NAMES.format('params')}.exists(other, {_OVERLAP})", "' is in use outside of this tenant'")
+    made = policy(
+        f"kbootstrap-hostnames-{kind.lower()}",
+        _RULES,
+        [in_use],
+        conditions=_CONDITIONS,
+        variables=_variables(cluster),
+        paramKind={"apiVersion": api, "kind": kind},
+    )
+    # Once the last policy with parameters of a built-in kind is gone, an apiserver never watches that kind again
+    # (k8s.io/apiserver, ensureParamsForPolicyLocked): a later policy would see stale Ingresses. So this one stays.
+    stays = kind == "Ingress"
+    yield _kept(made) if stays else made
+    for namespace, owner in owners.items():
+        others = [{"key": LABEL, "operator": "NotIn", "values": [owner]}] if owner else []
+        one = binding(
+            made,
+            f".{namespace}",
+            paramRef={"namespace": namespace, "selector": {}, "parameterNotFoundAction": "Allow"},
+            matchResources={"namespaceSelector": {"matchExpressions": others} if others else {}},
+        )
+        yield _kept(one) if stays and namespace == "kube-system" else one
+
+
+def _kept(item: Object) -> Object:
+    return {**item, "metadata": {**item["metadata"], "annotations": {KEPT: "true"}}}
+
+
+def _refuse(test: str, reason: str) -> Mapping[str, str]:
+    """A validation that fails for a `name` that is not given to the tenant and passes `test`; all of it CEL."""
+    found = f"variables.others.filter(name, {test})"
+    return {"expression": f"size({found}) == 0", "messageExpression": f"string({found}[0]) + {reason}"}
+
+
+def _variables(cluster: Cluster) -> list[Mapping[str, str]]:
+    """`others` are the object's hostnames that are not given to its tenant."""
+    given = {
+        name: [*one.hostnames, *(pattern for ns in one.namespaces for pattern in _service_names(cluster, f"*.{ns}"))]
+        for name, one in cluster.settings.tenants.items()
+    }
+    others = f"{_NAMES.format('object')}.filter(name, !variables.given.exists(own, {_COVERS.format('own', 'name')}))"
+    expressions = {
+        "tenant": f"namespaceObject.metadata.labels['{LABEL}']",
+        "given": _of_tenant(given),
+        "others": others,
+    }
+    return [{"name": name, "expression": expression} for name, expression in expressions.items()]
+
+
+def _of_tenant(lists: Mapping[str, list[str]]) -> str:
+    """CEL: the list of the request's tenant; empty for one that has left the inventory."""
+    return f"dyn({json.dumps(lists)})[?variables.tenant].orValue([])"
+
+
+def _service_names(cluster: Cluster, prefix: str) -> list[str]:
+    return [f"{prefix}.svc", *(f"{prefix}.svc.{domain}" for domain in cluster.domains)]
+
+
+def _private_classes(cluster: Cluster) -> dict[str, list[str]]:
+    """By tenant, the IngressClasses that serve nobody else."""
+    served = {one.name: set(getattr(one.settings, "namespaces", ())) for one in chosen(cluster.settings.addons)}
+    return {
+        name: [key for key, namespaces in served.items() if namespaces and namespaces <= tenant.namespaces.keys()]
+        for name, tenant in cluster.settings.tenants.items()
+    }
+
+
+def _namespaces(cluster: Cluster, manifests: Collection[Object]) -> dict[str, str | None]:
+    """The namespaces in which the inventory expects routes, each with its tenant."""
+    settings = cluster.settings
+    known = {"default", "kube-system", *(one.addon.namespace for one in chosen(settings.addons))}
+    known |= {chart.namespace for chart in settings.charts.values()}
+    known |= {item["metadata"]["name"] for item in manifests if item["kind"] == "Namespace"}
+    known |= {item["metadata"].get("namespace") for item in manifests if item["kind"] in ("Ingress", *_ROUTES)} - {None}
+    owners = {namespace: name for name, one in settings.tenants.items() for namespace in one.namespaces}
+    return {**dict.fromkeys(sorted(known)), **owners}

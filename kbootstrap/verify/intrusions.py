@@ -1,0 +1,51 @@
+"""Objects that a member of a tenant must not be able to create."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from kbootstrap.verify import manifests
+from kbootstrap.verify.kube import Object
+
+NAME = "kbootstrap-verify"
+
+
+class Intrusion(NamedTuple):
+    """An object, and what creating it would do."""
+
+    what: str
+    body: Object
+
+    def path(self, namespace: str) -> str:
+        """Where to create it, as a dry run."""
+        api, kind = self.body["apiVersion"], self.body["kind"]
+        plural = {"Ingress": "ingresses", "NetworkPolicy": "networkpolicies"}.get(kind, f"{kind.lower()}s")
+        return f"{'/api' if api == 'v1' else '/apis'}/{api}/namespaces/{namespace}/{plural}?dryRun=All"
+
+
+def of_pods(*, has_tainted_control_plane: bool) -> Iterator[Intrusion]:
+    """Pods that reach beyond their namespace."""
+    yield Intrusion(
+        "mounts an NFS export", _pod(volumes=[{"name": "a", "nfs": {"server": "nfs.invalid", "path": "/"}}])
+    )
+    yield Intrusion("uses the host's network", _pod(hostNetwork=True))
+    if has_tainted_control_plane:
+        yield Intrusion("runs on the control plane", _pod(tolerations=[{"operator": "Exists"}]))
+
+
+def of_network() -> Iterator[Intrusion]:
+    """Objects that open the isolation, or attract others' traffic."""
+    policy = manifests.isolation(NAME)
+    yield Intrusion("opens its isolation", {**policy, "spec": {**policy["spec"], "egress": [{}]}})
+    service = manifests.service(NAME, "ClusterIP")
+    yield Intrusion("takes an IP address", {**service, "spec": {**service["spec"], "externalIPs": ["192.0.2.1"]}})
+    yield Intrusion("serves all hostnames", manifests.ingress("", NAME))
+
+
+def of_hostname(hostname: str) -> Intrusion:
+    """An Ingress for somebody else's hostname."""
+    return Intrusion(f"serves {hostname}", manifests.ingress(hostname, NAME))
+
+
+def _pod(**more: object) -> Object:
+    spec = {"containers": [{"name": NAME, "image": NAME}], **more}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": NAME}, "spec": spec}

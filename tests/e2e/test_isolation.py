@@ -1,0 +1,163 @@
+"""A member of the tenant `shop` tries to get at the tenant `bank` and at the add-ons."""
+
+import json
+from urllib.parse import quote
+
+import pytest
+
+from tests.e2e import platform
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import BedFactory, wait_until
+from tests.e2e.platform import as_member
+from tests.e2e.test_policies import AGNHOST
+from tests.unit.contracts.test_tenants import NFS, ingress, node_port, pod
+
+VIEW = "/api/v1/namespaces/tenant-views/services/views:{}/proxy".format
+LOGS = "/api/v1/namespaces/logs/services/logs:9428/proxy"
+NAMESPACE = "kubernetes.pod_namespace"
+EVERYTHING = 'count by (namespace) ({job=~".+"})'
+AUDIT = "/var/log/kubernetes/audit/audit.log"
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    made = beds(*platform.hosts(), PAGER_URL=platform.url("pager"))
+    platform.install(made)
+    return made
+
+
+def connects(bed: Bed, address: str) -> bool:
+    said = as_member(bed, "shop", f"exec deployment/web -- /agnhost connect --timeout=2s {address} && echo connected")
+    return "connected" in said
+
+
+def search(query: str) -> str:
+    return f"/select/logsql/query?query={quote(query)}"
+
+
+def test_pods_reach_no_add_on_and_no_other_tenant(bed: Bed) -> None:
+    traefik = bed.kubectl(
+        "-n kube-system get pods -l app.kubernetes.io/name=traefik -o jsonpath={.items[0].status.podIP}"
+    )
+    closed = (
+        *("logs.logs:9428", "agent.logs:9429", "monitoring.monitoring:8428", "monitoring.monitoring:9093"),
+        *("kube-state-metrics.monitoring:8080", "own-alerts.monitoring:8880", "views.tenant-views:8403"),
+        *("web.bank:80", f"{traefik}:9100"),
+    )
+    opened = ("kubernetes.default:443", "web.shop:80", "traefik.kube-system:80", "traefik.kube-system:443")
+    assert [address for address in (*closed, *opened) if connects(bed, address)] == list(opened)
+
+
+def test_a_new_pod_is_isolated_from_its_first_moment(bed: Bed) -> None:
+    address = bed.kubectl("-n logs get service logs -o jsonpath={.spec.clusterIP}")
+    for number in range(4):
+        run = f"run first-{number} --labels=first=yes --image={AGNHOST} --restart=Never"
+        assert "created" in as_member(bed, "shop", f"{run} -- connect --timeout=1s {address}:9428")
+
+    def phases() -> set[str]:
+        return set(as_member(bed, "shop", "get pods -l first -o jsonpath={.items[*].status.phase}").split())
+
+    wait_until(lambda: phases() <= {"Failed", "Succeeded"}, seconds=60, what="the pods end")
+    found = phases()
+    as_member(bed, "shop", "delete pods -l first")
+    assert found == {"Failed"}
+
+
+@pytest.mark.parametrize(
+    ("manifest", "reason"),
+    [
+        (ingress("shop/login", "bank.example.com"), "is in use outside of this tenant"),
+        (ingress("shop/ping", "traefik.kube-system"), "is in use outside of this tenant"),
+        (ingress("shop/all", ""), "need a hostname"),
+        (pod(tolerations=[{"operator": "Exists"}]), "may not run on the control plane"),
+        (pod(volumes=NFS), "may only have volumes"),
+        (node_port(30008), "30008"),
+    ],
+    ids=["bank's name", "the probe's name", "all names", "a toleration", "NFS", "Traefik's port"],
+)
+def test_the_api_refuses(bed: Bed, manifest: dict, reason: str) -> None:
+    assert reason in as_member(bed, "shop", "create --filename=-", manifest)
+
+
+def test_members_reach_only_their_own_view(bed: Bed) -> None:
+    for path in (f"{LOGS}/health", f"{VIEW('bank')}/health", f"{VIEW(8401)}/health"):
+        assert "Forbidden" in as_member(bed, "shop", f"get --raw {path}")
+    assert "Forbidden" in as_member(bed, "shop", "-n tenant-views port-forward service/views 8401")
+    trainee = "--as=tim --as-group=trainees get --raw"
+    assert bed.kubectl(f"{trainee} {VIEW('shop-test')}/health") == "OK"
+    assert "Forbidden" in bed.ssh("cp1", f"kubectl {trainee} {VIEW('shop')}/health 2>&1", check=False)
+
+
+@pytest.mark.parametrize("more", ["", "&extra_label=namespace=bank", '&extra_filters[]={namespace="bank"}'])
+def test_a_view_has_only_its_metrics(bed: Bed, more: str) -> None:
+    def namespaces() -> set[str]:
+        path = f"{VIEW('shop')}/api/v1/query?query={quote(EVERYTHING)}{quote(more, '&=')}"
+        found = json.loads(as_member(bed, "shop", f"get --raw '{path}'"))["data"]["result"]
+        return {one["metric"].get("namespace", "") for one in found}
+
+    wait_until(lambda: bool(more or namespaces()), seconds=90, what="there are metrics")
+    assert namespaces() <= {"shop"}
+
+
+@pytest.mark.parametrize(
+    "query", ["*", f"* | union ({NAMESPACE}:bank)", f"* or {NAMESPACE}:bank", "* | stream_context before 9"]
+)
+def test_a_view_has_only_its_logs(bed: Bed, query: str) -> None:
+    path = f"{VIEW('shop')}{search(f'{query} | uniq by ({NAMESPACE})')}&extra_stream_filters={quote('{}')}"
+    assert as_member(bed, "shop", f"get --raw '{path}'").split() == [f'{{"{NAMESPACE}":"shop"}}']
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/insert/jsonline", "/api/v1/import/prometheus", "/api/v1/admin/tsdb/delete_series", "/vmalert/api/v1/rules"],
+)
+def test_a_view_is_read_only(bed: Bed, path: str) -> None:
+    for prefix in ("", "/vmui/..", "/vmui/%2E%2E"):
+        said = as_member(bed, "shop", f"create --raw '{VIEW('shop')}{prefix}{path}?match[]=up' --filename=-", {})
+        assert "missing route" in said or "BadRequest" in said, said
+
+
+def test_not_even_an_administrator_deletes_metrics(bed: Bed) -> None:
+    path = "/api/v1/namespaces/monitoring/services/monitoring-0:8428/proxy/api/v1/admin/tsdb/delete_series?match[]=up"
+    assert "error" in bed.ssh("cp1", f"kubectl get --raw '{path}' 2>&1", check=False).lower()
+    assert platform.query(bed, "up")
+
+
+def test_a_pod_cannot_forge_log_entries_of_others(bed: Bed) -> None:
+    """The first is dropped, as it has two namespaces. The second is a field, and no stream of the audit log."""
+    forged = [
+        {"_msg": "forged", NAMESPACE: "bank"},
+        {"_msg": "forged", "_stream": f'{{file="{AUDIT}"}}', "file": AUDIT},
+    ]
+    for number, entry in enumerate(forged):
+        echo = f"entrypoint-tester $'\\n''{json.dumps(entry)}'$'\\n'"
+        assert "created" in as_member(bed, "shop", f"run forger-{number} --image={AGNHOST} --restart=Never -- {echo}")
+
+    def found(prefix: str, query: str) -> list[str]:
+        return bed.kubectl(f"get --raw '{prefix}{search(f'_msg:=forged {query}')}'").splitlines()
+
+    try:
+        wait_until(lambda: bool(found(VIEW("shop"), "")), seconds=90, what="the second is shop's")
+    finally:
+        as_member(bed, "shop", "delete pods forger-0 forger-1")
+    assert found(VIEW("bank"), "") == []
+    assert found(LOGS, f'{{file="{AUDIT}"}}') == []
+
+
+def test_an_ingress_for_the_probes_path_does_not_stop_traefik(bed: Bed) -> None:
+    """Even an administrator's, which no policy refuses."""
+    bed.kubectl("-n bank create ingress thief --rule='traefik.kube-system/ping*=nobody:80'")
+    bed.kubectl("-n bank create service clusterip nobody --tcp=80")
+    try:
+        bed.kubectl("-n kube-system rollout restart deployment traefik")
+        bed.ssh("cp1", "kubectl -n kube-system rollout status deployment traefik --timeout=100s", timeout=120)
+    finally:
+        bed.kubectl("-n bank delete ingress/thief service/nobody")
+
+
+def test_verify_notices_an_open_door(bed: Bed) -> None:
+    bed.kubectl("delete validatingadmissionpolicybinding kbootstrap-tenant-pods kbootstrap-hostnames-ingress.bank")
+    bed.kubectl("""-n shop patch networkpolicy kbootstrap --type=merge --patch='{"spec": {"egress": [{}]}}'""")
+    bed.run("verify").expect(7, "runs on the control plane", "serves bank.example.com", "reaches the tenant bank")
+    bed.run("up").expect()
+    bed.require_converged()
