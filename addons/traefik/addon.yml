@@ -1,5 +1,5 @@
 description: "an ingress controller: leads requests to applications by their names, with TLS"
-kubernetes: {since: "1.22"}     # its documentation for 3.6
+kubernetes: {since: "1.22"}
 images: [traefik]
 namespace: kube-system
 ready: [deployments/traefik]
@@ -15,6 +15,8 @@ settings:
     {type: integer, minimum: 1, default: 600, description: "how long a client may take to send a request, uploads included"}
   gateway_api: &gateway_api
     {type: boolean, default: false, description: "it also serves Gateways; needs the definitions of the Gateway API"}
+  memory_mb: &memory_mb {type: integer, minimum: 150, default: 1024, description: memory limit of each pod}
+  access_log: &access_log {type: boolean, default: true, description: "logs each request, as JSON"}
 instances:
   http_port: {type: node_port, description: "NodePort for HTTP, where load balancers send applications"}
   https_port: {type: node_port, description: "NodePort for HTTPS, with the certificates of the Ingresses"}
@@ -22,3 +24,5 @@ instances:
   replicas: *replicas
   request_seconds: *request_seconds
   gateway_api: *gateway_api
+  memory_mb: *memory_mb
+  access_log: *access_log

@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +25,7 @@ from kbootstrap.workflows.converge.alarms import require_clearable_alarms
 from kbootstrap.workflows.converge.apply import exclusive, execute
 from kbootstrap.workflows.converge.etcd_move import leaving_members, require_no_move, require_same_cluster
 from kbootstrap.workflows.converge.former import tell_former
+from kbootstrap.workflows.converge.ingresses import ingress_facts, warn_of_ingresses
 from kbootstrap.workflows.converge.losses import Confirm, decline
 from kbootstrap.workflows.converge.newcomers import LOOK as MEMBERSHIP
 from kbootstrap.workflows.converge.newcomers import newcomers
@@ -191,7 +193,7 @@ def look_around(
 def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal: Goal, emit: Sink) -> Survey:
     """All that a run reads, and its plan. Raises PreflightFailed when it must not begin."""
     wanted = {host.name for host in limited(cluster, goal.limit)}
-    looks = look_around(cluster, connections, wanted, emit, lambda h: (*_belonging(h), *data_path_facts(cluster, h)))
+    looks = look_around(cluster, connections, wanted, emit, partial(_further_facts, cluster))
     seen = {name: look.facts for name, look in looks.items()}
     require_installed_version(cluster, seen)
     require_settled(cluster, seen)
@@ -216,13 +218,15 @@ def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal
     )
     require_quorum_meanwhile(cluster, seen, survey.plan)
     warn_of_node_ports(cluster, connections, seen, emit)
+    warn_of_ingresses(cluster, seen, emit)
     require_informed_controllers(cluster, seen, survey.plan)
     return survey
 
 
-def _belonging(host: Host) -> Sequence[Fact[Any]]:
-    """What tells who belongs to the cluster."""
-    return (NODES,) if host.is_control_plane else ()
+def _further_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """What `checked_survey` reads beyond the first look."""
+    nodes = (NODES,) if host.is_control_plane else ()
+    return (*nodes, *data_path_facts(cluster, host), *ingress_facts(cluster, host))
 
 
 def _require_same(kept: SavedPlan, current: SavedPlan) -> None:

@@ -1,0 +1,30 @@
+"""Whether the Gateway API CRDs among the manifests are new enough for Traefik."""
+
+import re
+from collections.abc import Iterator
+
+from kbootstrap.components.site import Site
+from kbootstrap.errors import Problem
+from kbootstrap.model.addons import chosen
+from kbootstrap.model.versions import Version
+
+_CRD = "gateways.gateway.networking.k8s.io"
+_BUNDLE_VERSION = "gateway.networking.k8s.io/bundle-version"
+_REQUIRED = {(3, 7): (1, 5), (3, 8): (1, 7)}
+"""The Gateway API release that Traefik needs from a minor version on (its docs/content/migrate/v3.md)."""
+
+
+def outdated_crds(site: Site) -> Iterator[Problem]:
+    """With older CRDs Traefik starts and serves Ingresses, but waits for ever for the kinds that they lack."""
+    if not any(getattr(one.settings, "gateway_api", False) for one in chosen(site.cluster.settings.addons)):
+        return
+    traefik = Version.parse(site.release.versions["traefik"])
+    needed = max((api for since, api in _REQUIRED.items() if since <= (traefik.major, traefik.minor)), default=(0, 0))
+    for name, objects in site.manifests.items():
+        for metadata in (item["metadata"] for item in objects if item["metadata"]["name"] == _CRD):
+            found = re.match(r"v(\d+)\.(\d+)", (metadata.get("annotations") or {}).get(_BUNDLE_VERSION, ""))
+            if found and (int(found[1]), int(found[2])) < needed:
+                yield Problem(
+                    f"manifests.{name}: Traefik {traefik} cannot work with the CRDs of Gateway API {found[0]}",
+                    hint="use standard-install.yaml of Gateway API v{}.{} or later".format(*needed),
+                )

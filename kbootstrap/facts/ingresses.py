@@ -1,0 +1,22 @@
+"""The Ingresses of all namespaces."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from kbootstrap.facts.api import answers, ask, items
+from kbootstrap.facts.fact import Single
+
+
+@dataclass(frozen=True, slots=True)
+class Ingresses(Single[tuple[Mapping[str, Any], ...]]):
+    """The objects as the API has them; none if no apiserver responds. Read on a control-plane host."""
+
+    waits = True
+
+    @property
+    def command(self) -> str:
+        return ask(["/apis/networking.k8s.io/v1/ingresses"])
+
+    def value(self, output: bytes) -> tuple[Mapping[str, Any], ...]:
+        return tuple(item for answer in answers(output) for item in items(answer))

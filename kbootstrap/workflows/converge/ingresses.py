@@ -1,0 +1,83 @@
+"""Warnings about Ingresses that the add-on `traefik` does not serve as Kubernetes specifies."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.ingresses import Ingresses
+from kbootstrap.grouping import grouped
+from kbootstrap.model.addons import ingress_controllers, settings_of
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.manifests import Object
+
+ADDON = "traefik"
+_CLASS = "kubernetes.io/ingress.class"
+_PRIORITY = "traefik.ingress.kubernetes.io/router.priority"
+
+
+class _Route(NamedTuple):
+    ingress: str
+    controller: str
+    host: str
+    path: str
+    is_exact: bool
+
+    @property
+    def priority(self) -> int:
+        """Traefik prefers the longer rule (its pkg/provider/kubernetes/ingress, buildRule)."""
+        prefix = self.path.rstrip("/")
+        if self.is_exact:
+            return len(f'Path("{self.path}")')
+        return len(f'(Path("{prefix}") || PathPrefix("{prefix}/"))' if prefix else 'PathPrefix("/")')
+
+
+def ingress_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """What `warn_of_ingresses` needs of a host."""
+    return (Ingresses(),) if host == cluster.control_planes[0] and settings_of(cluster.settings.addons, ADDON) else ()
+
+
+def warn_of_ingresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+    """Name the Ingresses without a class, and the Exact paths that a Prefix hides."""
+    ingresses = [item for facts in seen.values() for item in facts.get(Ingresses(), ())]
+    addons = cluster.settings.addons
+    classless = [_name(item) for item in ingresses if not _class(item)]
+    if classless and getattr(settings_of(addons, ADDON), "default_class", False):
+        patch = f"""--patch '{{"spec": {{"ingressClassName": "{ADDON}"}}}}'"""
+        text = f"Traefik does not serve Ingresses that were created without a class: {', '.join(classless)}"
+        emit(Note(f"{text}. For each: kubectl -n NAMESPACE patch ingress NAME {patch}", level="warning"))
+    routes = (route for item in ingresses if _class(item) in ingress_controllers(addons) for route in _routes(item))
+    for same_host in grouped(routes, lambda route: (route.controller, route.host)).values():
+        for exact, prefix in _hidden(same_host):
+            text = f"{exact.ingress}: Traefik prefers the Prefix {prefix.path} to the Exact path {exact.path}"
+            hint = f'move that path to an Ingress with the annotation {_PRIORITY}: "10000"'
+            emit(Note(f"{text}: {hint}", level="warning"))
+
+
+def _hidden(routes: Sequence[_Route]) -> Iterator[tuple[_Route, _Route]]:
+    prefixes = {route.path.rstrip("/"): route for route in routes if not route.is_exact}
+    for exact in (route for route in routes if route.is_exact):
+        parts = exact.path.split("/")
+        above = (prefixes.get("/".join(parts[:count])) for count in range(len(parts), 0, -1))
+        if (prefix := next(filter(None, above), None)) and prefix.priority >= exact.priority:
+            yield exact, prefix
+
+
+def _routes(item: Object) -> Iterator[_Route]:
+    """The paths of an Ingress, unless it sets their priority."""
+    for rule in () if _PRIORITY in _annotations(item) else item["spec"].get("rules") or ():
+        for path in (rule.get("http") or {}).get("paths") or ():
+            is_exact = path["pathType"] == "Exact"
+            yield _Route(_name(item), _class(item), rule.get("host", ""), path.get("path", "/"), is_exact)
+
+
+def _name(item: Object) -> str:
+    return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+
+
+def _class(item: Object) -> str:
+    return str(item["spec"].get("ingressClassName") or _annotations(item).get(_CLASS, ""))
+
+
+def _annotations(item: Object) -> Mapping[str, str]:
+    return item["metadata"].get("annotations") or {}
