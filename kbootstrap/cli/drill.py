@@ -201,5 +201,6 @@ def _value(drill: "Drill", cluster: "Cluster") -> dict[str, object]:
         "name": drill.name,
         "title": drill.title,
         "budget": [{"what": one.what, "seconds": one.seconds, "probes": list(one.probes)} for one in limits],
+        "alert": drill.alert,
         "impossible": drill.needs(cluster),
     }

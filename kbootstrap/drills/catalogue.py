@@ -18,6 +18,7 @@ from kbootstrap.drills.faults import (
     power,
     real_server,
 )
+from kbootstrap.drills.faults.alerts import ETCD_UNAVAILABLE, HOST_SILENT, expecting
 from kbootstrap.drills.model.drill import Drill
 from kbootstrap.errors import InvalidInput
 
@@ -34,17 +35,17 @@ DRILLS: tuple[Drill, ...] = (
     leaders.SCHEDULER,
     network.LOSS,
     network.DELAY,
-    partition.BOTH,
-    partition.INBOUND,
-    partition.OUTBOUND,
-    control_plane.PARTITION,
-    power.VIP_HOLDER,
-    control_plane.POWER_OFF,
-    power.WORKER,
+    expecting(HOST_SILENT, partition.BOTH),
+    expecting(HOST_SILENT, partition.INBOUND),
+    expecting(HOST_SILENT, partition.OUTBOUND),
+    expecting(HOST_SILENT, control_plane.PARTITION),
+    expecting(HOST_SILENT, power.VIP_HOLDER),
+    expecting(HOST_SILENT, control_plane.POWER_OFF),
+    expecting(HOST_SILENT, power.WORKER),
     disk.FULL,
     members.MEMBER_WIPE,
     power.COLD_RESTART,
-    members.QUORUM_LOSS,
+    expecting(ETCD_UNAVAILABLE, members.QUORUM_LOSS),
 )
 
 

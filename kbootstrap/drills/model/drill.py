@@ -49,6 +49,8 @@ class Await:
     seconds: float
     reached: "Callable[[Ground], str | None]"
     kind: Kind = Kind.NOTE
+    prepare: "Callable[[Ground], None]" = lambda _ground: None
+    """Called just before the fault."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,3 +99,5 @@ class Drill:
     needs: Callable[[Cluster], str | None] = lambda _cluster: None
     breaks_quorum: bool = False
     healing: float = STEADY_SECONDS
+    alert: str | None = None
+    """The alert that the add-on `monitoring` must raise; None if the fault ends before anybody should be paged."""

@@ -74,6 +74,8 @@ def _prepare(ground: Ground, story: Story, fault: Fault, awaits: Sequence[Await]
         fault.before(ground)
         if (took := time.monotonic() - began) > ahead:
             raise CheckFailed(f"what comes before the fault took {took:.0f} s, and {ahead:.0f} s are allowed")
+    for one in awaits:
+        one.prepare(ground)
     arm(ground.connections, undos, seconds)
     ground.chronicle.note(Kind.ARMED, f"the undo acts by itself after {seconds:.0f} s")
 

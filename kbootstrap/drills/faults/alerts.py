@@ -1,0 +1,84 @@
+"""The alert that a drill expects. With the add-on `monitoring`, the fault lasts until Alertmanager has it."""
+
+import json
+import time
+from dataclasses import dataclass, field, replace
+from shlex import quote
+
+from kbootstrap.components.monitoring.metrics import ADDON
+from kbootstrap.drills.model.drill import Await, Drill, Rule
+from kbootstrap.drills.model.ground import Ground
+from kbootstrap.drills.model.measure import reached
+from kbootstrap.facts.api import answers, ask, items, last_json
+from kbootstrap.facts.curl import CURL
+from kbootstrap.model.addons import known_addons, settings_of
+from kbootstrap.model.cluster import Cluster
+
+HOST_SILENT, ETCD_UNAVAILABLE = "HostSilent", "EtcdUnavailable"
+
+BUDGET_SECONDS = 60.0
+WATCHED_SECONDS = 75.0
+POLL_SECONDS = 1.0
+
+_PODS = f"/api/v1/namespaces/{ADDON}/pods?labelSelector=app.kubernetes.io%2Fname%3D{ADDON}"
+
+
+def expecting(alert: str, drill: Drill) -> Drill:
+    """The drill with the alert in its budget, in clusters that can raise it."""
+    what = f"the alert {alert}"
+
+    def is_expected(cluster: Cluster) -> bool:
+        """A host that is crashed by SysRq boots at once, perhaps before it is missed."""
+        is_brief = drill.name.endswith("power-off") and cluster.settings.power.turn_off is None
+        return settings_of(cluster.settings.addons, ADDON) is not None and not is_brief
+
+    def budget(cluster: Cluster) -> tuple[Rule, ...]:
+        return (*drill.budget(cluster), *([reached(what, BUDGET_SECONDS)] if is_expected(cluster) else []))
+
+    def awaits(cluster: Cluster) -> tuple[Await, ...]:
+        watch = _Watch(alert)
+        waiting = Await(what, WATCHED_SECONDS, watch.fired, prepare=watch.prepare)
+        return (*drill.awaits(cluster), *([waiting] if is_expected(cluster) else []))
+
+    return replace(drill, alert=alert, budget=budget, awaits=awaits)
+
+
+@dataclass(slots=True)
+class _Watch:
+    """Queries each Alertmanager from its own node, which needs neither the API nor the network."""
+
+    alert: str
+    pods: dict[str, str] = field(default_factory=dict)
+    """The address of each, by node."""
+    earlier: set[str] = field(default_factory=set)
+    polled: float = 0.0
+
+    def prepare(self, ground: Ground) -> None:
+        """Find the pods, and the alerts that fire already."""
+        listed = ground.ask(ground.api(), ask([_PODS], patient=True)) or ""
+        pods = (pod for answer in answers(f"{listed}\n".encode()) for pod in items(answer))
+        self.pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in pods if pod["status"].get("podIP")}
+        self.earlier = self._firing(ground)
+
+    def fired(self, ground: Ground) -> str | None:
+        """A description of the alert, once it fires for this fault."""
+        if time.monotonic() - self.polled < POLL_SECONDS:
+            return None
+        self.polled = time.monotonic()
+        return f"Alertmanager has the alert {self.alert}" if self._firing(ground) - self.earlier else None
+
+    def _firing(self, ground: Ground) -> set[str]:
+        """The labels and start of each alert of this name that is about a hurt host, or about none."""
+        port = known_addons()[ADDON].pages["silences"].port
+        # A pod on a host that is cut off could notify nobody.
+        cut_off = ground.hurt if self.alert == HOST_SILENT else ()
+        found = set()
+        for node, address in self.pods.items():
+            if node in cut_off or node not in ground.connections:
+                continue
+            url = f"http://{address}:{port}/api/v2/alerts?filter=alertname%3D{self.alert}"
+            response = last_json(ground.ask(ground.connections[node], f"{CURL} --max-time 2 {quote(url)}") or "")
+            for one in response if isinstance(response, list) else ():
+                if one["labels"].get("instance") in (None, *ground.hurt):
+                    found.add(json.dumps([one["labels"], one["startsAt"]], sort_keys=True))
+        return found
