@@ -17,6 +17,7 @@ MONITORING_IMAGES = (
     *("victoria-metrics", "vmalert", "vmagent", "alertmanager", "kube-state-metrics"),
     *("victoria-logs", "vlagent"),
 )
+PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", "kube-router")
 QEMU = ("qemu-system-x86",)
 VAGRANT = (
     *("vagrant", "vagrant-libvirt", "libvirt-daemon", "libvirt-daemon-driver-qemu", "libvirt-clients"),
@@ -137,7 +138,12 @@ SUITES = {
         versions=(NEWER,),
         artifacts=(*ADDON_IMAGES, "kube-router"),
     ),
-    "monitoring": Suite("Metrics, alerts and logs", 12, "gathering", artifacts=(*ADDON_IMAGES, *MONITORING_IMAGES)),
+    "monitoring": Suite(
+        "Metrics, alerts and logs", 15, "gathering pages", artifacts=(*ADDON_IMAGES, *MONITORING_IMAGES)
+    ),
+    "alert-rules": Suite("Each alerting rule, without a cluster", 3, "alert_rules", artifacts=("vmalert-tool",)),
+    "alerts": Suite("Outages reach a webhook while they last", 25, "outage_alerts", artifacts=PLATFORM),
+    "isolation": Suite("A tenant's member tries the other tenant and the add-ons", 12, "isolation", artifacts=PLATFORM),
     "registry": Suite("The cluster's own image registry", 12, "registry", artifacts=("crane",)),
     "offline": Suite(
         "An air-gapped installation and upgrade from bundles",

@@ -14,7 +14,7 @@ settings:
     needs: [email]
     description: where the ACME server lists what it offers
   acme_ca_file:
-    type: file
+    type: ca_file
     default: null
     needs: [email]
     description: "on the control machine; the CA of the ACME server's own certificate, when no public one has signed it"

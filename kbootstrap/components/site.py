@@ -12,6 +12,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.manifests import Object
 from kbootstrap.model.membership import NOBODY_LEAVING, Leaving
+from kbootstrap.model.passwords import StoredPassword
 from kbootstrap.model.way_out import WayOut
 from kbootstrap.pki.authority import Pki
 from kbootstrap.steps.step import Step
@@ -40,6 +41,7 @@ class Site:
     now: datetime
     packages: tuple[Artifact, ...] | None = None
     files: Mapping[Path, bytes] = field(default_factory=dict, repr=False)
+    secrets: Mapping[StoredPassword, bytes] = field(default_factory=dict, repr=False)
     manifests: Mapping[str, tuple[Object, ...]] = field(default_factory=dict, repr=False)
     charts: tuple[Step, ...] = field(default=(), repr=False)
     way_out: WayOut | None = None

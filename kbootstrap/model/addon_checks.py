@@ -27,12 +27,15 @@ def volumes(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
 
 
 def needs(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """What a key needs is there, too."""
+    """The keys that a key needs are set, and those that it excludes are not."""
     for one in chosen(cluster.settings.addons):
         for key, setting in one.addon.settings.items():
             missing = [other for other in setting.needs if getattr(one.settings, other) is None]
             if missing and key in one.settings.model_fields_set:
                 yield Finding((*one.place, key), f"it needs {' and '.join(missing)}", f"{missing[0]}: …")
+            present = [other for other in setting.excludes if other in one.settings.model_fields_set]
+            if present and key in one.settings.model_fields_set:
+                yield Finding((*one.place, key), f"it replaces {' and '.join(present)}", "keep only one of them")
 
 
 def policies(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:

@@ -3,11 +3,12 @@
 The inventory's section `addons` is made from those files, so that a new add-on is only another folder.
 """
 
+import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from types import GenericAlias
-from typing import TYPE_CHECKING, Annotated, Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import yaml
 from pydantic import AfterValidator, Field, create_model, model_validator
@@ -16,6 +17,7 @@ from kbootstrap.model.applications import IngressController, host_and_port
 from kbootstrap.model.charts import Chart
 from kbootstrap.model.document import Location
 from kbootstrap.model.fields import DnsLabel, DnsName, HostFolder, Port, Refused, email, http_address, one_line
+from kbootstrap.model.passwords import StoredPassword
 from kbootstrap.model.section import Section
 from kbootstrap.model.versions import Version
 from kbootstrap.resources import folder
@@ -27,13 +29,22 @@ PART_OF = "app.kubernetes.io/part-of"
 MAX_INSTANCE_NAME = 40
 """With the add-on's name before it, it is the name of a namespace, which may have 63 characters."""
 
+
+def _secret_key(text: str) -> str:
+    if not re.fullmatch(r"\w[\w.-]{0,252}", text, re.ASCII):
+        raise Refused(f"{text!r} is not a file name for a secret", "letters, digits, '-', '_' and '.'")
+    return text
+
+
 _TYPES: Mapping[str, Any] = {
     "boolean": bool,
     "integer": int,
     "text": Annotated[str, AfterValidator(one_line)],
     "node_port": Port,
     "path": HostFolder,
-    "file": Path,
+    "ca_file": Path,
+    "alertmanager_file": Path,
+    "secrets": dict[Annotated[str, AfterValidator(_secret_key)], StoredPassword],
     "name": DnsName,
     "names": tuple[DnsLabel, ...],
     "address": Annotated[str, AfterValidator(http_address)],
@@ -62,13 +73,12 @@ class Fit(Section):
 class Setting(Section):
     """A key that an add-on has in the inventory; without a `default` it must be there, and `null` is none."""
 
-    type: Literal[
-        "boolean", "integer", "text", "node_port", "path", "file", "name", "names", "address", "email", "server"
-    ]
+    type: str = Field(description="a key of _TYPES")
     default: bool | int | str | tuple[str, ...] | None = None
     description: str
     minimum: int | None = None
     needs: tuple[str, ...] = Field((), description="the keys that must be there when this one is")
+    excludes: tuple[str, ...] = Field((), description="the keys that must not be there when this one is")
 
     @property
     def value(self) -> Any:  # noqa: ANN401 - a type that is chosen by data
@@ -107,6 +117,7 @@ class Addon(Section):
     volumes: bool = Field(default=False, description="whether it needs volumes, of the default class")
     issuer: str | None = Field(None, description="the ClusterIssuer that needs nobody outside to give certificates")
     enforces_policies: bool = Field(default=False, description="whether NetworkPolicies hold with it")
+    private: bool = Field(default=False, description="whether it serves data without a login")
     chart: Chart | None = Field(None, description="a Helm chart that it brings; values.yaml.j2 has the values")
     pages: dict[str, Page] = Field({}, description="by the names that `kbootstrap open` takes")
     settings: dict[str, Setting] = Field({}, description="by the keys that the inventory has for it")
@@ -287,21 +298,35 @@ def node_ports(addons: Addons) -> Iterator[tuple[Location, str, int]]:
     )
 
 
-def files(addons: Addons) -> Iterator[tuple[str, str, Path]]:
-    """The files of the control machine that they take, each with the add-on and the key. Instances take none."""
+def files(addons: Addons, kind: str = "_file") -> Iterator[tuple[str, str, Path]]:
+    """The add-on, key and path of each file on the control machine whose type ends in `kind`. Instances take none."""
+    return _values(addons, kind)
+
+
+def secrets(addons: Addons) -> Iterator[tuple[Location, StoredPassword]]:
+    """The sources of the secrets that add-ons take, each with its place in the inventory."""
+    for name, key, sources in _values(addons, "secrets"):
+        yield from ((("addons", name, key, secret), source) for secret, source in sources.items())
+
+
+def _values(addons: Addons, kind: str) -> Iterator[tuple[str, str, Any]]:
     return (
-        (name, key, path)
+        (name, key, value)
         for name, addon in known_addons().items()
         for key, setting in addon.settings.items()
-        if setting.type == "file" and (path := getattr(getattr(addons, name), key, None)) is not None
+        if setting.type.endswith(kind) and (value := getattr(getattr(addons, name), key, None)) is not None
     )
 
 
 def located(addons: Addons, place: Callable[[Path], Path]) -> Addons:
-    """The same with `place` of each file."""
+    """The add-ons with `place` applied to the path of each file."""
+    values: list[tuple[str, str, object]] = [(name, key, place(path)) for name, key, path in files(addons)]
+    for name, key, sources in _values(addons, "secrets"):
+        placed = {one: at.model_copy(update={"file": at.file and place(at.file)}) for one, at in sources.items()}
+        values.append((name, key, placed))
     found: dict[str, Section] = {}
-    for name, key, path in files(addons):
-        found[name] = found.get(name, getattr(addons, name)).model_copy(update={key: place(path)})
+    for name, key, value in values:
+        found[name] = found.get(name, getattr(addons, name)).model_copy(update={key: value})
     return addons.model_copy(update=found)
 
 

@@ -5,11 +5,13 @@ import shutil
 import stat
 import subprocess
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from enum import Enum
 from pathlib import Path
 
-from kbootstrap.model.addons import files
+from kbootstrap.model.addons import files, secrets
+from kbootstrap.model.alertmanager_file import alertmanager_findings
 from kbootstrap.model.applications import Application
 from kbootstrap.model.chart_files import mistakes
 from kbootstrap.model.cluster import Cluster, HostKeys
@@ -41,6 +43,9 @@ def local_findings(
         if entry.known_hosts is not None and around.path(entry.known_hosts) in needed:
             yield from _file((*where, "known_hosts"), around.path(entry.known_hosts))
     yield from _password(("proxy", "password"), inventory.proxy.password, around, environ)
+    for place, secret in secrets(inventory.addons):
+        # Only warnings, because `status` and `open` must work without them. `plan` and `up` refuse by themselves.
+        yield from (replace(one, warning=True) for one in _password(place, secret, around, environ))
     yield from _registries(inventory, around)
     for name, target in inventory.backup.targets.items():
         for option, source in target.secrets.items():
@@ -71,9 +76,12 @@ def repository_findings(settings: Settings, directory: Path, *, local: bool) -> 
         if registry.ca_file is not None and (local or _exists(registry.ca_file)):
             # A warning: where no image comes from that registry, all goes well without.
             yield from _authority(("containerd", "registries", name, "ca_file"), registry.ca_file, warning=True)
-    for name, key, path in files(settings.addons):
+    for name, key, path in files(settings.addons, "ca_file"):
         if local or _exists(path):
             yield from _authority(("addons", name, key), path)
+    for name, key, path in files(settings.addons, "alertmanager_file"):
+        if is_checked(path):
+            yield from _alertmanager(("addons", name, key), path, settings)
     for name, application in settings.applications.items():
         if application.certificate is not None and (local or _exists(application.certificate)):
             where = ("applications", name, "certificate")
@@ -108,6 +116,12 @@ def _authority(place: Location, path: Path, *, warning: bool = False) -> Iterato
     yield from missing
     if not missing and not certificates(path.read_bytes()):
         yield Finding(place, f"{path}: {UNREADABLE[0]}", UNREADABLE[1], warning)
+
+
+def _alertmanager(where: Location, path: Path, settings: Settings) -> Iterator[Finding]:
+    names = [str(place[-1]) for place, _ in secrets(settings.addons)]
+    proxy = bool(settings.proxy.http or settings.proxy.https)
+    yield from [*_file(where, path)] or alertmanager_findings(where, path.read_bytes(), names, proxy=proxy)
 
 
 def _manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Finding]:
@@ -196,7 +210,7 @@ def _login_files(where: tuple[str, ...], entry: SshEntry, around: Surroundings) 
 
 
 def _password(
-    place: tuple[str, ...], source: StoredPassword | None, around: Surroundings, environ: Mapping[str, str]
+    place: Location, source: StoredPassword | None, around: Surroundings, environ: Mapping[str, str]
 ) -> Iterator[Finding]:
     if source is None:
         return

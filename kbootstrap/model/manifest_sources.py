@@ -11,7 +11,7 @@ from pydantic_core import CoreSchema
 from kbootstrap.model.fields import DnsLabel, Refused, http_address
 from kbootstrap.model.section import Section
 
-_DIGEST_HINT = "`curl -fsSL URL | sha256sum` prints it"
+_DIGEST_HINT = "download the file, and run `sha256sum` on it"
 
 
 def _sha256(text: str) -> str:

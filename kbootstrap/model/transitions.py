@@ -25,6 +25,7 @@ _OF_ADDONS = " ".join(
         (
             f"addons.{name}",
             *(f"addons.{name}.{key}" for key in addon.settings),
+            *(f"addons.{name}.secrets.{key}" for key in ("env", "file")),
             f"addons.{name}.instances",
             *(f"addons.{name}.instances.{key}" for key in addon.instances),
         )
@@ -102,7 +103,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 tenants tenants.quota tenants.defaults tenants.defaults.requests tenants.defaults.limits
                 tenants.access tenants.access.admin tenants.access.edit tenants.access.view tenants.pod_security
                 tenants.namespaces.quota tenants.namespaces.defaults tenants.namespaces.access
-                tenants.namespaces.pod_security
+                tenants.namespaces.pod_security tenants.hostnames
             """,
             "one that is taken out stays, with all that is in it": "tenants.namespaces",
             _LABELS: "groups.labels groups.taints hosts.labels hosts.taints",

@@ -80,7 +80,7 @@ def gathering(shared: Bed) -> Iterator[Bed]:
 
 def test_what_happens_on_a_host_is_told(gathering: Bed) -> None:
     bed = gathering
-    bed.run("status").expect(0, "monitoring: 3 of 3 pods are ready", "logs: 7 of 7 pods are ready")
+    bed.run("status").expect(0, "monitoring: 5 of 5 pods are ready", "logs: 7 of 7 pods are ready")
     bed.run("verify").expect(0, "tests passed")
     bed.require_converged()
 

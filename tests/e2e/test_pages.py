@@ -13,7 +13,8 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import Shared
 
 OPEN_SECONDS = 120
-PAGES = ("dashboards", "alerts", "silences", "logs")
+PAGES = ("dashboards", "alerts", "own-alerts", "logs")
+"""Not `silences`: an Alertmanager that is built from its Go module has no web UI."""
 
 
 @contextmanager

@@ -6,6 +6,7 @@ from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.cluster.addons import coredns, is_first, rbac
 from kbootstrap.components.cluster.changes import NAMESPACE
 from kbootstrap.components.cluster.charts import installed
+from kbootstrap.components.cluster.gateway_api import outdated_crds
 from kbootstrap.components.cluster.inventory_objects import PERMANENT, InventoryObjects, Memory
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.components.cluster.namespaces import (
@@ -41,9 +42,9 @@ def inventory_objects(site: Site) -> list[Step]:
         for item in step.objects
     }
     addons = _of_addons(site, known)
-    tenants = tenant_objects(site.cluster)
+    tenants = tenant_objects(site.cluster, [item for objects in site.manifests.values() for item in objects])
     known |= {ObjectKey.of(item): "the inventory's tenants" for item in tenants}
-    problems = list(_problems(site, known))
+    problems = [*_problems(site, known), *outdated_crds(site)]
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
     entries = {**addons, **({TENANTS: tenants} if tenants else {}), **site.manifests}
@@ -90,7 +91,7 @@ def _of_addons(site: Site, known: Known) -> dict[str, tuple[Object, ...]]:
     found = {}
     for one in chosen(site.cluster.settings.addons):
         reading = Reading(known)
-        for file, text in addon_files.manifests(site.cluster, one, site.release, site.files).items():
+        for file, text in addon_files.manifests(site, one).items():
             reading.take(text, f"the add-on {one.name}, {file}")
         if reading.problems:
             raise InvalidInput(f"the add-on {one.name} cannot be rendered; nothing was done", reading.problems)

@@ -1,11 +1,11 @@
 """What an add-on's folder makes for a cluster: manifests, and the values of its Helm chart."""
 
 from collections.abc import Mapping
-from pathlib import Path
 
 import yaml
 
 from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.components.site import Site
 from kbootstrap.model.addons import FOLDER, Chosen, chosen, replicas
 from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import Cluster
@@ -16,10 +16,14 @@ VALUES = "values.yaml.j2"
 """The template that is no manifest."""
 
 
-def manifests(cluster: Cluster, one: Chosen, release: ReleaseSet, files: Mapping[Path, bytes]) -> Mapping[str, str]:
-    """By the names of their templates; `files` has the contents of those that the inventory names."""
+def manifests(site: Site, one: Chosen) -> Mapping[str, str]:
+    """The rendered manifests of an add-on, by the names of their templates."""
     names = (name for name in template_names(folder(FOLDER) / one.addon.name) if name != VALUES)
-    return {name: _rendered(name, cluster, one, release, files) for name in names}
+    proxy = site.way_out.environment if site.way_out else {}
+    return {
+        name: _rendered(name, site.cluster, one, site.release, files=site.files, secrets=site.secrets, proxy=proxy)
+        for name in names
+    }
 
 
 def charts(cluster: Cluster, release: ReleaseSet) -> Mapping[str, Chart]:
@@ -27,12 +31,12 @@ def charts(cluster: Cluster, release: ReleaseSet) -> Mapping[str, Chart]:
     found = {}
     for one in chosen(cluster.settings.addons):
         if one.addon.chart is not None:
-            values = yaml.load(_rendered(VALUES, cluster, one, release, {}), Loader=yaml.CSafeLoader)
+            values = yaml.load(_rendered(VALUES, cluster, one, release), Loader=yaml.CSafeLoader)
             found[one.name] = one.addon.chart.model_copy(update={"namespace": one.addon.namespace, "values": values})
     return found
 
 
-def _rendered(template: str, cluster: Cluster, one: Chosen, release: ReleaseSet, files: Mapping[Path, bytes]) -> str:
+def _rendered(template: str, cluster: Cluster, one: Chosen, release: ReleaseSet, **more: object) -> str:
     return render_in(
         folder(FOLDER) / one.addon.name,
         template,
@@ -41,6 +45,9 @@ def _rendered(template: str, cluster: Cluster, one: Chosen, release: ReleaseSet,
         settings=one.settings,
         replicas=replicas(one.settings, len(cluster.nodes)),
         images={image: release.image_reference(image) for image in one.addon.images},
-        files=files,
         cluster=cluster,
+        ingress_namespaces=sorted(
+            {each.addon.namespace for each in chosen(cluster.settings.addons) if each.addon.ingress}
+        ),
+        **more,
     )

@@ -50,6 +50,7 @@ _NO_IDLE_STATES = {
     "action": "drop",
 }
 """A unit has a series for each state; two of them tell enough."""
+_NOTHING = {"source_labels": ["__name__"], "regex": ".+", "action": "drop"}
 _BACKUP_TIMER = unit_path(backup.TIMER)
 
 
@@ -130,6 +131,9 @@ def _agent(site: Site) -> Service:
             "remoteWrite.tlsCertFile": CERTIFICATE,
             "remoteWrite.tlsKeyFile": KEY,
             "remoteWrite.flushInterval": "5s",
+            # Both default to a minute, in which a live host would count as silent.
+            "remoteWrite.sendTimeout": "15s",
+            "remoteWrite.retryMaxInterval": "5s",
             "remoteWrite.tmpDataPath": UNSENT,
             "remoteWrite.maxDiskUsagePerURL": "540MB",  # the least that vmagent takes
         },
@@ -153,6 +157,9 @@ def _jobs(site: Site) -> Iterator[Mapping[str, Any]]:
     """What there is to ask on the host, each by the name that dashboards know it by."""
     host, name = site.host, site.host.name
     yield _job("node", name, f"127.0.0.1:{EXPORTER_PORT}", _NO_IDLE_STATES)
+    # Only its `up` series is kept: the alert HostSilent must not wait for the scrape interval.
+    heartbeat = _job("heartbeat", name, f"127.0.0.1:{EXPORTER_PORT}", _NOTHING)
+    yield {**heartbeat, "scrape_interval": "5s", "params": {"collect[]": ["time"]}}
     if host.is_etcd:
         yield _job("etcd", name, f"127.0.0.1:{etcd.METRICS_PORT}")
     if host.is_control_plane:

@@ -1,6 +1,7 @@
 """The artifacts and packages that a cluster needs, brought to this machine."""
 
 import os
+from codecs import BOM_UTF8
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -20,8 +21,9 @@ from kbootstrap.facts.fact import Facts, read
 from kbootstrap.facts.identity import HostIdentity, Identity
 from kbootstrap.facts.packages import InstalledPackages, SourcesAnswer
 from kbootstrap.model.addons import files as files_of_addons
-from kbootstrap.model.addons import images, programs
+from kbootstrap.model.addons import images, programs, secrets
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.passwords import StoredPassword
 from kbootstrap.model.way_out import WayOut, way_out
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -40,6 +42,8 @@ class Supplies:
     packages: Mapping[str, tuple[Artifact, ...]]
     files: Mapping[Path, bytes] = field(repr=False)
     way_out: WayOut | None = None
+    secrets: Mapping[StoredPassword, bytes] = field(default_factory=dict, repr=False)
+    """Those that add-ons take, by their source."""
     images: tuple[PublishedImage, ...] = ()
     """Of the inventory's own manifests and charts, for the cluster's own registry."""
 
@@ -74,6 +78,7 @@ def supplies_for(
         packages=_packages(cluster, facts, connections, way, emit),
         files=named_files(cluster),
         way_out=way,
+        secrets=addon_secrets(cluster),
     )
 
 
@@ -110,14 +115,22 @@ def source_settings(cluster: Cluster) -> SourceSettings:
 def cluster_way_out(cluster: Cluster) -> WayOut | None:
     """The way through the inventory's proxy, with its password. Raises InvalidInput."""
     source = cluster.settings.proxy.password
-    if source is None:
-        return way_out(cluster)
+    return way_out(cluster, _secret(source, "the proxy's password").decode(errors="replace") if source else "")
+
+
+def addon_secrets(cluster: Cluster) -> dict[StoredPassword, bytes]:
+    """The secrets that add-ons take, by their source. Raises InvalidInput."""
+    return {source: _secret(source, ".".join(map(str, place))) for place, source in secrets(cluster.settings.addons)}
+
+
+def _secret(source: StoredPassword, what: str) -> bytes:
+    """A secret without the byte order mark and line ending that editors add. Raises InvalidInput."""
     if source.file is not None:
-        return way_out(cluster, _read(source.file).decode(errors="replace").rstrip("\r\n"))
-    password = os.environ.get(source.env or "")
-    if password is None:
-        raise InvalidInput(f"the proxy's password should be in ${source.env}, which is not set")
-    return way_out(cluster, password)
+        return _read(source.file).removeprefix(BOM_UTF8).rstrip(b"\r\n")
+    value = os.environ.get(source.env or "")
+    if value is None:
+        raise InvalidInput(f"{what} should be in ${source.env}, which is not set", hint=f"export {source.env}=…")
+    return os.fsencode(value)
 
 
 def named_files(cluster: Cluster) -> dict[Path, bytes]:

@@ -207,6 +207,7 @@ class _Common:
             now=self.now,
             packages=self.supplies.packages.get(host.name),
             files=self.supplies.files,
+            secrets=self.supplies.secrets,
             manifests=self.manifests,
             charts=self.charts,
             way_out=self.supplies.way_out,

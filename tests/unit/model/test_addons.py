@@ -4,6 +4,7 @@ import json
 import pickle
 import random
 from base64 import b64decode
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import PurePosixPath
 
@@ -359,3 +360,14 @@ def test_an_add_on_that_cannot_be_read_is_refused_and_not_deleted(monkeypatch: p
     monkeypatch.setattr("kbootstrap.components.cluster.addon_files.manifests", lambda *_: {"a.yaml": "kind: [\n"})
     with pytest.raises(InvalidInput, match="cannot be rendered"):
         inventory_objects(site(ADDONS, "cp1"))
+
+
+@pytest.mark.parametrize(("version", "refused"), [("v1.4.1", True), ("v1.7.0", False), ("v1.10.0", False)])
+def test_gateway_crds_that_are_too_old_for_traefik(version: str, refused: bool) -> None:
+    metadata = {
+        "name": "gateways.gateway.networking.k8s.io",
+        "annotations": {"gateway.networking.k8s.io/bundle-version": version},
+    }
+    crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": metadata}
+    with pytest.raises(InvalidInput, match="cannot be applied") if refused else nullcontext():
+        inventory_objects(replace(site(ADDONS, "cp1"), manifests={"gateway-api": (crd,)}))

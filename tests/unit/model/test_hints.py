@@ -12,7 +12,7 @@ import kbootstrap
 from kbootstrap.model.schema import at, places_of
 
 SOURCES = Path(kbootstrap.__file__).parent
-OTHERS = {"transport", "evictionHard", "is"}
+OTHERS = {"transport", "evictionHard", "global", "is"}
 """First words of what belongs into other files than inventories, or is a sentence."""
 _MAPPING = re.compile(r"\b([a-z]\w*): (?=\{)")
 
@@ -70,7 +70,7 @@ def wrong(text: str) -> list[str]:
     found = []
     for mapping in mappings(text):
         ((key, value),) = yaml.safe_load(mapping.replace("…", "value")).items()
-        if key in OTHERS or "value" in value:  # something is filled in
+        if key in OTHERS or "value" in value or (key, value) == ("value", {}):  # something is filled in
             continue
         mistakes = [list(unknown_keys(value, place)) for place in places(key, value)]
         if all(mistakes):

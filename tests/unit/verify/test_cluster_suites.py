@@ -501,7 +501,9 @@ def _up(instance: str, job: str, value: str = "1") -> dict[str, Any]:
         ([_up("w1", "node"), _up("w1", "kubelet")], "", set()),
         ([], "", {"test_metrics"}),
         ([_up("w1", "node"), _up("w1", "kubelet", "0")], "", {"test_metrics"}),
-        ([_up("w1", "node")], "unknown function", {"test_alerts"}),
+        ([_up("w1", "node")], "unknown function", {"test_alerts", "test_own_alerts"}),
+        ([_up("w1", "node")], "reload", {"test_own_alerts"}),
+        ([_up("w1", "node")], "dashboards", {"test_dashboards"}),
     ],
 )
 def test_monitoring(
@@ -510,7 +512,12 @@ def test_monitoring(
     api, cluster = recorded_kube(), with_addons()
     everybody = [_up(host.name, "node") for host in cluster.hosts]
     others = [one for one in everybody if one["metric"]["instance"] != "w1"]
-    rule = {"name": "HostSilent", "lastError": error}
+    rule = {"name": "HostSilent", "lastError": error if "function" in error else ""}
+    own = "/api/v1/namespaces/monitoring/services/own-alerts:8880/proxy"
+    api.objects[f"{own}/api/v1/rules"] = {"data": {"groups": [{"rules": [rule]}]}}
+    api.objects[f"{own}/metrics"] = {"": f"vmalert_config_last_reload_successful {int(error != 'reload')}"}
+    if error != "dashboards":
+        api.objects[f"{GATHERERS[0]}/vmui/custom-dashboards"] = {"dashboardsSettings": [{}]}
     for pod, told in zip(GATHERERS, (everybody, [*others, *second]), strict=True):
         api.objects[f"{pod}/api/v1/query"] = {"data": {"result": told}}
         api.objects[f"{pod}/vmalert/api/v1/rules"] = {"data": {"groups": [{"rules": [rule]}]}}

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.components.monitoring.metrics import ADDON, GATHERING_PORT
-from kbootstrap.components.reporting import gatherers
+from kbootstrap.components.reporting import gatherers, service
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.kube import Kube
 from kbootstrap.verify.waiting import still_missing
@@ -14,6 +14,7 @@ from kbootstrap.verify.waiting import still_missing
 FIRST_SECONDS = 90.0
 """From the start of a host's agent to its first metrics of everything, before the inventory's scale."""
 PAUSE = 2.0
+OWN_ALERTS = service(ADDON, "own-alerts", 8880)
 
 
 @pytest.fixture
@@ -42,10 +43,25 @@ def _series(api: Kube, pod: str) -> list[dict[str, Any]]:
 
 
 def test_alerts(api: Kube, pods: Sequence[str]) -> None:
-    """All rules for alerts are evaluated, also people's own."""
+    """All built-in rules are evaluated."""
     for pod in pods:
         groups = api.get(f"{pod}/vmalert/api/v1/rules")["data"]["groups"]
         assert groups, "kubectl -n monitoring logs statefulset/monitoring vmalert"
-        assert {
-            rule["name"]: rule["lastError"] for group in groups for rule in group["rules"] if rule["lastError"]
-        } == {}
+        assert _errors(groups) == {}
+
+
+def test_own_alerts(api: Kube) -> None:
+    """The rules of the ConfigMap own-alerts are loaded and evaluated."""
+    hint = "kubectl -n monitoring logs statefulset/own-alerts"
+    is_loaded = "vmalert_config_last_reload_successful 0" not in api.text(f"{OWN_ALERTS}/metrics")
+    assert is_loaded, hint
+    assert _errors(api.get(f"{OWN_ALERTS}/api/v1/rules")["data"]["groups"]) == {}, hint
+
+
+def _errors(groups: Sequence[dict[str, Any]]) -> dict[str, str]:
+    return {rule["name"]: rule["lastError"] for group in groups for rule in group["rules"] if rule["lastError"]}
+
+
+def test_dashboards(api: Kube, pods: Sequence[str]) -> None:
+    """The dashboards load: one bad file in the ConfigMap own-dashboards hides them all."""
+    assert api.get(f"{pods[0]}/vmui/custom-dashboards")["dashboardsSettings"]
