@@ -86,6 +86,20 @@ def _alarms(status: Status, settings: Settings) -> Iterator[Trouble]:
         yield Trouble("etcd", what, f"bring back the members that do not respond; if all respond, {RESTORE}")
 
 
+def _reconnect(status: Status) -> str:
+    """A leader whose Raft configuration lacks a member sends it nothing, whatever `member list` shows.
+
+    See `etcd.SNAPSHOT_ENTRIES` for how that happens.
+    """
+    leader = next((host for host, one in status.members.items() if one and one.leader == one.member), None)
+    if leader is None:
+        return _OPEN_PEER_PORT
+    return (
+        f"{_OPEN_PEER_PORT}; if it is open, run `systemctl restart etcd` on {leader}, the leader,"
+        f" and if that helps, `kbootstrap node replace {leader} --force`"
+    )
+
+
 def _raise_quota(size: int) -> str:
     return f"set `etcd: {{quota_bytes: {2 * size}}}` or more in the inventory, then `kbootstrap up`"
 
@@ -107,7 +121,7 @@ def _members(status: Status, settings: Settings) -> Iterator[Trouble]:
                 host, "its etcd member counts on others that are gone", f"`kbootstrap node replace {host} --force`"
             )
         if not member.leader and any(other and other.leader for other in status.members.values()):
-            yield Trouble(host, "its etcd member is cut off from the leader", _OPEN_PEER_PORT)
+            yield Trouble(host, "its etcd member is cut off from the leader", _reconnect(status))
         if newest - member.raft_index > RAFT_LAG:
             behind = newest - member.raft_index
             yield Trouble(host, f"its etcd member is {behind} entries behind", "is its disk slow, or its network?")

@@ -248,6 +248,11 @@ def test_members_that_need_a_hand(changed: dict[str, Any], words: str) -> None:
     assert words in trouble.what
 
 
+def test_a_member_that_the_leader_has_forgotten() -> None:
+    [trouble] = wrong(status({"cp3": {fact_of("cp3", EtcdStatus): member("cp3", leader=0)}}))
+    assert trouble.next.endswith("on cp2, the leader, and if that helps, `kbootstrap node replace cp2 --force`")
+
+
 def test_a_host_that_cannot_be_read_may_be_dead_for_good() -> None:
     [trouble] = wrong(status(unreachable=("w1",)))
     assert trouble.next == "look; dead for good: `kbootstrap node replace w1`, or `node remove w1 --gone`"
