@@ -100,7 +100,7 @@ def test_a_view_has_only_its_metrics(bed: Bed, more: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "query", ["*", f"* | union ({NAMESPACE}:bank)", f"* or {NAMESPACE}:bank", "* | stream_context before 9"]
+    "query", ["*", f"* | union ({NAMESPACE}:bank)", f"* or {NAMESPACE}:bank", "Started | stream_context after 9"]
 )
 def test_a_view_has_only_its_logs(bed: Bed, query: str) -> None:
     path = f"{VIEW('shop')}{search(f'{query} | uniq by ({NAMESPACE})')}&extra_stream_filters={quote('{}')}"

@@ -98,7 +98,7 @@ class Traefik:
 
     def startup(self, namespace: str = "kube-system") -> int:
         """What the startup probe hears."""
-        return self.ask("/ping", f"traefik.{namespace}")[0]
+        return self.ask("/ping", f"traefik.{namespace}", "startup")[0]
 
 
 @dataclass(frozen=True)
@@ -110,7 +110,7 @@ class Installed:
 
     @contextmanager
     def running(self, kubeconfig: str = "own") -> Iterator[Traefik]:
-        ports = {name: free_port() for name in ("web", "websecure", "traefik")}
+        ports = {name: free_port() for name in ("web", "websecure", "traefik", "startup", "metrics")}
         listening = (f"--entryPoints.{name}.address=127.0.0.1:{port}" for name, port in ports.items())
         environment = {"KUBECONFIG": str(self.folder / kubeconfig)}
         with subprocess.Popen([self.folder / "traefik", *self.flags, *listening], env=environment) as process:
