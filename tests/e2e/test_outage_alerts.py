@@ -15,7 +15,10 @@ from tests.e2e.observe import vip_holders
 
 LIMIT_SECONDS = 60
 OUTAGES = 'ALERTS{alertgroup="outages"}'
-REPORTING = 'sum_over_time(max(up{job="probe-apiserver"})[1m:5s]) >= 12 and on () min_over_time(up{job="probe-endpoint"}[1m]) == 1'
+REPORTING = (
+    'sum_over_time(max(up{job="probe-apiserver"})[1m:5s]) >= 12'
+    ' and on () min_over_time(up{job="probe-endpoint"}[1m]) == 1'
+)
 OWN_RULES = "groups: [{name: own, rules: [{alert: ShopSlow, expr: 'vector(1)', annotations: {summary: slow}}]}]"
 
 
