@@ -219,7 +219,10 @@ def test_built_in_objects_and_add_ons(api: Loopback) -> None:
     text = dns.content.replace(str(site.cluster.dns_addresses[0]).encode(), b"10.0.0.10")  # this apiserver's CIDR
     *_, addons = inventory_objects(site)
     assert isinstance(addons, InventoryObjects)
-    entries = {name: addons.entries[name] for name in ("local-path", "monitoring", "logs", "traefik", "tenants")}
+    entries = {
+        name: addons.entries[name]
+        for name in ("local-path", "monitoring", "logs", "tenant-views", "traefik", "tenants")
+    }
     steps = [*rbac(site), Manifests.from_yaml("coredns", text), InventoryObjects(entries)]
     api.up(steps)
 
