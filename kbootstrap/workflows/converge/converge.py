@@ -238,6 +238,7 @@ def _require_same(kept: SavedPlan, current: SavedPlan) -> None:
     new = [f"+ {line}" for line in current.changes if line not in kept.changes]
     raise PlanOutdated(
         f"the hosts or the inventory have changed since the plan was made ({kept.made}); nothing was done",
-        output="\n".join(gone + new) or "the same changes, with other content",
+        # Only the end of a long output is shown, and what the user has approved matters most.
+        output="\n".join(new + gone) or "the same changes, with other content",
         hint="make a new plan and read it",
     )
