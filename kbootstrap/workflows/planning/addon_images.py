@@ -8,8 +8,7 @@ from kbootstrap.artifacts.obtain import local_crane
 from kbootstrap.artifacts.pull import cached_image, pull_image
 from kbootstrap.artifacts.source import Origin
 from kbootstrap.components.cluster import addon_files
-from kbootstrap.errors import ArtifactError
-from kbootstrap.events import Sink
+from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.planning.charts import Planning
 from kbootstrap.workflows.planning.helm import Helm
@@ -30,12 +29,11 @@ def addon_images(cluster: Cluster, helm: Helm, cache: Cache, emit: Sink) -> dict
     names = Planning(without_own_charts, (), None, helm, cache=cache, of_addons=charts).images()
     found = {name: cached_image(name, settings.arch, cache) for name in names}
     missing = [name for name, image in found.items() if image is None]
-    if missing and settings.images == "depot":
-        if settings.origin is Origin.CACHE:
-            raise ArtifactError(
-                f"images of add-ons are not in the cache: {', '.join(map(str, missing))}",
-                hint="make a bundle for this inventory: `kbootstrap bundle create -i INVENTORY`",
-            )
+    if missing and settings.images == "depot" and settings.origin is Origin.CACHE:
+        # Not an error: the bundles of earlier releases lack them, and work where nodes have a registry mirror.
+        text = f"images of add-ons are not in the cache, so the nodes must pull them: {', '.join(map(str, missing))}"
+        emit(Note(f"{text}; a new bundle has them: `kbootstrap bundle create -i INVENTORY`", level="warning"))
+    elif missing and settings.images == "depot":
         crane = local_crane(settings, cache, emit)
         found |= {name: pull_image(name, settings, cache, crane) for name in missing}
     return {image.ref.name: image for image in found.values() if image is not None}

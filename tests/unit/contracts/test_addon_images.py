@@ -13,7 +13,6 @@ from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.image import write_image
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.components.node.images import ImportedImage, NoOtherImages, images
-from kbootstrap.errors import ArtifactError
 from kbootstrap.events import ignore
 from kbootstrap.model.addons import known_addons
 from kbootstrap.model.cluster import Cluster
@@ -95,10 +94,13 @@ def test_a_bundle_without_a_registry_has_them_and_nodes_import_them(
     assert f"{registry.host}/acmesolver" in others.wanted
 
 
-def test_a_cache_without_them_is_an_error_offline(helm: Helm, cache: Cache) -> None:
-    with pytest.raises(ArtifactError, match=r"not in the cache: .*acmesolver:v1") as caught:
-        addon_images(cluster(source="cache", images="depot"), helm, cache, ignore)
-    assert "bundle create" in (caught.value.hint or "")
+def test_an_earlier_bundle_without_them_still_works(helm: Helm, cache: Cache) -> None:
+    notes = []
+    assert addon_images(cluster(source="cache", images="depot"), helm, cache, notes.append) == {}
+    [note] = notes
+    assert note.level == "warning"
+    assert "acmesolver:v1" in note.text
+    assert "bundle create" in note.text
 
 
 def test_nodes_pull_them_by_default(helm: Helm, cache: Cache, registry: ImageRegistry) -> None:
