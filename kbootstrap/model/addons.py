@@ -288,6 +288,11 @@ def enforce_policies(addons: Addons) -> bool:
     return any(one.addon.enforces_policies for one in chosen(addons))
 
 
+def serve_gateways(addons: Addons) -> bool:
+    """Whether an ingress controller among the add-ons serves the Gateway API."""
+    return any(getattr(one.settings, "gateway_api", False) for one in chosen(addons))
+
+
 def node_ports(addons: Addons) -> Iterator[tuple[Location, str, int]]:
     """The NodePorts that they have, each with its place in the inventory, and with whose it is."""
     return (

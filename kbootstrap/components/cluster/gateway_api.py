@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from kbootstrap.components.site import Site
 from kbootstrap.errors import Problem
-from kbootstrap.model.addons import chosen
+from kbootstrap.model.addons import serve_gateways
 from kbootstrap.model.versions import Version
 
 _CRD = "gateways.gateway.networking.k8s.io"
@@ -16,7 +16,7 @@ _REQUIRED = {(3, 7): (1, 5), (3, 8): (1, 7)}
 
 def outdated_crds(site: Site) -> Iterator[Problem]:
     """With older CRDs Traefik starts and serves Ingresses, but waits for ever for the kinds that they lack."""
-    if not any(getattr(one.settings, "gateway_api", False) for one in chosen(site.cluster.settings.addons)):
+    if not serve_gateways(site.cluster.settings.addons):
         return
     traefik = Version.parse(site.release.versions["traefik"])
     needed = max((api for since, api in _REQUIRED.items() if since <= (traefik.major, traefik.minor)), default=(0, 0))

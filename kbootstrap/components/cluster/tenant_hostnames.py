@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from kbootstrap.components.cluster.inventory_objects import KEPT
 from kbootstrap.components.cluster.tenant_admission import binding, forbid, policy, rule
-from kbootstrap.model.addons import chosen
+from kbootstrap.model.addons import chosen, serve_gateways
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.manifests import Object
 from kbootstrap.model.tenants import LABEL
@@ -43,7 +43,7 @@ def hostname_policies(cluster: Cluster, manifests: Collection[Object]) -> Iterat
     yield from (given, binding(given))
     owners = _namespaces(cluster, manifests)
     yield from _first_use(cluster, "networking.k8s.io/v1", "Ingress", owners)
-    if any(getattr(one.settings, "gateway_api", False) for one in chosen(cluster.settings.addons)):
+    if serve_gateways(cluster.settings.addons):
         yield from _first_use(cluster, f"{_GATEWAY}/v1", "HTTPRoute", owners)
 
 
