@@ -8,21 +8,21 @@ releases:
   "1.35":
     newest: 1.35.8
     companions: &companions
-      etcd: 3.6.16
+      etcd: 3.6.18
       containerd: 2.3.7
       runc: 1.5.4
       cni-plugins: 1.9.1
       crictl: 1.36.0
-      coredns: 1.14.7
+      coredns: 1.15.0
       pause: 3.10.2
       flannel: 0.28.10
       kube-router: 2.11.2
       agnhost: 2.63.0
-      metrics-server: 0.8.1
+      metrics-server: 0.9.1
       traefik: 3.8.0
       local-path-provisioner: 0.0.37
       busybox: 1.37.0
-      helm: 4.3.2
+      helm: 4.3.3
       crane: 0.22.1
       victoria-metrics: 1.154.0
       vmagent: 1.154.0

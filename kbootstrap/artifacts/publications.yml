@@ -12,9 +12,9 @@ projects:
     1.36.4: *kubespray
     1.37.1: {evidence: in-use, where: "install scripts download kubectl of this release from dl.k8s.io"}
   etcd:
-    3.6.16: &with-digest {evidence: in-use, where: "install scripts download it and pin its SHA-256"}
+    3.6.18: {evidence: indirect, where: "the Git tag and its changelog; the archive itself was not seen"}
   containerd:
-    2.3.7: *with-digest
+    2.3.7: {evidence: in-use, where: "install scripts download it and pin its SHA-256"}
   runc:
     1.5.4: {evidence: indirect, where: "the Git tag and its changelog; the binary itself was not seen"}
   cni-plugins:
@@ -30,9 +30,9 @@ projects:
   kube-router:
     2.11.2: {evidence: in-use, where: "one project's notes report downloading the archive and checksums.txt"}
   helm:
-    4.3.2: &downloaded {evidence: in-use, where: install scripts download it}
+    4.3.3: {evidence: indirect, where: "the Git tag; the archive itself was not seen"}
   crane:
-    0.22.1: *downloaded
+    0.22.1: {evidence: in-use, where: install scripts download it}
   vmagent:
     1.154.0: &vmutils
       evidence: indirect
@@ -42,7 +42,7 @@ projects:
   pause:
     3.10.2: &by-digest {evidence: in-use, where: public repositories pin this tag with its digest}
   coredns:
-    1.14.7: *by-digest
+    1.15.0: {evidence: in-use, where: "public repositories record that they pulled this tag"}
   agnhost:
     2.63.0: *by-digest
   alertmanager:
@@ -50,7 +50,7 @@ projects:
   kube-state-metrics:
     2.20.0: *by-digest
   metrics-server:
-    0.8.1: &by-tag {evidence: in-use, where: public repositories use this tag}
+    0.9.1: &by-tag {evidence: in-use, where: public repositories use this tag}
   local-path-provisioner:
     0.0.37: *by-tag
   busybox:

@@ -8,7 +8,7 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
 
 SUBNET = IPv4Network("198.18.61.0/24")
-PATH = ("3.7.1", "3.6.16", "3.5.33")
+PATH = ("3.7.1", "3.6.18", "3.5.33")
 
 
 def running(bed: Bed) -> set[str]:
