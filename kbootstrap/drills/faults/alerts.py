@@ -23,13 +23,13 @@ POLL_SECONDS = 1.0
 _PODS = f"/api/v1/namespaces/{ADDON}/pods?labelSelector=app.kubernetes.io%2Fname%3D{ADDON}"
 
 
-def expecting(alert: str, drill: Drill) -> Drill:
+def expecting(alert: str, drill: Drill, *, cuts_power: bool = False) -> Drill:
     """The drill with the alert in its budget, in clusters that can raise it."""
     what = f"the alert {alert}"
 
     def is_expected(cluster: Cluster) -> bool:
         """A host that is crashed by SysRq boots at once, perhaps before it is missed."""
-        is_brief = drill.name.endswith("power-off") and cluster.settings.power.turn_off is None
+        is_brief = cuts_power and cluster.settings.power.turn_off is None
         return settings_of(cluster.settings.addons, ADDON) is not None and not is_brief
 
     def budget(cluster: Cluster) -> tuple[Rule, ...]:
