@@ -76,7 +76,8 @@ class ReleaseSource:
         subject = job.subject if download.member else str(job.ref(name))
         expected = load_digests().get(address) or self._published_digest(job, address, work / f"{name}.digest")
         url, target = self.url(address), work / f"{name}.download"
-        digest = fetch(url, target, self.web, self._patience(), lambda done, size: emit(Progress(subject, done, size)))
+        timeouts = Patience.of(self.settings)
+        digest = fetch(url, target, self.web, timeouts, lambda done, size: emit(Progress(subject, done, size)))
         if digest != expected:
             _require_no_web_page(url, target)
             raise ArtifactError(
@@ -91,7 +92,7 @@ class ReleaseSource:
         for place in downloads(job)[address]:
             url = self.url(place)
             try:
-                text = fetch_text(url, target, self.web, self._patience())
+                text = fetch_text(url, target, self.web, Patience.of(self.settings))
                 if digest := find_digest(text, address.rpartition("/")[2]):
                     return digest
                 _require_no_web_page(url, target)
@@ -125,10 +126,6 @@ class ReleaseSource:
     def web(self) -> Web:
         """The HTTP client, with the proxy and the mirror's credentials."""
         return Web(self.settings.proxy, self.settings.no_proxy, self._mirror[1])
-
-    def _patience(self) -> Patience:
-        settings = self.settings
-        return Patience(settings.stall_timeout, settings.download_deadline, settings.retry_pause)
 
 
 def downloads(job: Job) -> dict[str, tuple[str, ...]]:

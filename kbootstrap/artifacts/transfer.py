@@ -7,10 +7,12 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from http.client import HTTPResponse
 from pathlib import Path
+from typing import Self
 
 from tenacity import RetryCallState, Retrying, retry_if_exception, wait_exponential
 
 from kbootstrap.artifacts.failures import Failure, Unavailable
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.web import Web
 
 _CHUNK = 1 << 20
@@ -29,6 +31,11 @@ class Patience:
     stall: float
     deadline: float
     pause: float = 1.0
+
+    @classmethod
+    def of(cls, settings: SourceSettings) -> Self:
+        """The timeouts that an inventory sets for downloads."""
+        return cls(settings.stall_timeout, settings.download_deadline, settings.retry_pause)
 
 
 @dataclass(slots=True)

@@ -29,7 +29,7 @@ def fetch_manifest(name: str, source: ManifestSource, cluster: Cluster, cache: C
     settings, server = source_settings(cluster), urlsplit(url)
     login = login_for(server.hostname or "")
     web = Web(settings.proxy, settings.no_proxy, {server.netloc: login} if login else {})
-    timeouts = Patience(settings.stall_timeout, settings.download_deadline, settings.retry_pause)
+    timeouts = Patience.of(settings)
     with plain_errors(url, cache.root), cache.workplace(f"manifest-{name}", timeouts.deadline, lambda: None) as work:
         try:
             actual = fetch(url, work / name, web, timeouts, _limit_size)
