@@ -25,6 +25,8 @@ from kbootstrap.resources import folder
 FOLDER = "addons"
 FILE = "addon.yml"
 PART_OF = "app.kubernetes.io/part-of"
+INGRESS_PORTS = {"http": 8000, "https": 8443}
+"""The container ports of ingress controllers that are add-ons."""
 
 MAX_INSTANCE_NAME = 40
 """With the add-on's name before it, it is the name of a namespace, which may have 63 characters."""

@@ -6,7 +6,7 @@ import yaml
 
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.components.site import Site
-from kbootstrap.model.addons import FOLDER, Chosen, chosen, replicas
+from kbootstrap.model.addons import FOLDER, INGRESS_PORTS, Chosen, chosen, replicas
 from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.render.renderer import render_in, template_names
@@ -14,6 +14,11 @@ from kbootstrap.resources import folder
 
 VALUES = "values.yaml.j2"
 """The template that is no manifest."""
+
+_WORKERS = {"matchExpressions": [{"key": "node-role.kubernetes.io/control-plane", "operator": "DoesNotExist"}]}
+_PREFER_WORKERS = {
+    "nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": _WORKERS}]}
+}
 
 
 def manifests(site: Site, one: Chosen) -> Mapping[str, str]:
@@ -49,5 +54,7 @@ def _rendered(template: str, cluster: Cluster, one: Chosen, release: ReleaseSet,
         ingress_namespaces=sorted(
             {each.addon.namespace for each in chosen(cluster.settings.addons) if each.addon.ingress}
         ),
+        ingress_ports=INGRESS_PORTS,
+        prefer_workers=_PREFER_WORKERS,
         **more,
     )

@@ -6,7 +6,7 @@ from typing import Any
 from kbootstrap.components.cluster.inventory_objects import KEPT
 from kbootstrap.components.cluster.tenant_admission import admission_policies
 from kbootstrap.components.cluster.tenant_hostnames import hostname_policies
-from kbootstrap.model.addons import PART_OF, chosen, ingress_controllers
+from kbootstrap.model.addons import INGRESS_PORTS, PART_OF, chosen, ingress_controllers
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.manifests import Object
 from kbootstrap.model.tenants import LABEL as TENANT
@@ -17,8 +17,6 @@ NAME = "kbootstrap"
 
 _RBAC = "rbac.authorization.k8s.io"
 _NAMESPACE_NAME = "kubernetes.io/metadata.name"
-_INGRESS_PORTS = (8000, 8443)
-"""Traefik's entry points for HTTP and HTTPS."""
 _MAX_SUBNETS = 8192
 """That a NetworkPolicy lists; with more it would come close to etcd's limit for an object."""
 _GREEDY = {
@@ -99,7 +97,7 @@ def _isolation(cluster: Cluster, tenant: str) -> Mapping[str, Any]:
     ]
     rules: list[Mapping[str, Any]] = [{"to": peers}]
     if controllers := list(ingress_controllers(addons)):
-        ports = [{"port": port, "protocol": "TCP"} for port in _INGRESS_PORTS]
+        ports = [{"port": port, "protocol": "TCP"} for port in INGRESS_PORTS.values()]
         rules.append({"to": [_pods(of_addons, "In", controllers)], "ports": ports})
     return {"podSelector": {}, "policyTypes": ["Egress"], "egress": rules}
 
