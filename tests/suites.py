@@ -52,6 +52,7 @@ class Suite:
         return [TESTS / self.directory / f"test_{name}.py" for name in self.modules.split()]
 
 
+_ALERT_SETUP = "(a_drill or own_rules or test_settings)"
 _LVS_CHANGES = "(an_upgrade_goes or lvs_is_taken_out)"
 
 SUITES = {
@@ -142,7 +143,16 @@ SUITES = {
         "Metrics, alerts and logs", 15, "gathering pages", artifacts=(*ADDON_IMAGES, *MONITORING_IMAGES)
     ),
     "alert-rules": Suite("Each alerting rule, without a cluster", 3, "alert_rules", artifacts=("vmalert-tool",)),
-    "alerts": Suite("Outages reach a webhook while they last", 25, "outage_alerts", artifacts=PLATFORM),
+    "alerts": Suite(
+        "Outages reach a webhook while they last", 25, "outage_alerts", f"not {_ALERT_SETUP}", artifacts=PLATFORM
+    ),
+    "alerts-setup": Suite(
+        "Drills measure their alerts; invalid rules and routes, a full disk, a proxy",
+        28,
+        "outage_alerts",
+        _ALERT_SETUP,
+        artifacts=PLATFORM,
+    ),
     "isolation": Suite("A tenant's member tries the other tenant and the add-ons", 12, "isolation", artifacts=PLATFORM),
     "registry": Suite("The cluster's own image registry", 12, "registry", artifacts=("crane",)),
     "offline": Suite(

@@ -51,6 +51,7 @@ TENANTS = {
     "bank": {"namespaces": ["bank"], "access": {"edit": ["bank"]}},
 }
 BACKUP_TARGET = "/mnt/backup"
+BACKUP_KEY = pyrage.x25519.Identity.generate()
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +68,7 @@ def hosts() -> tuple[LabSpec, dict[str, Any]]:
     secrets = {"pager": {"env": "PAGER_URL"}, "chat": {"file": "chat.url"}, "watchdog": {"file": "watchdog.url"}}
     addons = {name: {} for name in ("local-path", "logs", "traefik", "network-policies", "tenant-views")}
     target = {"type": "local", "path": BACKUP_TARGET}
-    recipient = str(pyrage.x25519.Identity.generate().to_public())
+    recipient = str(BACKUP_KEY.to_public())
     return standard(name=f"{PREFIX}teams", subnet=SUBNET), {
         **AS_USERS,
         "addons": {**addons, "monitoring": {"alertmanager": "alertmanager.yml", "secrets": secrets}},
@@ -83,6 +84,8 @@ def url(receiver: str) -> str:
 def install(bed: Bed) -> None:
     """On hosts that have booted."""
     (bed.folder / "alertmanager.yml").write_text(ALERTMANAGER)
+    (bed.folder / "key.txt").touch(0o600)
+    (bed.folder / "key.txt").write_text(f"{BACKUP_KEY}\n")
     for receiver in ("chat", "watchdog"):
         (bed.folder / f"{receiver}.url").touch(0o600)
         (bed.folder / f"{receiver}.url").write_text(f"\ufeff{url(receiver)}\r\n")

@@ -123,6 +123,25 @@ def test_not_even_an_administrator_deletes_metrics(bed: Bed) -> None:
     assert platform.query(bed, "up")
 
 
+def test_a_pod_cannot_redirect_its_scrape(bed: Bed) -> None:
+    """The metrics of all namespaces would be stored as its own."""
+    target = "/redirect?location=http://kube-state-metrics.monitoring:8080/metrics"
+    annotations = {"prometheus.io/scrape": "true", "prometheus.io/port": "8080", "prometheus.io/path": target}
+    flags = " ".join(f"--annotations='{key}={value}'" for key, value in annotations.items())
+    assert "created" in as_member(bed, "shop", f"run redirect {flags} --image={AGNHOST} -- netexec")
+
+    def errors() -> list[str]:
+        targets = bed.kubectl("get --raw /api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/targets")
+        active = json.loads(targets)["data"]["activeTargets"]
+        return [one["lastError"] for one in active if one["labels"].get("pod") == "redirect"]
+
+    try:
+        wait_until(lambda: any("302" in error for error in errors()), seconds=120, what="the redirect is an error")
+    finally:
+        as_member(bed, "shop", "delete pod redirect --wait=false")
+    assert platform.query(bed, 'kube_pod_info{job="pods"}') == []
+
+
 def test_a_pod_cannot_forge_log_entries_of_others(bed: Bed) -> None:
     """The first is dropped, as it has two namespaces. The second is a field, and no stream of the audit log."""
     forged = [

@@ -1,6 +1,7 @@
 """Outages are reported while they last, through the user's own routes and receivers."""
 
 import json
+import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -98,6 +99,14 @@ def test_etcd_loses_its_quorum(bed: Bed) -> None:
     assert resolved["generatorURL"].startswith("http://127.0.0.1:8428/vmui/#/?g0.expr=max")
 
 
+def test_no_apiserver_runs(bed: Bed) -> None:
+    wait_until_quiet(bed)
+    since = time.time()
+    with stopped(bed, "kube-apiserver", bed.control_planes):
+        wait_for(bed, since, LIMIT_SECONDS, alertname="ApiDown")
+    assert outages(bed, since) == {("ApiDown", "")}
+
+
 def test_nobody_holds_the_vip(bed: Bed) -> None:
     wait_until_quiet(bed)
     since = time.time()
@@ -131,10 +140,20 @@ def test_a_backup_target_fails(bed: Bed) -> None:
         bed.run("up").expect()
 
 
-def test_a_drill_measures_its_alert(bed: Bed) -> None:
+@pytest.mark.parametrize(
+    ("drill", "alert"),
+    [
+        (["control-plane-partition"], "HostSilent"),
+        (["worker-power-off"], "HostSilent"),
+        (["quorum-loss-restore", "--identity=key.txt"], "EtcdUnavailable"),
+    ],
+    ids=["partition", "power", "quorum"],
+)
+def test_a_drill_measures_its_alert(bed: Bed, drill: list[str], alert: str) -> None:
     wait_until_quiet(bed)
-    _, [result] = drilled(bed, "control-plane-partition")
-    [seconds] = [one["seconds"] for one in result["measured"] if one["limit"]["what"] == "the alert HostSilent"]
+    _, [result] = drilled(bed, *drill)
+    [seconds] = [one["seconds"] for one in result["measured"] if one["limit"]["what"] == f"the alert {alert}"]
+    bed.note(f"{drill[0]}: {seconds:.0f} s until {alert}")
     assert 15 < seconds <= LIMIT_SECONDS
 
 
@@ -167,3 +186,37 @@ def test_volumes_and_ingresses_have_metrics(bed: Bed) -> None:
         'traefik_router_requests_total{ingress=~"shop-web-.*"}',
     ):
         wait_until(lambda: bool(platform.query(bed, expression)), seconds=120, what=expression)  # noqa: B023
+
+
+@contextmanager
+def configured(bed: Bed, settings: dict) -> Iterator[None]:
+    """Add settings to the inventory, and restore it and the cluster afterwards."""
+    bed.write(settings)
+    try:
+        yield
+    finally:
+        bed.write({})
+        bed.run("up").expect(0, "is ready")
+
+
+def test_settings_that_alertmanager_refuses_leave_the_other_pod_working(bed: Bed) -> None:
+    (bed.folder / "typo.yml").write_text(platform.ALERTMANAGER.replace("group_wait", "group_wiat"))
+    with configured(bed, {"addons": {"monitoring": {"alertmanager": "typo.yml"}}, "timeouts": {"scale": 1}}):
+        bed.run("up").expect(1, "field group_wiat not found")
+        test_the_watchdog_is_fed(bed)
+
+
+def test_settings_for_free_space_and_a_proxy(bed: Bed) -> None:
+    """No disk has that much space. The pager's name does not resolve, and the pager itself is the proxy."""
+    routes = platform.ALERTMANAGER.replace("url_file: /secrets/pager", "url: 'http://pager.example.com/pager'")
+    (bed.folder / "proxied.yml").write_text(f"global: {{http_config: {{proxy_from_environment: true}}}}\n{routes}")
+    full = {"min_free_gb": 100_000}
+    settings = {
+        "proxy": {"http": f"http://{bed.spec.hosts['w1'].address}:9999"},
+        "addons": {"monitoring": {**full, "alertmanager": "proxied.yml"}, "logs": full},
+    }
+    with configured(bed, settings):
+        bed.run("up").expect()
+        wait_for(bed, time.time(), 480, alertname="MetricsNotStored")
+        metrics = bed.kubectl("get --raw /api/v1/namespaces/logs/services/logs:9428/proxy/metrics")
+        assert re.search(r"^vl_storage_is_read_only\S* 1$", metrics, re.MULTILINE)
