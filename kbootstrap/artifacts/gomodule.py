@@ -8,14 +8,17 @@ import os
 import re
 import shutil
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.toolchain import find_go
+from kbootstrap.errors import ArtifactError
 
 _LOOK_UP_GO = "1.21.0"
 """Enough to read modules: the first that understands toolchain lines in go.mod."""
+_NEWER_GO = re.compile(r"requires go \S+ ([\d.]+)")
+"""Go refuses even to download a module that requires a later version of Go."""
 _UNPUBLISHED = "v0.0.0"
 """What Kubernetes requires of its staging modules; they are published as v0.MINOR.PATCH."""
 
@@ -82,7 +85,14 @@ def fetch_module(module: str, version: str, work: Path, deadline: float, environ
         subject=f"{module} v{version}",
         hint="the module could not be had: see `go env GOPROXY GOSUMDB`, and try another version or source",
     )
-    place = json.loads(go.run("mod", "download", "-json", f"{module}@v{version}"))
+    download = ("mod", "download", "-json", f"{module}@v{version}")
+    try:
+        place = json.loads(go.run(*download))
+    except ArtifactError as error:
+        if not (required := _NEWER_GO.search(error.output or "")):
+            raise
+        go = replace(go, go=find_go(required[1]).path)
+        place = json.loads(go.run(*download))
     said = json.loads(go.run("mod", "edit", "-json", place["GoMod"]))
     return GoModule(
         path=module,

@@ -47,6 +47,8 @@ def run_tool(
             late.cancel()
             process.kill()
     if process.returncode != 0:
+        # With -json, Go reports its errors on standard output.
+        tail = "".join(f"{output}{tail}".splitlines(keepends=True)[-_KEPT_LINES:])
         raise _failure(f"{subject}: {doing}", command, tail, hint, deadline if timed_out else None)
     return output
 

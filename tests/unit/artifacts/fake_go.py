@@ -17,6 +17,10 @@ settings = json.loads((home / "settings").read_text())
 if argv[0] == "version":
     print("go version go" + settings["version"] + " linux/amd64")
 elif argv[:2] == ["mod", "download"]:
+    needs = json.loads((home / "go.mod.json").read_text())["Go"]
+    if needs > settings["version"]:
+        print('{{"Error": "m@v1 requires go \\\\u003e= ' + needs + ' (running go 1; GOTOOLCHAIN=local)"}}')
+        sys.exit(1)
     print(json.dumps({{"GoMod": str(home / "go.mod.json"), "Dir": str(home / "module")}}))
 elif argv[:2] == ["mod", "edit"]:
     print((home / "go.mod.json").read_text())

@@ -321,6 +321,17 @@ def test_a_go_that_is_new_enough_is_found_behind_an_old_one(
     assert find_go("1.19").path == old.home / "bin" / "go"
 
 
+def test_a_module_is_downloaded_with_the_go_that_it_requires(
+    go: FakeGo, cache: Cache, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    newer = FakeGo(tmp_path / "newer")
+    newer.settle(version="1.27.3", needs="1.27.0")
+    go.settle(needs="1.27.0")
+    monkeypatch.setenv("PATH", f"{go.home / 'bin'}:{newer.home / 'bin'}:/usr/bin:/bin")
+    obtain([KUBELET], BUILD, cache)
+    assert (len(go.calls("build")), len(newer.calls("build"))) == (0, 1)
+
+
 def test_without_a_go_that_is_new_enough_the_way_to_one_is_told(
     go: FakeGo, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
