@@ -152,6 +152,7 @@ def test_a_backup_target_fails(bed: Bed) -> None:
 def test_a_drill_measures_its_alert(bed: Bed, drill: list[str], alert: str) -> None:
     wait_until_quiet(bed)
     _, [result] = drilled(bed, *drill)
+    assert result["measured"], result["problems"]
     [seconds] = [one["seconds"] for one in result["measured"] if one["limit"]["what"] == f"the alert {alert}"]
     bed.note(f"{drill[0]}: {seconds:.0f} s until {alert}")
     assert 15 < seconds <= LIMIT_SECONDS
@@ -176,6 +177,17 @@ def test_own_rules_cannot_harm_the_built_in_ones(bed: Bed) -> None:
         bed.run("status").expect(7, "monitoring")
     finally:
         configure()
+
+
+def test_a_stalled_journal_upload_is_restarted(bed: Bed) -> None:
+    def processes() -> dict[str, str]:
+        return bed.on_all("systemctl show --property=MainPID --value journal-upload", ["w1", "w2"])
+
+    wait_until(lambda: "0" not in processes().values(), seconds=60, what="the uploads run")
+    before = processes()
+    bed.ssh("w1", f"kill -STOP {before['w1']}")
+    wait_until(lambda: processes()["w1"] not in ("0", before["w1"]), seconds=100, what="it is restarted")
+    assert processes()["w2"] == before["w2"]
 
 
 def test_volumes_and_ingresses_have_metrics(bed: Bed) -> None:

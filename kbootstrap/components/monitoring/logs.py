@@ -22,6 +22,9 @@ SCRIPT = LIBEXEC / "journal-upload"
 SENT = STATE_FOLDER / "journal-upload"
 """The folder of the file that says how far the journal has been sent."""
 
+_WATCHDOG = {"WatchdogSec": "60", "WatchdogSignal": "SIGKILL"}
+"""After an API outage, an upload can stall forever in a busy loop of libcurl. Upstream's unit has a watchdog, too."""
+
 
 @dataclass(frozen=True, slots=True)
 class _Upload:
@@ -44,7 +47,7 @@ def journal(site: Site) -> list[Step]:
         command=(str(SCRIPT),),
         limit_nofile=site.cluster.settings.systemd.limit_nofile,
         restart_seconds=10,
-        options={**CONFINED, "ReadWritePaths": str(SENT)},
+        options={**CONFINED, "ReadWritePaths": str(SENT), **_WATCHDOG},
     )
     return [
         Directory(SENT),
