@@ -52,7 +52,6 @@ class Suite:
         return [TESTS / self.directory / f"test_{name}.py" for name in self.modules.split()]
 
 
-_ALERT_SETUP = "(a_drill or own_rules or test_settings)"
 _LVS_CHANGES = "(an_upgrade_goes or lvs_is_taken_out)"
 
 SUITES = {
@@ -144,14 +143,17 @@ SUITES = {
     ),
     "alert-rules": Suite("Each alerting rule, without a cluster", 3, "alert_rules", artifacts=("vmalert-tool",)),
     "alerts": Suite(
-        "Outages reach a webhook while they last", 25, "outage_alerts", f"not {_ALERT_SETUP}", artifacts=PLATFORM
+        "Outages reach a webhook while they last",
+        25,
+        "outage_alerts",
+        select="not test_a_drill and not test_settings",
+        artifacts=PLATFORM,
+    ),
+    "alerts-drills": Suite(
+        "Drills measure their alerts", 24, "outage_alerts", select="test_a_drill", artifacts=PLATFORM
     ),
     "alerts-setup": Suite(
-        "Drills measure their alerts; invalid rules and routes, a full disk, a proxy",
-        28,
-        "outage_alerts",
-        _ALERT_SETUP,
-        artifacts=PLATFORM,
+        "Invalid routes, a full disk, a proxy", 26, "outage_alerts", select="test_settings", artifacts=PLATFORM
     ),
     "isolation": Suite("A tenant's member tries the other tenant and the add-ons", 12, "isolation", artifacts=PLATFORM),
     "registry": Suite("The cluster's own image registry", 12, "registry", artifacts=("crane",)),
