@@ -28,6 +28,12 @@ done
 echo "$(date +%s.%N) $path $(head -c "$length")" >>{PAGES}
 printf 'HTTP/1.1 200 OK\\r\\nContent-Length: 2\\r\\nConnection: close\\r\\n\\r\\nok'
 """
+PAGER_UNIT = """\
+[Service]
+ExecStart=socat TCP-LISTEN:9999,fork,reuseaddr EXEC:/var/tmp/pager
+[Install]
+WantedBy=multi-user.target
+"""
 ALERTMANAGER = """\
 route:
   receiver: chat
@@ -92,7 +98,8 @@ def install(bed: Bed) -> None:
     bed.on_all(f"mkdir -p {BACKUP_TARGET}", bed.control_planes)
     bed.run("up", timeout=1200).expect(0, "is ready")
     bed.ssh("w1", "cat >/var/tmp/pager && chmod +x /var/tmp/pager", said=PAGER)
-    bed.ssh("w1", f"touch {PAGES}; systemd-run --quiet socat TCP-LISTEN:9999,fork,reuseaddr EXEC:/var/tmp/pager")
+    bed.ssh("w1", "cat >/etc/systemd/system/pager.service", said=PAGER_UNIT)
+    bed.ssh("w1", f"touch {PAGES}; systemctl enable --now --quiet pager")
     bed.run("verify").expect(0, "tests passed")  # it also brings the applications' image
     for tenant in TENANTS:
         config = bed.run("kubeconfig", f"--tenant={tenant}", "--output=-").expect().out
