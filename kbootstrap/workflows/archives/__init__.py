@@ -1,1 +1,1 @@
-"""Backups as files: found, decrypted, checked, and the keys in them."""
+"""Backup files: locate, decrypt and verify them, and read the keys they contain."""

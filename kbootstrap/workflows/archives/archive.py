@@ -1,7 +1,7 @@
-"""A backup in a folder of this machine: what can be told of it without the key, and what is in it.
+"""A backup in a local directory: the checks that need no key, and access to its content.
 
-It is taken for what it claims to be only when every digest agrees: of the encrypted file, of each member, and of what
-both manifests say.
+A backup is accepted only if everything matches: the digest of the encrypted file, the digest of each member, and the
+two manifests.
 """
 
 import io
@@ -32,32 +32,31 @@ DATABASE = "etcd.db"
 KEYS = "keys.tar"
 INVENTORY = "inventory.yml"
 MEMBERS = (MANIFEST, DATABASE, KEYS, INVENTORY)
-"""What is in the encrypted tar, in this order."""
+"""Members of the encrypted tar archive, in order."""
 
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """A backup that was decrypted and found whole. Its files are gone when the context that opened it ends."""
+    """A decrypted and verified backup. Its files are deleted when the context that opened it exits."""
 
     manifest: Manifest
     folder: Path
     keys: Mapping[PurePosixPath, bytes] = field(repr=False)
-    """The files that make the cluster's own keys, by where they lie on a control-plane host. A host of etcd alone does
-    not have all of them."""
+    """The cluster's key files, by path on a control-plane host. A dedicated etcd host does not have all of them."""
 
     @property
     def database(self) -> Path:
-        """What `etcdutl snapshot restore` takes."""
+        """The snapshot to pass to `etcdutl snapshot restore`."""
         return self.folder / DATABASE
 
     @property
     def inventory(self) -> Path:
-        """The inventory as it was when the backup was made."""
+        """The inventory at the time of the backup."""
         return self.folder / INVENTORY
 
 
 def check(folder: Path, backup_id: str, cluster: str) -> Listing:
-    """What needs no key: that it is complete, whole, and of this cluster. Raises BackupUnusable."""
+    """Check, without the key, that a backup is complete, intact and from this cluster. Raises BackupUnusable."""
     listing = read_listing(folder, backup_id)
     require_cluster(listing, cluster)
     encrypted = folder / listing.file.name
@@ -65,15 +64,15 @@ def check(folder: Path, backup_id: str, cluster: str) -> Listing:
         raise BackupIncomplete(f"{listing.file.name} is missing beside {backup_id}.json in {folder}")
     size = encrypted.stat().st_size
     if size != listing.file.bytes:
-        kind = "is empty" if size == 0 else "is cut off" if size < listing.file.bytes else "is too long"
-        raise BackupDamaged(f"{encrypted.name} {kind}: {size} bytes, and {listing.file.bytes} were written")
+        kind = "is empty" if size == 0 else "is truncated" if size < listing.file.bytes else "is too long"
+        raise BackupDamaged(f"{encrypted.name} {kind}: {size} bytes, expected {listing.file.bytes}")
     if sha256_of(encrypted) != listing.file.sha256:
-        raise BackupDamaged(f"{encrypted.name} is not what was written: its SHA-256 is another")
+        raise BackupDamaged(f"{encrypted.name} is corrupt: its SHA-256 does not match")
     return listing
 
 
 def read_listing(folder: Path, backup_id: str) -> Listing:
-    """`ID.json`, which is written last. Raises BackupUnusable."""
+    """Read `ID.json`, the last file that a backup writes. Raises BackupUnusable."""
     path = folder / f"{backup_id}.json"
     try:
         listing = parse_listing(path.read_bytes(), path.name)
@@ -84,16 +83,16 @@ def read_listing(folder: Path, backup_id: str) -> Listing:
     except OSError as error:
         raise CommandFailed(f"{path} cannot be read: {error.strerror}") from error
     if listing.id != backup_id or listing.file.name != f"{backup_id}.tar.age":
-        raise BackupDamaged(f"{path.name} speaks of {listing.id} in {listing.file.name}: it was renamed or altered")
+        raise BackupDamaged(f"{path.name} refers to {listing.id} in {listing.file.name}: it was renamed or altered")
     return listing
 
 
 def require_cluster(listing: Manifest, cluster: str) -> None:
-    """Raises WrongCluster."""
+    """Raise WrongCluster if the backup is from another cluster."""
     if listing.cluster != cluster:
         raise WrongCluster(
             f"{listing.id} is a backup of the cluster {listing.cluster!r}, not of {cluster!r}",
-            hint="name the inventory of that cluster with -i",
+            hint="pass that cluster's inventory with -i",
         )
 
 
@@ -105,59 +104,59 @@ def opened(
     cluster: str,
     more_keys: Mapping[PurePosixPath, bytes] = MappingProxyType({}),
 ) -> Iterator[Archive]:
-    """The content of a backup, in a folder that only this user may enter and that is removed at the end.
+    """Unpack a backup into a private temporary directory that is removed on exit.
 
-    `identity` is the age private key; `more_keys` are the cluster's own from elsewhere: those that the backup lacks
-    are taken from there. Raises BackupUnusable when anything is not as it was written.
+    `identity` is the age private key. `more_keys` supplies the cluster keys that the backup lacks. Raises
+    BackupUnusable if any check fails.
     """
     listing = check(folder, backup_id, cluster)
-    with private_folder() as place:
-        tar = place / "backup.tar"
+    with private_folder() as directory:
+        tar = directory / "backup.tar"
         decrypt(folder / listing.file.name, tar, identity)
-        _unpack(tar, place, listing)
+        _unpack(tar, directory, listing)
         tar.unlink()
-        yield Archive(listing.manifest, place, {**more_keys, **_key_files(place / KEYS)})
+        yield Archive(listing.manifest, directory, {**more_keys, **_key_files(directory / KEYS)})
 
 
-def _unpack(tar: Path, place: Path, listing: Listing) -> None:
-    """Takes the members that are known, by content alone: no paths, links or modes of the archive."""
+def _unpack(tar: Path, directory: Path, listing: Listing) -> None:
+    """Extract the content of the known members, ignoring the archive's paths, links and modes."""
     try:
         with tarfile.open(tar, mode="r:") as archive:
             for member in archive:
                 name = member.name.removeprefix("./")
                 content = archive.extractfile(member) if name in MEMBERS and member.isfile() else None
                 if content is not None:
-                    with open(place / name, "wb", opener=_private) as target:
+                    with open(directory / name, "wb", opener=_open_private) as target:
                         shutil.copyfileobj(content, target)
     except (tarfile.TarError, EOFError) as error:
-        raise BackupDamaged(f"{listing.file.name} holds no tar archive: {error}") from None
+        raise BackupDamaged(f"{listing.file.name} does not contain a tar archive: {error}") from None
     except OSError as error:
-        raise CommandFailed(f"{listing.id} could not be unpacked in {place}: {error.strerror}") from error
-    _require_members(place, listing)
+        raise CommandFailed(f"{listing.id} could not be unpacked in {directory}: {error.strerror}") from error
+    _require_members(directory, listing)
 
 
-def _private(path: str, flags: int) -> int:
+def _open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)
 
 
-def _require_members(place: Path, listing: Listing) -> None:
-    missing = [name for name in MEMBERS if not (place / name).exists()]
+def _require_members(directory: Path, listing: Listing) -> None:
+    missing = [name for name in MEMBERS if not (directory / name).exists()]
     if missing:
-        raise BackupIncomplete(f"{listing.file.name} has no {', '.join(missing)} in it")
-    inside = parse_manifest((place / MANIFEST).read_bytes(), f"{MANIFEST} in {listing.file.name}")
+        raise BackupIncomplete(f"{listing.file.name} does not contain {', '.join(missing)}")
+    inside = parse_manifest((directory / MANIFEST).read_bytes(), f"{MANIFEST} in {listing.file.name}")
     if inside != listing.manifest:
         raise BackupDamaged(f"{listing.id}.json and the manifest in {listing.file.name} differ: one was altered")
     for name in MEMBERS[1:]:
-        said = inside.files.get(name)
-        if said is None:
-            raise BackupDamaged(f"the manifest of {listing.id} does not say what {name} is")
-        size = (place / name).stat().st_size
-        if size != said.bytes or sha256_of(place / name) != said.sha256:
-            raise BackupDamaged(f"{name} in {listing.file.name} is not what its manifest says ({size} bytes)")
+        expected = inside.files.get(name)
+        if expected is None:
+            raise BackupDamaged(f"the manifest of {listing.id} has no entry for {name}")
+        size = (directory / name).stat().st_size
+        if size != expected.bytes or sha256_of(directory / name) != expected.sha256:
+            raise BackupDamaged(f"{name} in {listing.file.name} does not match its manifest ({size} bytes)")
 
 
 def _key_files(tar: Path) -> dict[PurePosixPath, bytes]:
-    """The cluster's own keys, as far as the host had them that made the backup. Raises BackupDamaged."""
+    """Read the cluster keys that the backed-up host had. Raises BackupDamaged."""
     found: dict[PurePosixPath, bytes] = {}
     try:
         with tarfile.open(fileobj=io.BytesIO(tar.read_bytes())) as archive:
@@ -167,5 +166,5 @@ def _key_files(tar: Path) -> dict[PurePosixPath, bytes]:
                 if content is not None:
                     found[path] = content.read()
     except (tarfile.TarError, EOFError) as error:
-        raise BackupDamaged(f"{KEYS} is no tar archive: {error}") from None
+        raise BackupDamaged(f"{KEYS} is not a tar archive: {error}") from None
     return found

@@ -1,4 +1,4 @@
-"""The cluster's own keys in a backup."""
+"""The cluster's keys in a backup."""
 
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
@@ -12,27 +12,27 @@ from kbootstrap.workflows.archives.archive import KEYS
 from kbootstrap.workflows.archives.faults import BackupDamaged, BackupIncomplete
 
 BACKUP = "the backup"
-"""What it is called where hosts have names."""
+"""Stands in for a hostname when the keys come from a backup."""
 
 
 def require_complete(found: Collection[PurePosixPath], where: str) -> None:
-    """Raises BackupIncomplete when something is missing that cannot be made anew."""
+    """Raise BackupIncomplete if a file that cannot be regenerated is missing."""
     missing = [str(path) for path in PKI_PATHS if path not in found and path != paths.SERVICE_ACCOUNT_PUBLIC]
     if missing:
         raise BackupIncomplete(
-            f"{where} lacks {', '.join(missing)}: what is encrypted could not be read again",
-            hint="a host of etcd alone does not have these: --keys takes what `kbootstrap backup export-keys` wrote",
+            f"{where} lacks {', '.join(missing)}: encrypted data would be unreadable",
+            hint="a dedicated etcd host lacks these: pass the file from `kbootstrap backup export-keys` to --keys",
         )
 
 
 def backup_pki(keys: Mapping[PurePosixPath, bytes], cluster: str) -> Pki:
-    """The Pki that a backup holds. Raises BackupIncomplete, or BackupDamaged when its files do not fit together."""
+    """Load the Pki from a backup. Raises BackupIncomplete, or BackupDamaged if its files are inconsistent."""
     require_complete(keys, KEYS)
     try:
         pki = recover_pki(Survey({BACKUP: keys}), cluster, datetime.now(UTC), 1)
     except PkiUnusable as error:
         problems = "\n".join(f"{problem.file}: {problem.message}" for problem in error.problems)
-        raise BackupDamaged(f"the keys in {KEYS} do not fit together", output=problems) from error
+        raise BackupDamaged(f"the keys in {KEYS} are inconsistent", output=problems) from error
     if pki is None:
         raise BackupDamaged(f"there are no keys in {KEYS}")
     return pki

@@ -1,7 +1,7 @@
-"""`backup export-keys`: what must be kept off the cluster, encrypted for those who may read backups.
+"""`backup export-keys`: export the secrets to store outside the cluster, encrypted for the backup recipients.
 
-Backups hold the cluster's own keys, where the etcd hosts have them. Hosts of etcd alone do not; and the way to the
-targets is on the control machine only. One file has it all, and a copy of it can lie beside the age private key's.
+Backups contain the cluster's keys only if the etcd hosts have them, and dedicated etcd hosts do not. The credentials
+for the targets are only on the control machine. The export has both in one file, to store with the age private key.
 """
 
 import io
@@ -35,12 +35,12 @@ KIND = "kbootstrap-keys/v1"
 NOTE = "export.json"
 INVENTORY = "inventory.yml"
 TARGETS = PurePosixPath("targets")
-"""Folder of the targets' secrets: `targets/NAME/OPTION`."""
+"""Directory of the targets' secrets: `targets/NAME/OPTION`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """The file that was written, and the names of what is in it."""
+    """The exported file and the names of its members."""
 
     file: Path
     sha256: str
@@ -48,9 +48,9 @@ class Export:
 
 
 def export_keys(cluster: Cluster, folder: Path, emit: Sink) -> Export:
-    """Reads the keys from the control-plane hosts, and writes one encrypted file that only its owner can read.
+    """Read the keys from the control-plane hosts and write one encrypted file that only its owner can read.
 
-    Raises InvalidInput, PreflightFailed where there is no cluster yet, PkiUnusable where its keys do not agree.
+    Raises InvalidInput, PreflightFailed if there is no cluster yet, PkiUnusable if its keys are inconsistent.
     """
     require_configured(cluster)
     moment = datetime.now(UTC)
@@ -66,9 +66,9 @@ def _members(cluster: Cluster, moment: datetime, emit: Sink) -> dict[str, bytes]
         if not connections:
             require_all(failures)
         for failure in failures.values():
-            emit(Note(f"cannot be asked: {failure.message}", host=failure.host, level="warning"))
+            emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
         looks = first_look(cluster, connections)
-    # It refuses where a host that was not asked may have what the others lack.
+    # Fails if an unreachable host may have keys that the others lack.
     pki = gather_pki(cluster, {name: look.facts for name, look in looks.items()}, moment)
     if pki is None:
         raise PreflightFailed("the control-plane hosts have no keys: there is no cluster yet", hint="kbootstrap up")
@@ -101,7 +101,7 @@ def _tar(members: Mapping[str, bytes]) -> bytes:
 
 
 def _write(path: Path, content: bytes) -> None:
-    """Whole or not at all; nobody but its owner can read it at any time."""
+    """Write a file atomically. At no point can anyone but its owner read it."""
     temporary = path.with_name(f".{path.name}.new")
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -117,9 +117,9 @@ def _write(path: Path, content: bytes) -> None:
 
 
 def exported_keys(file: Path, identity: Path, cluster: str) -> dict[PurePosixPath, bytes]:
-    """The cluster's own keys in an export, by where they lie on a control-plane host. Raises BackupUnusable."""
-    with private_folder() as place:
-        plain = place / "export.tar"
+    """Read the cluster's keys from an export, by path on a control-plane host. Raises BackupUnusable."""
+    with private_folder() as directory:
+        plain = directory / "export.tar"
         try:
             decrypt(file, plain, identity)
             members = dict(_read(plain))
@@ -128,7 +128,7 @@ def exported_keys(file: Path, identity: Path, cluster: str) -> dict[PurePosixPat
                 raise ValueError(f"its kind is {note['kind']!r}")
         except (tarfile.TarError, EOFError, LookupError, TypeError, ValueError) as error:
             raise BackupDamaged(
-                f"{file} is no export of keys: {error}", hint="`backup export-keys` makes one"
+                f"{file} is not a key export: {error}", hint="`backup export-keys` creates one"
             ) from None
     if note["cluster"] != cluster:
         raise WrongCluster(f"{file} has the keys of the cluster {note['cluster']!r}, not of {cluster!r}")

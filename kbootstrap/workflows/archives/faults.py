@@ -1,12 +1,12 @@
-"""What can be wrong with a backup: one type for each kind, so that who reads it knows which copy to trust next."""
+"""Errors for unusable backups: one type per kind of fault, so that the user can tell which copy to try next."""
 
 from kbootstrap.errors import KbootstrapError
 
-_NEXT = "take another one: `kbootstrap backup list` shows them"
+_NEXT = "try another backup: see `kbootstrap backup list`"
 
 
 class BackupUnusable(KbootstrapError):
-    """A backup cannot be used. Nothing has been changed for it."""
+    """A backup cannot be used. Nothing has been changed."""
 
     exit_code = 9
 
@@ -15,28 +15,28 @@ class BackupUnusable(KbootstrapError):
 
 
 class BackupMissing(BackupUnusable):
-    """There is no such backup, or none at all."""
+    """The requested backup does not exist, or there are no backups."""
 
 
 class BackupIncomplete(BackupUnusable):
-    """A part is missing: it was never finished, or not copied whole."""
+    """Part of a backup is missing: it was never finished, or only partly copied."""
 
 
 class BackupDamaged(BackupUnusable):
-    """Its content is not what was written: truncated, altered, empty."""
+    """A backup is corrupt: truncated, altered or empty."""
 
 
 class WrongKey(BackupUnusable):
-    """It was not encrypted for this key, or the key cannot be read."""
+    """A backup was not encrypted for this key, or the key cannot be read."""
 
 
 class WrongCluster(BackupUnusable):
-    """It is of another cluster."""
+    """A backup is from another cluster."""
 
 
 class WrongVersion(BackupUnusable):
-    """It was made by a version that cannot be read here."""
+    """A backup was created by a version whose format this one cannot read."""
 
 
 class Unproven(BackupUnusable):
-    """It was restored in a scratch place, and is not what its manifest says."""
+    """A backup was restored in a scratch environment and does not match its manifest."""

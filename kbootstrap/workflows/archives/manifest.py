@@ -1,4 +1,4 @@
-"""What a backup says of itself: `manifest.json` inside, and the same with the file's digest beside it, in clear."""
+"""Backup metadata: `manifest.json` in the archive, and a plaintext copy next to it that adds the archive's digest."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -14,13 +14,13 @@ Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 Size = Annotated[int, Field(ge=0)]
 
 
-class _Read(BaseModel):
-    """Keys that a later version adds are passed over."""
+class _LenientModel(BaseModel):
+    """Base model that ignores keys added by later versions."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
 
-class Member(_Read):
+class Member(_LenientModel):
     """A file: its SHA-256 and its length in bytes."""
 
     sha256: Digest
@@ -28,15 +28,15 @@ class Member(_Read):
 
 
 class File(Member):
-    """The encrypted file, by name."""
+    """The encrypted file, with its name."""
 
     name: str
 
 
-class HashKv(_Read):
-    """etcd's own hash of its keys at a revision, as its members gave it.
+class HashKv(_LenientModel):
+    """etcd's hash of its keyspace at a revision, as reported by its members.
 
-    It covers what has been written since `compact_revision`, so that only hashes with the same one can be compared.
+    The hash covers the writes since `compact_revision`, so two hashes are comparable only if that is the same.
     """
 
     revision: int
@@ -45,8 +45,8 @@ class HashKv(_Read):
     members: Mapping[str, int] = {}
 
 
-class Manifest(_Read):
-    """What was backed up, where, when, and how to tell that it is all there."""
+class Manifest(_LenientModel):
+    """What was backed up, where and when, and the values needed to verify it."""
 
     kind: Literal["kbootstrap-backup/v1"]
     id: Annotated[str, Field(pattern=r"^[a-z0-9][a-zA-Z0-9.-]*$")]
@@ -64,18 +64,18 @@ class Manifest(_Read):
     files: Mapping[str, Member]
 
     def age(self, now: datetime) -> float:
-        """Seconds since it was made."""
+        """Seconds since the backup was taken."""
         return (now - self.made).total_seconds()
 
 
 class Listing(Manifest):
-    """A manifest as it lies beside the encrypted file."""
+    """The plaintext manifest stored next to the encrypted file."""
 
     file: File
 
     @property
     def manifest(self) -> Manifest:
-        """What has to be in the encrypted file too."""
+        """The manifest that the encrypted file must contain."""
         return Manifest.model_validate(self.model_dump(exclude={"file"}))
 
 
@@ -83,16 +83,16 @@ _Kind = TypeVar("_Kind", bound=Manifest)
 
 
 def parse_manifest(content: bytes, name: str) -> Manifest:
-    """Reads `manifest.json`. Raises BackupDamaged, or WrongVersion."""
-    return _parsed(Manifest, content, name)
+    """Parse `manifest.json`. Raises BackupDamaged or WrongVersion."""
+    return _parse(Manifest, content, name)
 
 
 def parse_listing(content: bytes, name: str) -> Listing:
-    """Reads `ID.json`. Raises BackupDamaged, or WrongVersion."""
-    return _parsed(Listing, content, name)
+    """Parse `ID.json`. Raises BackupDamaged or WrongVersion."""
+    return _parse(Listing, content, name)
 
 
-def _parsed(model: type[_Kind], content: bytes, name: str) -> _Kind:
+def _parse(model: type[_Kind], content: bytes, name: str) -> _Kind:
     if not content.strip():
         raise BackupDamaged(f"{name} is empty")
     try:
@@ -100,6 +100,6 @@ def _parsed(model: type[_Kind], content: bytes, name: str) -> _Kind:
     except ValidationError as error:
         details = error.errors(include_url=False, include_context=False, include_input=False)
     if any((detail["loc"], detail["type"]) == (("kind",), "literal_error") for detail in details):
-        raise WrongVersion(f"{name} is not of the kind {KIND}", hint="read it with the version that made it")
-    said = "; ".join(f"{'.'.join(map(str, detail['loc'])) or 'it'}: {detail['msg']}" for detail in details)
-    raise BackupDamaged(f"{name} is not a backup's manifest", output=said)
+        raise WrongVersion(f"{name} is not of kind {KIND}", hint="read it with the version that created it")
+    output = "; ".join(f"{'.'.join(map(str, detail['loc'])) or 'it'}: {detail['msg']}" for detail in details)
+    raise BackupDamaged(f"{name} is not a backup manifest", output=output)

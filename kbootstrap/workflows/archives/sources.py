@@ -1,4 +1,4 @@
-"""Where backups lie: a folder of this machine, a host's own folder, a target; and getting one from there."""
+"""Find and fetch backups from a local directory, a host's backup directory or a target."""
 
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -22,36 +22,36 @@ from kbootstrap.workflows.hosts.parallel import on_all
 
 LATEST = "latest"
 _CHUNK = 32 * 2**20
-"""Bytes that are fetched from a host at once: half of what a connection takes in."""
+"""Bytes fetched from a host per command: half of a connection's output limit."""
 _CHUNK_SECONDS = 600.0
 
 Keep = Callable[[str, bytes], None]
 
 
 class Source(Protocol):
-    """A place with backups."""
+    """A location that stores backups."""
 
     @property
     def name(self) -> str:
-        """For people."""
+        """The display name."""
         ...
 
     def names(self) -> Sequence[str]:
-        """The names of its files."""
+        """List the file names."""
         ...
 
     def fetch(self, name: str, target: Path) -> None:
-        """Copies a file to this machine. Raises KbootstrapError."""
+        """Copy a file to this machine. Raises KbootstrapError."""
         ...
 
     def keep(self, name: str, content: bytes) -> None:
-        """Writes a small file, whole or not at all."""
+        """Write a small file atomically."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Folder:
-    """A folder of this machine."""
+    """A directory on this machine."""
 
     path: Path
 
@@ -63,10 +63,10 @@ class Folder:
         try:
             return [entry.name for entry in self.path.iterdir() if entry.is_file()]
         except OSError as error:
-            raise BackupMissing(f"the folder {self.path} cannot be read: {error.strerror}") from error
+            raise BackupMissing(f"the directory {self.path} cannot be read: {error.strerror}") from error
 
     def fetch(self, name: str, target: Path) -> None:
-        """A link is enough: it is only read."""
+        """Create a symlink instead of a copy, since the file is only read."""
         if (self.path / name).exists():
             target.symlink_to((self.path / name).absolute())
 
@@ -81,7 +81,7 @@ class Folder:
 
 @dataclass(frozen=True, slots=True)
 class HostFolder:
-    """A folder of a host."""
+    """A directory on a host."""
 
     connection: Connection
     path: PurePosixPath = FOLDER
@@ -105,7 +105,7 @@ class HostFolder:
                 file.write(done.stdout)
 
     def keep(self, name: str, content: bytes) -> None:
-        """The host's own program, where it is, brings it to every place that has the backup."""
+        """Write a small file. The host's backup script, if installed, copies it to every location with the backup."""
         backup_id, _, kind = name.removesuffix(".json").rpartition(".")
         note = f"[ -x {PROGRAM} ] && {PROGRAM} note {quote(backup_id)} {quote(kind)}"
         if not self.connection.run(note, stdin=content, timeout=_CHUNK_SECONDS).ok:
@@ -114,24 +114,24 @@ class HostFolder:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A backup that was found and brought to this machine."""
+    """A backup that was fetched to this machine."""
 
     listing: Listing
     where: str
     folder: Path
-    """Has `ID.json` and `ID.tar.age` as they lie there."""
+    """Contains `ID.json` and `ID.tar.age`, unchanged from the source."""
     keep: Keep
-    """Writes a small file beside it, where it came from."""
+    """Writes a small file next to the backup at its source."""
 
 
 @contextmanager
 def found(
     cluster: Cluster, wanted: str, origin: str | None, emit: Sink, targets: Sequence[Source] = ()
 ) -> Iterator[Found]:
-    """The backup with the id `wanted`, or the latest; fetched to this machine for as long as this is open.
+    """Fetch the backup with the ID `wanted`, or the latest, for the duration of the context.
 
-    `origin` is a folder here, a host's or a target's name; without it the hosts are asked, then the targets. Raises
-    BackupMissing.
+    `origin` is a local directory, a hostname or a target name. By default the hosts are searched, then the targets.
+    Raises BackupMissing.
     """
     with ExitStack() as stack:
         sources = _sources(cluster, origin, targets, emit, stack)
@@ -152,29 +152,29 @@ def _sources(
         return named
     if origin is not None and origin not in hosts:
         return [Folder(Path(origin).expanduser())]
-    asked = [hosts[origin]] if origin else list(hosts.values())
-    connections, failures = stack.enter_context(reached(cluster, asked))
+    queried = [hosts[origin]] if origin else list(hosts.values())
+    connections, failures = stack.enter_context(reached(cluster, queried))
     for failure in failures.values():
-        emit(Note(f"cannot be asked for backups: {failure.message}", host=failure.host, level="warning"))
+        emit(Note(f"cannot be queried for backups: {failure.message}", host=failure.host, level="warning"))
     return [*(HostFolder(connection) for connection in connections.values()), *targets]
 
 
 def choose(cluster: str, wanted: str, sources: Sequence[Source], emit: Sink) -> tuple[Source, str]:
-    """Which backup is meant, and the first source that has it. Raises BackupMissing."""
-    asked = on_all({source.name: source for source in sources}, lambda _name, source: _complete(source, emit))
-    ours = re.compile(rf"{re.escape(cluster)}-(\d{{8}}T\d{{6}}Z)-[a-z0-9-]+")
-    offers = [(source, name) for source in sources for name in asked[source.name]]
+    """Return the first source that has the requested backup, and the backup's ID. Raises BackupMissing."""
+    queried = on_all({source.name: source for source in sources}, lambda _name, source: _list_complete(source, emit))
+    pattern = re.compile(rf"{re.escape(cluster)}-(\d{{8}}T\d{{6}}Z)-[a-z0-9-]+")
+    offers = [(source, name) for source in sources for name in queried[source.name]]
     if wanted == LATEST:
-        times = {name: match[1] for _, name in offers if (match := ours.fullmatch(name))}
+        times = {name: match[1] for _, name in offers if (match := pattern.fullmatch(name))}
         wanted = max(times, key=lambda name: times[name], default=LATEST)
     for source, name in offers:
         if name == wanted:
             return source, name
-    return _unfinished(wanted, sources, offers)
+    return _find_unfinished(wanted, sources, offers)
 
 
-def _complete(source: Source, emit: Sink) -> list[str]:
-    """The ids of what was finished: their `ID.json` is written last."""
+def _list_complete(source: Source, emit: Sink) -> list[str]:
+    """List the IDs of finished backups, recognized by `ID.json`, which is written last."""
     try:
         names = source.names()
     except BackupMissing:
@@ -182,21 +182,23 @@ def _complete(source: Source, emit: Sink) -> list[str]:
     except KbootstrapError as error:
         emit(Note(f"{source.name}: {error.message}", level="warning"))
         return []
-    there = set(names)
-    return [name.removesuffix(".tar.age") for name in names if f"{name.removesuffix('.tar.age')}.json" in there
+    present = set(names)
+    return [name.removesuffix(".tar.age") for name in names if f"{name.removesuffix('.tar.age')}.json" in present
             and name.endswith(".tar.age")]  # fmt: skip
 
 
-def _unfinished(wanted: str, sources: Sequence[Source], offers: Sequence[tuple[Source, str]]) -> tuple[Source, str]:
-    """A backup that somebody names is taken up also where it is incomplete: what is wrong with it is told then."""
+def _find_unfinished(
+    wanted: str, sources: Sequence[Source], offers: Sequence[tuple[Source, str]]
+) -> tuple[Source, str]:
+    """Find an explicitly named backup even if it is incomplete, so that a later check reports what is wrong."""
     if wanted != LATEST:
         for source in sources:
             if any(name in (f"{wanted}.json", f"{wanted}.tar.age") for name in source.names()):
                 return source, wanted
-    places = ", ".join(source.name for source in sources) or "no host could be asked"
-    has = ", ".join(sorted({name for _, name in offers})) or "nothing that is complete"
+    places = ", ".join(source.name for source in sources) or "no host was reachable"
+    available = ", ".join(sorted({name for _, name in offers})) or "no complete backup"
     raise BackupMissing(
         f"there is no backup {'of this cluster' if wanted == LATEST else wanted}",
-        output=f"looked in: {places}\nfound: {has}",
-        hint="--from names a folder, a host or a target; `kbootstrap backup list` shows what there is",
+        output=f"looked in: {places}\nfound: {available}",
+        hint="--from takes a directory, a host or a target; `kbootstrap backup list` shows the available backups",
     )

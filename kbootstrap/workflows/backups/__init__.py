@@ -1,1 +1,1 @@
-"""`backup`: asking the program of etcd hosts for backups, and showing what there is of them."""
+"""`backup`: run the backup script on etcd hosts and list the existing backups."""

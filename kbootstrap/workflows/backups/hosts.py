@@ -1,4 +1,4 @@
-"""The hosts that make backups, and what they know of them."""
+"""The hosts that take backups, and the fact that lists their backups."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ BACKUPS = HostBackups(backup.FOLDER, backup.SEEN, backup.LAST, backup.TIMER)
 
 
 def require_configured(cluster: Cluster) -> None:
-    """Raises InvalidInput when the inventory does not ask for backups."""
+    """Raise InvalidInput if the inventory does not enable backups."""
     if not cluster.settings.backup.on:
         raise InvalidInput(
             "the inventory has no recipients for backups",
@@ -25,11 +25,11 @@ def require_configured(cluster: Cluster) -> None:
 
 @contextmanager
 def etcd_hosts(cluster: Cluster, emit: Sink) -> Iterator[dict[str, Connection]]:
-    """Connections to those etcd hosts that can be reached: one is enough. Raises Unreachable when none can be."""
+    """Connect to the reachable etcd hosts; one is enough. Raises Unreachable if there is none."""
     require_configured(cluster)
     with reached(cluster, cluster.etcd_members) as (connections, failures):
         if not connections:
             raise next(iter(failures.values()))
         for failure in failures.values():
-            emit(Note(f"cannot be asked: {failure.message}", host=failure.host, level="warning"))
+            emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
         yield connections

@@ -1,4 +1,4 @@
-"""`backup run`, `verify` and `prune`: the program on the right hosts, and what it said."""
+"""`backup run`, `verify` and `prune`: run the backup script on the right hosts and parse its output."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,7 +25,7 @@ LATEST = "latest"
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """A copy that was read again; `place` is a host or a target."""
+    """The result of verifying one copy; `place` is a host or a target."""
 
     place: str
     id: str
@@ -34,30 +34,30 @@ class Verdict:
 
 
 def run(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str, str]:
-    """A backup on each of these etcd hosts, one after another (by default: where etcd's leader is); the IDs by host.
+    """Take a backup on each of these etcd hosts in turn (default: the etcd leader). Return the IDs by host.
 
-    Raises CommandFailed, Locked or HostsFailed; what one host cannot do keeps no other from it.
+    Raises CommandFailed, Locked or HostsFailed. A failure on one host does not stop the others.
     """
-    asked = [host.name for host in limited(cluster, limit)] if limit else []
-    others = sorted(set(asked) - {host.name for host in cluster.etcd_members})
+    requested = [host.name for host in limited(cluster, limit)] if limit else []
+    others = sorted(set(requested) - {host.name for host in cluster.etcd_members})
     if others:
-        raise InvalidInput(f"{', '.join(others)}: not an etcd host", hint="backups are made where etcd's members are")
-    made: dict[str, str] = {}
+        raise InvalidInput(f"{', '.join(others)}: not an etcd host", hint="backups are taken on etcd members")
+    backup_ids: dict[str, str] = {}
     failures: list[KbootstrapError] = []
     with etcd_hosts(cluster, emit) as connections:
-        missing = [name for name in asked if name not in connections]
+        missing = [name for name in requested if name not in connections]
         if missing:
             raise CommandFailed(f"cannot be reached: {', '.join(missing)}")
-        for name in asked or _leader(connections):
+        for name in requested or _leader(connections):
             with _phase("backup", name, emit, failures):
-                made[name] = program.make(connections[name], emit)
+                backup_ids[name] = program.make(connections[name], emit)
     _raise(failures)
-    return made
+    return backup_ids
 
 
 def _leader(connections: Mapping[str, Connection]) -> list[str]:
     leads = on_all(connections, lambda _name, connection: leads_etcd(connection))
-    return [name for name, yes in leads.items() if yes] or [next(iter(connections))]
+    return [name for name, is_leader in leads.items() if is_leader] or [next(iter(connections))]
 
 
 @contextmanager
@@ -81,17 +81,17 @@ def _raise(failures: Sequence[KbootstrapError]) -> None:
 
 
 def verify(cluster: Cluster, wanted: str | None, emit: Sink) -> list[Verdict]:
-    """Reads every copy of a backup (an ID or `latest`; None: of all) again: hosts their own, one host the targets'."""
+    """Verify every copy of a backup (an ID, `latest`, or None for all), on the hosts and at the targets."""
     with etcd_hosts(cluster, emit) as connections:
         backup = _newest(connections) if wanted == LATEST else wanted
-        return _at_places(cluster, connections, lambda host, place: _verify(host, place, backup))
+        return _for_each_location(cluster, connections, lambda host, place: _verify(host, place, backup))
 
 
 def _newest(connections: Mapping[str, Connection]) -> str:
     seen = on_all(connections, lambda _name, connection: read(connection, (BACKUPS,))[BACKUPS])
     copies = [copy for view in seen.values() for place in view.places.values() for copy in place]
     if not copies:
-        raise CommandFailed("the hosts know of no backup", hint="kbootstrap backup run")
+        raise CommandFailed("the hosts report no backups", hint="kbootstrap backup run")
     return max(copies, key=lambda copy: copy.made).id
 
 
@@ -107,9 +107,9 @@ def _verify(connection: Connection, place: str, backup: str | None) -> list[Verd
 
 
 def prune(cluster: Cluster, emit: Sink, *, only_plan: bool) -> list[tuple[str, str]]:
-    """Deletes what the policy does not keep, or says what it would: places (hosts and targets) and IDs."""
+    """Delete the copies outside the retention policy, unless `only_plan`. Return their locations and IDs."""
     with etcd_hosts(cluster, emit) as connections:
-        return _at_places(cluster, connections, lambda host, place: _prune(host, place, only_plan=only_plan))
+        return _for_each_location(cluster, connections, lambda host, place: _prune(host, place, only_plan=only_plan))
 
 
 def _prune(connection: Connection, place: str, *, only_plan: bool) -> list[tuple[str, str]]:
@@ -117,11 +117,11 @@ def _prune(connection: Connection, place: str, *, only_plan: bool) -> list[tuple
     return [(connection.name if where == LOCAL else where, name) for where, name in dropped]
 
 
-def _at_places(
+def _for_each_location(
     cluster: Cluster, connections: Mapping[str, Connection], work: Callable[[Connection, str], list[R]]
 ) -> list[R]:
-    """Every host looks after its own copies, and one of them after those at the targets."""
-    own = on_all(connections, lambda _name, connection: work(connection, LOCAL))
+    """Run `work` on every host for its local copies, and on the first host for each target."""
+    local = on_all(connections, lambda _name, connection: work(connection, LOCAL))
     first = next(iter(connections.values()))
-    theirs = [work(first, target) for target in cluster.settings.backup.targets]
-    return [each for found in (*own.values(), *theirs) for each in found]
+    remote = [work(first, target) for target in cluster.settings.backup.targets]
+    return [each for found in (*local.values(), *remote) for each in found]

@@ -1,4 +1,4 @@
-"""What backups there are, where they lie, and what could be recovered now."""
+"""Which backups exist, where they are stored, and the current recovery point."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -19,12 +19,12 @@ from kbootstrap.workflows.hosts.parallel import on_all
 _ETCD = EtcdStatus(LOCAL_BIN / "etcdctl")
 
 OVERDUE = 1.5
-"""Of the timers' pause: an older backup means that one was left out."""
+"""Multiple of the backup interval: if the newest backup is older, a scheduled one was missed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """A backup, and the places that have it: hosts and targets. `bytes` of the encrypted file."""
+    """A backup and the hosts and targets that store it. `bytes` is the size of the encrypted file."""
 
     id: str
     host: str
@@ -34,9 +34,9 @@ class Kept:
     bytes: int
     good: tuple[str, ...]
     damaged: Mapping[str, str]
-    """By place, what is wrong with the copy there."""
+    """What is wrong with each damaged copy, by location."""
     verified: str
-    """When a copy was last read again and found good; empty if never since it was written."""
+    """When a copy was last verified successfully; empty if none has been since it was written."""
     rehearsed: Record | None
 
     @property
@@ -46,25 +46,25 @@ class Kept:
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """All backups, the newest first, and how each host's last run went."""
+    """All backups, newest first, and the result of each host's last run."""
 
     seen_at: datetime
     backups: tuple[Kept, ...]
     runs: Mapping[str, LastRun]
     next: Mapping[str, str]
     revision: int | None
-    """Of etcd now; None when no member answers."""
+    """The current etcd revision; None if no member responds."""
     pause: timedelta | None = None
-    """The longest that the timers leave between two backups; None without timers."""
+    """The longest interval between two scheduled backups; None without timers."""
 
     @property
     def recovery_point(self) -> Kept | None:
-        """What a restore would bring back now."""
+        """The newest backup with a valid copy."""
         return next((kept for kept in self.backups if kept.good), None)
 
     @property
     def unreplaced_damage(self) -> list[tuple[Kept, str]]:
-        """The damaged copies, each with its place, that no newer good copy in the same place makes up for."""
+        """The damaged copies, with their locations, that have no newer valid copy in the same location."""
         replaced: set[str] = set()
         found = []
         for kept in self.backups:
@@ -74,15 +74,15 @@ class Overview:
 
     @property
     def overdue(self) -> bool:
-        """Whether a timer should have made a newer good one."""
+        """Whether the schedule should have produced a newer valid backup."""
         point = self.recovery_point
         return point is not None and self.pause is not None and self.seen_at - point.made > OVERDUE * self.pause
 
 
 def overview(cluster: Cluster, emit: Sink) -> Overview:
-    """Asks all etcd hosts that can be reached; one of them looks at the targets."""
+    """Query all reachable etcd hosts for their backups. One host also lists the targets."""
     with etcd_hosts(cluster, emit) as connections:
-        refreshed = _refreshed(cluster, connections, emit)
+        refreshed = _refresh_targets(cluster, connections, emit)
         seen = on_all(connections, lambda _name, connection: read(connection, (BACKUPS, _ETCD)))
     found = {name: facts[BACKUPS] for name, facts in seen.items()}
     members = [facts[_ETCD] for facts in seen.values()]
@@ -90,20 +90,20 @@ def overview(cluster: Cluster, emit: Sink) -> Overview:
 
 
 def timers(cluster: Cluster, emit: Sink) -> dict[str, str]:
-    """When each host's timer fires next; empty for one without."""
+    """When each host's timer fires next; empty for a host without a timer."""
     with etcd_hosts(cluster, emit) as connections:
         return on_all(connections, lambda _name, connection: read(connection, (BACKUPS,))[BACKUPS].next)
 
 
-def _refreshed(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> str | None:
-    """The host whose view of the targets is fresh."""
+def _refresh_targets(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> str | None:
+    """Have one host refresh its listing of the targets, and return its name."""
     if not cluster.settings.backup.targets:
         return None
     for name, connection in connections.items():
         try:
             refresh(connection)
         except KbootstrapError as error:
-            emit(Note(f"the targets could not all be looked at: {error.output or error.message}", name, "warning"))
+            emit(Note(f"some targets could not be listed: {error.output or error.message}", name, "warning"))
         return name
     return None
 
@@ -111,7 +111,7 @@ def _refreshed(cluster: Cluster, connections: Mapping[str, Connection], emit: Si
 def summarize(
     seen: Mapping[str, BackupsSeen], refreshed: str | None, members: Iterable[MemberStatus | None], now: datetime
 ) -> Overview:
-    """Brings together what hosts know. Of targets only the fresh view counts; without one, everybody's."""
+    """Merge the hosts' listings. For targets, use only the listing of the `refreshed` host, if there is one."""
     copies: dict[str, dict[str, Copy]] = {}
     for host, view in seen.items():
         for place, found in view.places.items():
@@ -120,7 +120,7 @@ def summarize(
                     copies.setdefault(copy.id, {})[host if place == LOCAL else place] = copy
     return Overview(
         seen_at=now,
-        backups=tuple(sorted((_kept(places) for places in copies.values()), key=_newest, reverse=True)),
+        backups=tuple(sorted((_merge_copies(places) for places in copies.values()), key=_newest, reverse=True)),
         runs={host: view.last for host, view in seen.items() if view.last is not None},
         next={host: view.next for host, view in seen.items()},
         revision=max((member.revision for member in members if member is not None), default=None),
@@ -132,7 +132,7 @@ def _newest(kept: Kept) -> tuple[datetime, str]:
     return kept.made, kept.id
 
 
-def _kept(places: Mapping[str, Copy]) -> Kept:
+def _merge_copies(places: Mapping[str, Copy]) -> Kept:
     any_copy = next(iter(places.values()))
     records = [copy.rehearsed for copy in places.values() if copy.rehearsed is not None]
     return Kept(
@@ -143,13 +143,13 @@ def _kept(places: Mapping[str, Copy]) -> Kept:
         keys=any_copy.keys,
         bytes=max(copy.bytes for copy in places.values()),
         good=tuple(place for place, copy in places.items() if copy.good),
-        damaged={place: _what_is_wrong(copy) for place, copy in places.items() if not copy.good},
+        damaged={place: _describe_damage(copy) for place, copy in places.items() if not copy.good},
         verified=max((copy.verified.at for copy in places.values() if copy.verified and copy.verified.ok), default=""),
         rehearsed=max(records, key=lambda record: record.at, default=None),
     )
 
 
-def _what_is_wrong(copy: Copy) -> str:
+def _describe_damage(copy: Copy) -> str:
     if not copy.complete:
-        return "its file is missing" if copy.bytes == 0 else "its file does not have the right length"
+        return "its file is missing" if copy.bytes == 0 else "its file has the wrong size"
     return copy.verified.error if copy.verified else ""

@@ -1,4 +1,4 @@
-"""The program of etcd hosts (components/control_plane/backup.py), asked over SSH."""
+"""Run the backup script of etcd hosts (components/control_plane/backup.py) over SSH."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -11,37 +11,37 @@ from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection, Result
 
 RUN_SECONDS = 3 * 3600.0
-"""For one backup, or reading all again: as the unit has it."""
+"""Timeout for one backup, or for verifying all copies; the same as in the systemd unit."""
 LOOK_SECONDS = 180.0
 
 _SCOPE = ("systemd-run", "--quiet", "--scope", *(f"--property={name}={value}" for name, value in LIMITS.items()))
-_PACED = (*_SCOPE, "sh", "-c", 'exec "$0" "$@"')
-"""As slowly as the unit does it. Through a shell: systemd-run has no exit code of its own for a program that is not
-there."""
-_NOT_THERE = 127
-_OWN = "etcd-backup: "
+_THROTTLED = (*_SCOPE, "sh", "-c", 'exec "$0" "$@"')
+"""Applies the unit's resource limits. Uses a shell because systemd-run has no distinct exit code for a missing
+executable."""
+_NOT_FOUND = 127
+_ERROR_PREFIX = "etcd-backup: "
 
 
 def make(connection: Connection, emit: Sink) -> str:
-    """One backup, copied and pruned; its ID. Raises CommandFailed with what is wrong, Locked while another is made."""
+    """Take a backup, copy it, prune, and return its ID. Raises CommandFailed, or Locked while another one runs."""
     parts = _Parts(connection.name, emit)
     try:
-        result = _asked(connection, ("run",), RUN_SECONDS, parts.on_line, paced=True)
-        return _required(result, "the backup failed").text.splitlines()[-1]
+        result = _run_script(connection, ("run",), RUN_SECONDS, parts.on_line, paced=True)
+        return _require_success(result, "the backup failed").text.splitlines()[-1]
     finally:
         parts.end()
 
 
 @dataclass(slots=True)
 class _Parts:
-    """The parts of a run as phases: each ends when the next begins."""
+    """Reports the parts of a run as phases. Each ends when the next begins."""
 
     host: str
     emit: Sink
     _running: tuple[str, float] | None = None
 
     def on_line(self, line: str) -> None:
-        """What the program says: `begin PART`."""
+        """Start a phase when the script prints `begin PART`."""
         word, _, part = line.partition(" ")
         if word == "begin":
             self.end()
@@ -49,7 +49,7 @@ class _Parts:
             self.emit(PhaseStarted(part, self.host))
 
     def end(self) -> None:
-        """Of the part that runs, if one does."""
+        """End the current phase, if any."""
         if self._running is not None:
             part, began = self._running
             self.emit(PhaseFinished(part, self.host, time.monotonic() - began))
@@ -57,22 +57,22 @@ class _Parts:
 
 
 def refresh(connection: Connection) -> None:
-    """Has the host look at all targets. Raises CommandFailed."""
-    _required(_asked(connection, ("refresh",), LOOK_SECONDS), "the targets cannot be looked at")
+    """Have the host list all targets again. Raises CommandFailed."""
+    _require_success(_run_script(connection, ("refresh",), LOOK_SECONDS), "the targets cannot be listed")
 
 
 def verify(connection: Connection, place: str, backup: str | None) -> Result:
-    """Reads copies again; exit code 1 when one is not good."""
-    return _asked(connection, ("verify", place, *((backup,) if backup else ())), RUN_SECONDS, paced=True)
+    """Verify copies. The exit code is 1 if one is damaged."""
+    return _run_script(connection, ("verify", place, *((backup,) if backup else ())), RUN_SECONDS, paced=True)
 
 
 def prune(connection: Connection, place: str, *, only_plan: bool) -> list[str]:
-    """What was, or would be, deleted: each as `PLACE ID`. Raises CommandFailed."""
-    result = _asked(connection, ("prune", place, *(("plan",) if only_plan else ())), LOOK_SECONDS)
-    return _required(result, f"{place} could not be pruned").text.splitlines()
+    """Prune a location. Return what was or would be deleted, as `PLACE ID` lines. Raises CommandFailed."""
+    result = _run_script(connection, ("prune", place, *(("plan",) if only_plan else ())), LOOK_SECONDS)
+    return _require_success(result, f"{place} could not be pruned").text.splitlines()
 
 
-def _asked(
+def _run_script(
     connection: Connection,
     arguments: Sequence[str],
     timeout: float,
@@ -80,23 +80,25 @@ def _asked(
     *,
     paced: bool = False,
 ) -> Result:
-    command = " ".join(quote(word) for word in (*(_PACED if paced else ()), PROGRAM, *arguments))
+    command = " ".join(quote(word) for word in (*(_THROTTLED if paced else ()), PROGRAM, *arguments))
     result = connection.run(command, timeout=timeout, on_line=on_line)
     if result.exit_code == BUSY:
-        raise Locked(result.errors.removeprefix(_OWN), host=result.host, hint="wait until it has ended")
-    if result.exit_code == _NOT_THERE:
-        raise CommandFailed("the host has no program for backups yet", host=result.host, hint="kbootstrap up")
+        raise Locked(result.errors.removeprefix(_ERROR_PREFIX), host=result.host, hint="wait until it has finished")
+    if result.exit_code == _NOT_FOUND:
+        raise CommandFailed(
+            "the backup script is not installed on the host yet", host=result.host, hint="kbootstrap up"
+        )
     return result
 
 
 def last_words(result: Result) -> str:
-    """What the program itself said last."""
-    own = [line.removeprefix(_OWN) for line in result.errors.splitlines() if line.startswith(_OWN)]
+    """The script's own last error message, or else the last line of stderr."""
+    own = [line.removeprefix(_ERROR_PREFIX) for line in result.errors.splitlines() if line.startswith(_ERROR_PREFIX)]
     return own[-1] if own else result.errors.rpartition("\n")[2]
 
 
-def _required(result: Result, what: str) -> Result:
-    """A failure in the program's own last words."""
+def _require_success(result: Result, what: str) -> Result:
+    """Return a successful result, or raise CommandFailed with the script's last error message."""
     if result.ok:
         return result
     raise CommandFailed(
@@ -104,5 +106,5 @@ def _required(result: Result, what: str) -> Result:
         host=result.host,
         command=result.command,
         output=result.errors or None,
-        hint="what was good before is still there: kbootstrap backup list",
+        hint="earlier backups are not affected: kbootstrap backup list",
     )

@@ -1,4 +1,4 @@
-"""`backup schedule`: when hosts make backups."""
+"""`backup schedule`: when hosts take backups."""
 
 from pathlib import Path
 
@@ -14,16 +14,16 @@ _NEXT = "Next elapse: "
 
 
 def check(cluster: Cluster, schedule: str, emit: Sink) -> str:
-    """When it would be next, as a host's systemd says. Raises InvalidInput when that does not understand it."""
+    """Return the schedule's next run according to a host's systemd. Raises InvalidInput if systemd rejects it."""
     wanted = event(schedule)
     with etcd_hosts(cluster, emit) as connections:
         host = next(iter(connections.values()))
         result = host.run(f"LC_ALL=C systemd-analyze calendar -- {quote(wanted)}")
     if not result.ok:
-        raise InvalidInput(f"{schedule!r} is no calendar event: {result.errors}", hint="see man systemd.time")
+        raise InvalidInput(f"{schedule!r} is not a calendar event: {result.errors}", hint="see man systemd.time")
     return next((line.strip().removeprefix(_NEXT) for line in result.text.splitlines() if _NEXT in line), "never")
 
 
 def change(inventory: Path, schedule: str | None) -> bool:
-    """Writes it into the inventory; whether that changed it. Raises InvalidInput."""
+    """Write the schedule to the inventory and return whether the file changed. Raises InvalidInput."""
     return set_schedule(inventory, schedule)

@@ -1,4 +1,4 @@
-"""The targets as this machine sees them, with an rclone of its own: also when no host of the cluster is left."""
+"""Access backup targets with this machine's rclone, which works even if every host of the cluster is lost."""
 
 import json
 import os
@@ -19,43 +19,43 @@ from kbootstrap.workflows.planning.supplies import named_files
 LIST_SECONDS = 60.0
 COPY_SECONDS = 3600.0
 _RCLONE = ("rclone", "--contimeout=10s", "--timeout=60s", "--retries=2", "--low-level-retries=2")
-_NO_SUCH_FOLDER = 3
-"""rclone's exit code, also where the whole bucket is missing."""
+_NO_SUCH_DIRECTORY = 3
+"""rclone's exit code for a missing directory, and also for a missing bucket."""
 
 
 @dataclass(frozen=True, slots=True)
 class TargetFolder:
-    """A cluster's folder at a target. Raises CommandFailed with rclone's last words."""
+    """A cluster's directory at a target. Methods raise CommandFailed with the end of rclone's error output."""
 
     name: str
     path: str
     config: Path
 
     def names(self) -> Sequence[str]:
-        """The names of its files; none where there is no such folder."""
+        """List the file names; empty if the directory does not exist."""
         done = self._rclone("lsf", "--files-only", self.path, timeout=LIST_SECONDS)
-        if done.returncode == _NO_SUCH_FOLDER:
+        if done.returncode == _NO_SUCH_DIRECTORY:
             if self._lacks_bucket():
-                raise CommandFailed(f"target {self.name}: its bucket is gone")
+                raise CommandFailed(f"target {self.name}: its bucket does not exist")
             return ()
-        return [name for name in self._required(done, "cannot be read").splitlines() if not name.startswith(".")]
+        return [name for name in self._require_success(done, "cannot be read").splitlines() if not name.startswith(".")]
 
     def fetch(self, name: str, target: Path) -> None:
-        """Copies a file to this machine."""
-        self._required(self._rclone("copyto", f"{self.path}/{name}", str(target)), f"{name} cannot be read")
+        """Copy a file to this machine."""
+        self._require_success(self._rclone("copyto", f"{self.path}/{name}", str(target)), f"{name} cannot be read")
 
     def keep(self, name: str, content: bytes) -> None:
-        """Writes a small file, whole or not at all."""
+        """Write a small file atomically."""
         temporary = f"{self.path}/.new.{name}"
-        self._required(self._rclone("rcat", temporary, stdin=content), f"{name} cannot be written")
-        self._required(self._rclone("moveto", temporary, f"{self.path}/{name}"), f"{name} cannot be written")
+        self._require_success(self._rclone("rcat", temporary, stdin=content), f"{name} cannot be written")
+        self._require_success(self._rclone("moveto", temporary, f"{self.path}/{name}"), f"{name} cannot be written")
 
     def _lacks_bucket(self) -> bool:
         features = self._rclone("backend", "features", f"{self.name}:", timeout=LIST_SECONDS)
-        if not json.loads(self._required(features, "cannot be read"))["Features"]["BucketBased"]:
+        if not json.loads(self._require_success(features, "cannot be read"))["Features"]["BucketBased"]:
             return False
         bucket = self.path.partition(":")[2].strip("/").partition("/")[0]
-        return self._rclone("lsf", f"{self.name}:{bucket}", timeout=LIST_SECONDS).returncode == _NO_SUCH_FOLDER
+        return self._rclone("lsf", f"{self.name}:{bucket}", timeout=LIST_SECONDS).returncode == _NO_SUCH_DIRECTORY
 
     def _rclone(
         self, *arguments: str, stdin: bytes = b"", timeout: float = COPY_SECONDS
@@ -66,27 +66,27 @@ class TargetFolder:
                 command, input=stdin, capture_output=True, timeout=timeout, check=False, env=_environment()
             )
         except subprocess.TimeoutExpired:
-            raise CommandFailed(f"the target {self.name} does not answer within {timeout:.0f} s") from None
+            raise CommandFailed(f"the target {self.name} did not respond within {timeout:.0f} s") from None
 
-    def _required(self, done: subprocess.CompletedProcess[bytes], what: str) -> str:
+    def _require_success(self, done: subprocess.CompletedProcess[bytes], what: str) -> str:
         if done.returncode != 0:
-            said = done.stderr.decode(errors="replace").strip().splitlines()
-            raise CommandFailed(f"target {self.name}: {what}", output="\n".join(said[-3:]))
+            lines = done.stderr.decode(errors="replace").strip().splitlines()
+            raise CommandFailed(f"target {self.name}: {what}", output="\n".join(lines[-3:]))
         return done.stdout.decode(errors="replace")
 
 
 def _environment() -> dict[str, str]:
-    """Without what would speak for other accounts than the inventory's."""
+    """The environment without variables that could select other accounts than those in the inventory."""
     return {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_"))}
 
 
 @contextmanager
 def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[TargetFolder, ...]]:
-    """The targets of the inventory; none where this machine has no rclone. Folders of hosts are none here."""
+    """Yield the inventory's targets, except directories on hosts. Empty if this machine has no rclone."""
     wanted = cluster.settings.backup
     remote = {name: target for name, target in wanted.targets.items() if target.type != "local"}
     if remote and shutil.which("rclone") is None:
-        emit(Note("this machine has no rclone: the targets cannot be asked from here", level="warning"))
+        emit(Note("this machine has no rclone: the targets cannot be queried from here", level="warning"))
         remote = {}
     with private_folder() as folder:
         config = folder / "rclone.conf"
@@ -94,8 +94,8 @@ def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[Targ
         known = {name: target.known_hosts for name, target in remote.items() if target.known_hosts}
         for name, target in remote.items():
             if target.has_host_key and name not in known:
-                said = f"the host key of the target {name} is not checked here: name its known_hosts in the inventory"
-                emit(Note(said, level="warning"))
+                message = f"the host key of the target {name} is not checked here: set its known_hosts in the inventory"
+                emit(Note(message, level="warning"))
         config.write_bytes(rclone_config(wanted, named_files(cluster), known) if remote else b"")
         yield tuple(
             TargetFolder(name, remote_path(name, target, cluster.name), config) for name, target in remote.items()

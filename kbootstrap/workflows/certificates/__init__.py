@@ -1,1 +1,1 @@
-"""`certs` and `kubeconfig`: how long certificates are good for, other ones in time, and access for people."""
+"""`certs` and `kubeconfig`: check certificate expiry, renew certificates, and give users access."""

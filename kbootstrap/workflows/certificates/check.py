@@ -1,6 +1,6 @@
-"""`certs check`: every certificate of the hosts, how long it is good for, and whether it is from who should issue it.
+"""`certs check`: check the expiry and issuer of every certificate on the hosts.
 
-No API is asked, so it tells of a cluster that is down because of them.
+The Kubernetes API is not used, so this also works on a cluster that is down because of its certificates.
 """
 
 from collections import Counter
@@ -45,15 +45,15 @@ ISSUED: Mapping[PurePosixPath, Sequence[PurePosixPath]] = MappingProxyType(
         paths.FRONT_PROXY_CA_CERTIFICATE: (kube_apiserver.FRONT_PROXY_CLIENT.with_suffix(".crt"),),
     }
 )
-"""Our certificates and kubeconfigs, by the authority that issues them."""
+"""The certificates and kubeconfigs that kbootstrap manages, by issuing CA."""
 
-_ISSUERS = {path: authority for authority, issued in ISSUED.items() for path in issued}
+_ISSUERS = {path: ca for ca, issued in ISSUED.items() for path in issued}
 _FILES = CertificateFiles()
 
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """A certificate on a host. `days_left` is None when it cannot be read; `faults` say why it needs attention."""
+    """A certificate on a host. `days_left` is None if it is unreadable; `faults` lists why it needs attention."""
 
     host: str
     path: PurePosixPath
@@ -64,26 +64,27 @@ class Judged:
 
     @property
     def next(self) -> str:
-        """What to do about its faults."""
+        """The advice for fixing the certificate's faults."""
         is_lost = self.days_left is None and self.path in (*ISSUED, *_ISSUERS)
         return "`kbootstrap up` restores it" if is_lost else remedy(self.path)
 
 
 @dataclass(frozen=True, slots=True)
 class Certificates:
-    """Those of all hosts that could be read: first what needs attention, then what expires first."""
+    """The certificates of all hosts that could be read: faulty ones first, then by expiry."""
 
     listed: tuple[Judged, ...]
     unread: Mapping[str, Unread]
 
     @property
     def faulty(self) -> tuple[Judged, ...]:
-        return tuple(one for one in self.listed if one.faults)
+        return tuple(certificate for certificate in self.listed if certificate.faults)
 
 
 def check_certificates(cluster: Cluster, days: int | None) -> Certificates:
-    """One round trip to every host that answers. With fewer than `days` left a certificate needs attention; None: when
-    `up` would renew it.
+    """Check the certificates of every reachable host, in one round trip each.
+
+    A certificate needs attention if it has fewer than `days` left or, if `days` is None, if `up` would renew it.
     """
     answers = ask_all(cluster, lambda _host: (_FILES,))
     files = {name: facts[_FILES] for name, facts in answers.seen.items()}
@@ -93,34 +94,44 @@ def check_certificates(cluster: Cluster, days: int | None) -> Certificates:
 def judge(
     cluster: Cluster, files: Mapping[str, Sequence[CertificateFile]], now: datetime, days: int | None = None
 ) -> tuple[Judged, ...]:
-    """What is to be said of the files of each host."""
-    authorities = _authorities(files)
+    """Validate the certificate files of each host."""
+    cas = _majority_cas(files)
 
-    def is_late(path: PurePosixPath, said: CertificateFacts) -> bool:
+    def is_late(path: PurePosixPath, details: CertificateFacts) -> bool:
         if days is not None:
-            return said.not_after - now < timedelta(days=days)
-        return is_due(said.not_before, said.not_after, now, renew_before(cluster, path))
+            return details.not_after - now < timedelta(days=days)
+        return is_due(details.not_before, details.not_after, now, renew_before(cluster, path))
 
     judged = []
     for host, file in ((host, file) for host, held in files.items() for file in held):
         found = inspect_all(file.pem)
         if not found and (file.pem or file.path in (*ISSUED, *_ISSUERS)):
             judged.append(Judged(host, file.path, "", None, "", ("it cannot be read",)))
-        for number, said in enumerate(found):
-            left = days_left(said.not_after, now)
+        for number, details in enumerate(found):
+            left = days_left(details.not_after, now)
             faults = (
-                *((_time_left(left),) if is_late(file.path, said) else ()),
-                *(_strangeness(file, authorities) if number == 0 else ()),
+                *((_time_left(left),) if is_late(file.path, details) else ()),
+                *(_issuer_faults(file, cas) if number == 0 else ()),
             )
-            judged.append(Judged(host, file.path, purpose(said.spec), left, said.issuer, faults))
+            judged.append(Judged(host, file.path, purpose(details.spec), left, details.issuer, faults))
     for host, held in files.items():
         absent = _credentials(cluster, cluster.host(host)) - {file.path for file in held}
         judged += [Judged(host, path, "", None, "", ("it is missing or empty",)) for path in absent]
-    return tuple(sorted(judged, key=lambda one: (not one.faults, one.days_left or 0, one.path, one.host)))
+    return tuple(
+        sorted(
+            judged,
+            key=lambda certificate: (
+                not certificate.faults,
+                certificate.days_left or 0,
+                certificate.path,
+                certificate.host,
+            ),
+        )
+    )
 
 
 def unusable_credentials(cluster: Cluster, host: Host, files: Sequence[CertificateFile]) -> list[PurePosixPath]:
-    """The certificates and kubeconfigs that the host's daemons need, and that are missing or hold no certificate."""
+    """The certificates and kubeconfigs that the host's daemons need but that are missing or contain no certificate."""
     return sorted(_credentials(cluster, host) - {file.path for file in files if inspect_all(file.pem)})
 
 
@@ -136,18 +147,18 @@ def renew_before(cluster: Cluster, path: PurePosixPath) -> timedelta:
 
 
 def remedy(path: PurePosixPath) -> str:
-    """What to do about a certificate that runs out, or is from elsewhere."""
+    """The advice for a certificate that is expiring or has the wrong issuer."""
     if path in (*ISSUED, paths.CA_SIGNER):
-        return "it has to be replaced by hand; docs/certificates.md says what hangs on it"
+        return "it must be replaced manually; see docs/certificates.md for what depends on it"
     if path.is_relative_to(APPLICATIONS_FOLDER):
-        return "renew the inventory's, then `kbootstrap up`"
+        return "renew the certificate in the inventory, then run `kbootstrap up`"
     if path in _ISSUERS:
-        return "`kbootstrap certs renew` issues it anew"
-    return "it is not kbootstrap's: whoever has put it there renews it"
+        return "`kbootstrap certs renew` reissues it"
+    return "it is not managed by kbootstrap: whoever installed it must renew it"
 
 
-def _authorities(files: Mapping[str, Sequence[CertificateFile]]) -> dict[PurePosixPath, bytes]:
-    """The cluster's, by path: what most hosts have."""
+def _majority_cas(files: Mapping[str, Sequence[CertificateFile]]) -> dict[PurePosixPath, bytes]:
+    """The cluster's CA certificates, by path: the version that most hosts have."""
     held: dict[PurePosixPath, Counter[bytes]] = {}
     for file in (file for of_host in files.values() for file in of_host):
         if file.path in ISSUED and inspect_all(file.pem):
@@ -159,11 +170,11 @@ def _time_left(days: int) -> str:
     return "it has expired" if days < 0 else f"it has {days} days left"
 
 
-def _strangeness(file: CertificateFile, authorities: Mapping[PurePosixPath, bytes]) -> tuple[str, ...]:
-    """Whether the file's first certificate is from elsewhere than it should be."""
+def _issuer_faults(file: CertificateFile, cas: Mapping[PurePosixPath, bytes]) -> tuple[str, ...]:
+    """The faults to report if the file's first certificate is not the cluster's CA or not issued by it."""
     if file.path in ISSUED:
-        return () if file.pem == authorities[file.path] else ("most hosts have another authority",)
+        return () if file.pem == cas[file.path] else ("most hosts have a different CA",)
     issuer = _ISSUERS.get(file.path)
-    if issuer is None or (issuer in authorities and issued_by(file.pem, Authority(authorities[issuer], b""))):
+    if issuer is None or (issuer in cas and issued_by(file.pem, Authority(cas[issuer], b""))):
         return ()
     return (f"it was not issued by the cluster's {issuer.relative_to(paths.PKI)}",)

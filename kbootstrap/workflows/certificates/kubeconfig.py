@@ -1,4 +1,4 @@
-"""`kubeconfig`: access to the cluster for a person, signed with the authority that its hosts hold."""
+"""`kubeconfig`: issue a user's kubeconfig, signed by the cluster CA on the hosts."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -18,9 +18,9 @@ from kbootstrap.workflows.hosts.access import reached
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Who the kubeconfig is for (a user and groups, as RBAC knows them), and for how long.
+    """The RBAC user and groups that a kubeconfig is for, and its lifetime.
 
-    `name` is what the cluster is called in it, if not as in the inventory; each of the `namespaces` gets a context.
+    `name` overrides the inventory's cluster name in the kubeconfig. Each of the `namespaces` gets a context.
     """
 
     user: str
@@ -31,47 +31,47 @@ class Wanted:
 
 
 def make_kubeconfig(cluster: Cluster, wanted: Wanted) -> str:
-    """A kubeconfig with a new client certificate; its server is the cluster's endpoint.
+    """Create a kubeconfig for the cluster's endpoint with a new client certificate.
 
-    The user's entry is called after the cluster, too: every cluster has a kubernetes-admin, and of several entries with
-    one name kubectl takes the first.
+    The user entry includes the cluster name, because every cluster has a kubernetes-admin and kubectl uses the first
+    of several entries with the same name.
     """
     name = wanted.name or cluster.name
-    authority = _authority(cluster)
+    ca = _find_ca(cluster)
     spec = CertificateSpec(wanted.user, wanted.groups, client=True)
-    certificate, key = issue(authority, spec, datetime.now(UTC), wanted.lifetime / timedelta(days=1))
+    certificate, key = issue(ca, spec, datetime.now(UTC), wanted.lifetime / timedelta(days=1))
     return kubeconfig_text(
         server_url=f"https://{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
         cluster_name=name,
         user=wanted.user,
         entry=f"{wanted.user}@{name}",
-        authority=authority.certificate,
+        authority=ca.certificate,
         certificate=certificate,
         key=key,
         namespaces=wanted.namespaces,
     )
 
 
-def _authority(cluster: Cluster) -> Authority:
-    """From the first control-plane host that has it."""
+def _find_ca(cluster: Cluster) -> Authority:
+    """Read the cluster CA from the first control-plane host that has it."""
     with reached(cluster, cluster.control_planes) as (connections, failures):
         for connection in connections.values():
-            if (found := _authority_on(connection)) is not None:
+            if (found := _read_ca(connection)) is not None:
                 return found
         reached_any = bool(connections)
     if not reached_any:
         raise HostsFailed("no control-plane host can be reached", list(failures.values()))
     raise CheckFailed(
-        "no control-plane host has the cluster's authority",
-        hint="is there a cluster yet? `kbootstrap up` makes it",
+        "no control-plane host has the cluster CA",
+        hint="if the cluster does not exist yet, create it with `kbootstrap up`",
     )
 
 
-def _authority_on(connection: Connection) -> Authority | None:
+def _read_ca(connection: Connection) -> Authority | None:
     certificate, key = PathState(paths.CA_CERTIFICATE), PathState(paths.CA_KEY)
     seen = read(connection, (certificate, key))
-    authority = Authority(seen[certificate].content, seen[key].content)
+    ca = Authority(seen[certificate].content, seen[key].content)
     try:
-        return authority if authority.signer else None
+        return ca if ca.signer else None
     except ValueError:  # missing or damaged here; another host may have it
         return None

@@ -1,4 +1,4 @@
-"""The file with a person's kubeconfig: access to a cluster is added to it, and what it has otherwise stays."""
+"""A user's kubeconfig file: add access to a cluster and preserve the other entries."""
 
 import sys
 import time
@@ -14,16 +14,16 @@ from kbootstrap.model.edit import replace_text
 
 MODE = 0o600
 LOCK_SECONDS = 10
-"""kubectl holds the lock for some milliseconds."""
+"""kubectl holds the lock for only a few milliseconds."""
 
 SECTIONS = ("clusters", "users", "contexts")
 _TIMESTAMP = "tag:yaml.org,2002:timestamp"
 _OTHER_TRUST = ("certificate-authority", "insecure-skip-tls-verify")
-"""What kubectl refuses beside certificate-authority-data."""
+"""Keys that kubectl rejects in combination with certificate-authority-data."""
 
 
 class _Loader(yaml.SafeLoader):
-    """Leaves times as they are written."""
+    """A YAML loader that keeps timestamps as strings."""
 
 
 _Loader.yaml_implicit_resolvers = {
@@ -33,11 +33,11 @@ _Loader.yaml_implicit_resolvers = {
 
 
 def write_kubeconfig(text: str, path: Path, *, current: bool = False, alone: bool = False, force: bool = False) -> None:
-    """Adds a kubeconfig for one cluster to a file that only its owner can read, or makes that file.
+    """Merge a single-cluster kubeconfig into a file, creating it if needed. Only the owner can read the file.
 
-    The file's current context stays, unless it has none or `current` says otherwise. With `alone` a file that knows no
-    other cluster is written anew, with `force` every file. Raises InvalidInput when it is no kubeconfig, or has another
-    cluster of the same name.
+    The current context changes only if the file has none or `current` is set. `alone` overwrites a file that has no
+    other cluster; `force` overwrites any file. Raises InvalidInput if the file is not a kubeconfig or has a different
+    cluster with the same name.
     """
     try:
         if path.exists() and not path.is_file() and not path.is_dir():  # a pipe, or /dev/stdout
@@ -56,21 +56,21 @@ def write_kubeconfig(text: str, path: Path, *, current: bool = False, alone: boo
 
 
 def merged(there: dict[str, Any], added: str, path: Path, *, current: bool = False, alone: bool = False) -> str:
-    """What a kubeconfig has, with the cluster, user and contexts of `added`."""
+    """Merge the cluster, user and contexts of `added` into an existing kubeconfig and return the text."""
     new = yaml.safe_load(added)
     [cluster], [context, *_] = new["clusters"], new["contexts"]
     if alone and all(entry["name"] == cluster["name"] for entry in there.get("clusters") or []):
         return added
     known = {section: {entry["name"]: entry for entry in there.get(section) or []} for section in SECTIONS}
-    if _is_another(known["clusters"].get(cluster["name"]), cluster):
+    if _is_different_cluster(known["clusters"].get(cluster["name"]), cluster):
         raise InvalidInput(
-            f"{path} has another cluster that is called {cluster['name']}",
+            f"{path} has a different cluster named {cluster['name']}",
             hint="--name NAME adds this one under another name",
         )
     replaced = known["contexts"].get(context["name"])
     for section in SECTIONS:
         for entry in new[section]:
-            known[section][entry["name"]] = _renewed(section, known[section].get(entry["name"]), entry)
+            known[section][entry["name"]] = _merge_entry(section, known[section].get(entry["name"]), entry)
     _drop_unused(replaced, known)
     sections = {section: list(entries.values()) for section, entries in known.items()}
     chosen = new["current-context"] if current else there.get("current-context") or new["current-context"]
@@ -78,14 +78,14 @@ def merged(there: dict[str, Any], added: str, path: Path, *, current: bool = Fal
     return yaml.safe_dump(whole, sort_keys=False, allow_unicode=True, width=sys.maxsize)
 
 
-def _is_another(known: Mapping[str, Any] | None, new: Mapping[str, Any]) -> bool:
-    """A cluster that was made anew has another authority, one that has moved another address."""
+def _is_different_cluster(known: Mapping[str, Any] | None, new: Mapping[str, Any]) -> bool:
+    """Whether both server and CA differ. A recreated cluster changes only its CA, a moved one only its address."""
     was, now = (known or new).get("cluster") or {}, new["cluster"]
     return all(was.get(key) != now[key] for key in ("server", "certificate-authority-data"))
 
 
-def _renewed(section: str, known: Mapping[str, Any] | None, new: Mapping[str, Any]) -> dict[str, Any]:
-    """The new entry, with what the user has set beside it, such as a namespace or a proxy; of a user nothing."""
+def _merge_entry(section: str, known: Mapping[str, Any] | None, new: Mapping[str, Any]) -> dict[str, Any]:
+    """The new entry plus the existing entry's extra settings, such as a namespace or proxy. Users are replaced."""
     if known is None or section == "users":
         return dict(new)
     kind = section.removesuffix("s")
@@ -94,7 +94,7 @@ def _renewed(section: str, known: Mapping[str, Any] | None, new: Mapping[str, An
 
 
 def _drop_unused(replaced: Mapping[str, Any] | None, known: dict[str, dict[str, Any]]) -> None:
-    """Takes the user away that only the replaced context had, if it was called otherwise."""
+    """Remove the replaced context's user if no context refers to it any longer."""
     used = {(context.get("context") or {}).get("user") for context in known["contexts"].values()}
     former = ((replaced or {}).get("context") or {}).get("user")
     if former and former not in used:
@@ -102,18 +102,20 @@ def _drop_unused(replaced: Mapping[str, Any] | None, known: dict[str, dict[str, 
 
 
 def _read(there: bytes, path: Path) -> dict[str, Any]:
-    """The kubeconfig in a file. Raises InvalidInput when it is something else."""
+    """Parse the content of a kubeconfig file. Raises InvalidInput if it is not a kubeconfig."""
     try:
-        found = yaml.load(there, _Loader)  # noqa: S506 - a safe one
+        found = yaml.load(there, _Loader)  # noqa: S506 - a SafeLoader subclass
     except (yaml.YAMLError, UnicodeDecodeError, ValueError):
         found = None
     if not isinstance(found, dict) or not _is_kubeconfig(found):
-        raise InvalidInput(f"{path} is no kubeconfig", hint="choose another --output, or --force to replace the file")
+        raise InvalidInput(
+            f"{path} is not a kubeconfig", hint="choose another --output, or --force to replace the file"
+        )
     return found
 
 
 def _is_kubeconfig(found: Mapping[str, Any]) -> bool:
-    """Others have a `kind` and a `clusters`, too."""
+    """Whether a document is a kubeconfig. Other formats also have `kind` and `clusters`."""
     entries = [entry for section in SECTIONS for entry in _entries(found.get(section))]
     named = all(isinstance(entry, dict) and isinstance(entry.get("name"), str) for entry in entries)
     return (
@@ -127,7 +129,7 @@ def _entries(section: object) -> list[object]:
 
 @contextmanager
 def _locked(path: Path) -> Iterator[None]:
-    """Holds the lock that kubectl and others take before they change a kubeconfig: a file beside it."""
+    """Hold the lock file that kubectl and other tools create next to a kubeconfig before they change it."""
     lock = path.with_name(f"{path.name}.lock")
     end = time.monotonic() + LOCK_SECONDS
     while True:
@@ -137,8 +139,8 @@ def _locked(path: Path) -> Iterator[None]:
         except FileExistsError:
             if time.monotonic() > end:
                 raise KbootstrapError(
-                    f"{path} is being changed by somebody else: there is {lock}",
-                    hint=f"if no kubectl runs, it is left over: rm {lock}",
+                    f"{path} is locked by another process: {lock} exists",
+                    hint=f"if kubectl is not running, the lock is stale: rm {lock}",
                 ) from None
             time.sleep(0.1)
     try:

@@ -1,4 +1,4 @@
-"""Members of a tenant: the groups that give them their rights, and the namespaces where they have them."""
+"""Tenant membership: the groups that grant RBAC permissions, and the namespaces where they apply."""
 
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from kbootstrap.model.mistakes import did_you_mean
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """What a member's kubeconfig says."""
+    """The groups and namespaces in a tenant member's kubeconfig."""
 
     groups: tuple[str, ...]
     namespaces: tuple[str, ...] = ()
@@ -23,22 +23,26 @@ def membership(cluster: Cluster, name: str, groups: Collection[str] = ()) -> Mem
     """
     tenants = cluster.settings.tenants
     if name not in tenants:
-        better = did_you_mean(name, tenants)
-        known = f"tenants: {', '.join(tenants)}" if tenants else "`tenants` is where they belong"
-        raise InvalidInput(f"the inventory has no tenant {name}", hint=f"did you mean {better!r}?" if better else known)
+        suggestion = did_you_mean(name, tenants)
+        known = f"tenants: {', '.join(tenants)}" if tenants else "define it under `tenants`"
+        raise InvalidInput(
+            f"the inventory has no tenant {name}", hint=f"did you mean {suggestion!r}?" if suggestion else known
+        )
     access = {namespace: tenants[name].rules(namespace).access for namespace in tenants[name].namespaces}
-    known_groups = dict.fromkeys(group for one in access.values() for _, said in one for group in said)
-    editors = [group for one in access.values() for group in one.edit]
-    admins = [group for one in access.values() for group in one.admin]
+    known_groups = dict.fromkeys(group for roles in access.values() for _, granted in roles for group in granted)
+    editors = [group for roles in access.values() for group in roles.edit]
+    admins = [group for roles in access.values() for group in roles.admin]
     chosen = tuple(groups or (editors or admins)[:1])
-    strangers = [group for group in chosen if group not in known_groups]
-    if strangers or not chosen:
-        what = f"{', '.join(strangers)} has no rights there" if strangers else "no group may edit there"
+    unknown = [group for group in chosen if group not in known_groups]
+    if unknown or not chosen:
+        what = f"{', '.join(unknown)} has no permissions there" if unknown else "no group has edit access"
         hint = (
             f"--group with one of: {', '.join(known_groups)}"
             if known_groups
             else f"tenants.{name}.access: {{edit: [GROUP]}}"
         )
         raise InvalidInput(f"tenant {name}: {what}", hint=hint)
-    open_to_them = (namespace for namespace, one in access.items() if any({*chosen} & {*said} for _, said in one))
-    return Membership(chosen, tuple(open_to_them))
+    accessible = (
+        namespace for namespace, roles in access.items() if any({*chosen} & {*granted} for _, granted in roles)
+    )
+    return Membership(chosen, tuple(accessible))

@@ -1,4 +1,4 @@
-"""`certs renew`: `up`, for which certificates may be due that have time left."""
+"""`certs renew`: run `up`, optionally treating certificates that are still valid as due."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -19,37 +19,35 @@ from kbootstrap.workflows.history import PastRun, merge
 from kbootstrap.workflows.hosts.parallel import on_all
 
 GOES_ON = timedelta(hours=6)
-"""After a run that was cut short, one that wants the same goes on with it; later, certificates are issued anew."""
+"""How long an interrupted run is resumed by the same command. After that, all certificates are reissued."""
 
 _JOURNAL = LastLines(HOST_JOURNAL, 20)
-"""The beginnings and ends of the last runs."""
+"""The start and end entries of recent runs."""
 
 
 def renew(cluster: Cluster, limit: tuple[str, ...], emit: Sink, *, everything: bool) -> Plan:
-    """Issues anew what runs out, or everything that was there when it was first asked for: a run that was cut short is
-    gone on with.
-    """
+    """Renew expiring certificates, or with `everything` all that predate the request. Resume an interrupted run."""
 
-    def older_ones(cluster: Cluster, connections: Mapping[str, Connection], owner: Owner) -> Cluster:
+    def set_cutoff(cluster: Cluster, connections: Mapping[str, Connection], owner: Owner) -> Cluster:
         return replace(cluster, certificates_since=began(_first_run(connections, owner, emit)))
 
     goal = Goal(builtin("up"), limit=limit)
     if not everything:
         return converge(cluster, goal, emit, command="certs renew")
-    return converge(cluster, goal, emit, command="certs renew --all", before=older_ones)
+    return converge(cluster, goal, emit, command="certs renew --all", before=set_cutoff)
 
 
 def _first_run(connections: Mapping[str, Connection], owner: Owner, emit: Sink) -> str:
-    """The run that first wanted the same, where none since has come to its end; else this one."""
+    """The ID of the earliest run in the latest series of unfinished runs of this command, or else of this run."""
 
     def is_unfinished(run: PastRun) -> bool:
-        wanted_the_same = run.command == owner.command and run.outcome != "ok"
-        return wanted_the_same and began(owner.run) - began(run.run) < GOES_ON
+        is_failed_attempt = run.command == owner.command and run.outcome != "ok"
+        return is_failed_attempt and began(owner.run) - began(run.run) < GOES_ON
 
     journals = on_all(connections, lambda _name, host: read(host, (_JOURNAL,))[_JOURNAL])
     runs = merge(entry for text in journals.values() for entry in parse_entries(text))
     unfinished = [*takewhile(is_unfinished, reversed(runs))]
     if not unfinished:
         return owner.run
-    emit(Note(f"going on with the run that began at {unfinished[-1].at}: what was issued since stays"))
+    emit(Note(f"resuming the run that began at {unfinished[-1].at}: certificates issued since then are kept"))
     return unfinished[-1].run

@@ -27,12 +27,12 @@ def known_pages() -> Mapping[str, AddonPage]:
 
 
 def find_page(cluster: Cluster, name: str) -> AddonPage:
-    """The page of that name. Raises InvalidInput when there is none, or the inventory lacks its add-on."""
+    """Look up a page by name. Raises InvalidInput if it does not exist or its add-on is not in the inventory."""
     pages = known_pages()
     if name not in pages:
-        by_addon = {one.addon.name: page for page, one in reversed([*pages.items()])}
-        meant = by_addon.get(name) or did_you_mean(name, pages)
-        hint = f"did you mean {meant!r}?" if meant else f"the pages are: {', '.join(pages)}"
+        by_addon = {entry.addon.name: page for page, entry in reversed([*pages.items()])}
+        suggestion = by_addon.get(name) or did_you_mean(name, pages)
+        hint = f"did you mean {suggestion!r}?" if suggestion else f"the pages are: {', '.join(pages)}"
         raise InvalidInput(f"there is no page {name!r}", hint=hint)
     found = pages[name]
     if not found.is_enabled(cluster):

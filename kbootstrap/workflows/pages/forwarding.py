@@ -1,4 +1,4 @@
-"""Forwards a local port to a page, through the first node that reaches it."""
+"""Forward a local port to a page, through the first node that reaches it."""
 
 import os
 import socket
@@ -19,7 +19,7 @@ from kbootstrap.workflows.pages.login import create_token
 from kbootstrap.workflows.pages.service import Service, find_service
 
 NODES_AT_ONCE = 5
-"""Connected to in parallel, so that dead hosts cost one SSH timeout together."""
+"""Number of nodes connected to in parallel, so that dead hosts share one SSH timeout."""
 WATCH_SECONDS = 5.0
 
 
@@ -32,7 +32,7 @@ class OpenPage:
     token: str | None = field(repr=False)
 
     def watch(self, emit: Sink) -> NoReturn:
-        """Reports when the page stops and resumes responding. Raises Unreachable when the SSH connection is lost."""
+        """Report when the page stops and resumes responding. Raises Unreachable when the SSH connection is lost."""
         responded = True
         while True:
             time.sleep(WATCH_SECONDS)
@@ -57,7 +57,7 @@ class OpenPage:
 
 @contextmanager
 def open_page(cluster: Cluster, target: AddonPage, *, port: int | None, admin: bool, emit: Sink) -> Iterator[OpenPage]:
-    """While open, a loopback port leads to the page. Raises InvalidInput, Unreachable, CheckFailed, HostsFailed."""
+    """Forward a loopback port to the page. Raises InvalidInput, Unreachable, CheckFailed, HostsFailed."""
     account = target.page.admin if admin else target.page.viewer
     if admin and account is None:
         raise InvalidInput("this page has no login for administrators", hint="leave out --admin")
@@ -73,7 +73,7 @@ def open_page(cluster: Cluster, target: AddonPage, *, port: int | None, admin: b
 
 
 def _listen(chosen: int | None, default: int, emit: Sink) -> socket.socket:
-    """The default is the Service's own port, because links in alerts point to it."""
+    """Listen on a loopback port. The default is the Service's own port, because links in alerts point to it."""
     port = default if chosen is None else chosen
     try:
         return listen(port)

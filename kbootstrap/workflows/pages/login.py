@@ -11,9 +11,9 @@ TOKEN_MINUTES = 60
 
 
 def create_token(control_planes: Sequence[Connection], namespace: str, account: str) -> str:
-    """A token from the TokenRequest API, through the first host that gets one. Raises CheckFailed.
+    """Request a token from the TokenRequest API, trying each host in turn. Raises CheckFailed.
 
-    It travels on kubectl's standard output only, and is stored nowhere.
+    The token passes only through kubectl's standard output and is never stored.
     """
     command = kubectl(f"--namespace={namespace} create token {account} --duration={TOKEN_MINUTES}m")
     errors = []

@@ -32,7 +32,7 @@ class Service:
     port: int
 
     def dial(self) -> Stream:
-        """A connection to one of its pods. Raises DialFailed, Unreachable."""
+        """Connect to one of the Service's pods. Raises DialFailed, Unreachable."""
         for _ in range(DIAL_ATTEMPTS - 1):
             with suppress(DialFailed):
                 return self._dial_once()
@@ -52,7 +52,7 @@ def find_service(cluster: Cluster, target: AddonPage, node: Connection) -> Servi
 
 
 def _resolve(dns: Service, name: str) -> IPv4Address:
-    """Queries over TCP (RFC 1035, 4.2.2), because SSH does not forward UDP."""
+    """Resolve a name over TCP (RFC 1035, 4.2.2), because SSH does not forward UDP."""
     query = dns_query(name)
     hint = "run `kbootstrap status`, which checks CoreDNS and the pod network"
     with _request(dns, len(query).to_bytes(2) + query, "the cluster DNS does not respond", hint) as stream:
@@ -81,7 +81,7 @@ def _require_page(service: Service, target: AddonPage) -> None:
 
 @contextmanager
 def _request(service: Service, request: bytes, failure: str, hint: str) -> Iterator[Stream]:
-    """Sends a request and yields the stream with the response. A network error raises CheckFailed with `failure`."""
+    """Send a request and yield the stream with the response. A network error raises CheckFailed with `failure`."""
     try:
         stream = service.dial()
         try:

@@ -1,9 +1,9 @@
-"""A cluster under probes: what they need, brought and taken away again.
+"""Probe a cluster: deploy what the probes need, run them, and clean up.
 
-From Python, with `ProbeSettings` and `probed` of `probing`, and `Report` of kbootstrap.probes.report:
+From Python, use `ProbeSettings` and `probed` from `probing`, and `Report` from kbootstrap.probes.report:
 
     with probed(cluster, connections, emit, ProbeSettings(rate=50)) as recording:
-        work(recording.watch(emit))  # its phases are on the same axis
-        recording.mark("power off cp1")  # a line on it
+        work(recording.watch(emit))  # records its phases on the same timeline
+        recording.mark("power off cp1")  # adds a marker to the timeline
     Report.of("A title", [("Kubernetes", "1.37.1")], recording.observation()).summary.problems
 """

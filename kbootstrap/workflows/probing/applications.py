@@ -1,4 +1,4 @@
-"""Requests to the applications by name, where load balancers serve them: what users outside feel."""
+"""Probe the applications behind the load balancers by hostname, as external users reach them."""
 
 import asyncio
 import ssl
@@ -12,14 +12,14 @@ from kbootstrap.probes.spec import Credentials, Probe
 from kbootstrap.workflows.probing.routes import Routes
 
 ANSWER_SECONDS = 5.0
-"""For one answer."""
+"""Timeout for one response."""
 STARTING_SECONDS = 5.0
-"""Until an application that does not answer counts as one that is not there: it may have just begun."""
+"""How long an application that may still be starting has to respond before it is considered absent."""
 PAUSE_SECONDS = 0.25
 
 
 def probes(routes: Routes, rate: float, emit: Sink) -> Iterator[Probe]:
-    """One for each application with a name that answers now; all of them together send `rate` requests a second."""
+    """Yield a probe for each named application that responds now. Together they send `rate` requests per second."""
     named = routes.cluster.named_applications
     every = {
         f"the application {name}": _probe(routes, name, application, rate / len(named))
@@ -29,13 +29,13 @@ def probes(routes: Routes, rate: float, emit: Sink) -> Iterator[Probe]:
 
 
 def answered(every: Mapping[str, Probe], emit: Sink) -> Iterator[Probe]:
-    """Those that are answered now, of probes of what is named.
+    """Yield the probes that get a response now. `every` maps a description of each target to its probe.
 
-    What does not answer is told and not probed: it would say nothing about what is done to the cluster.
+    A target that does not respond is reported and skipped: its failures would say nothing about the operation.
     """
-    for (name, probe), trouble in zip(every.items(), asyncio.run(_troubles(every.values())), strict=True):
-        if trouble:
-            emit(Note(f"{name} is not probed: {trouble}", level="warning"))
+    for (name, probe), error in zip(every.items(), asyncio.run(_first_errors(every.values())), strict=True):
+        if error:
+            emit(Note(f"{name} is not probed: {error}", level="warning"))
         else:
             yield probe
 
@@ -56,15 +56,15 @@ def _probe(routes: Routes, name: str, application: Application, rate: float) -> 
     )
 
 
-async def _troubles(probes: Iterable[Probe]) -> list[str]:
-    return await asyncio.gather(*map(_trouble, probes))
+async def _first_errors(probes: Iterable[Probe]) -> list[str]:
+    return await asyncio.gather(*map(_first_error, probes))
 
 
-async def _trouble(probe: Probe) -> str:
-    """Why requests fail; empty as soon as one is answered."""
-    way = way_to(probe, probe.targets[0], ssl.create_default_context(), "")
+async def _first_error(probe: Probe) -> str:
+    """The error with which requests fail; empty as soon as one succeeds."""
+    route = way_to(probe, probe.targets[0], ssl.create_default_context(), "")
     now = asyncio.get_running_loop().time
     end = now() + STARTING_SECONDS
-    while (error := (await ask_anew(way, way.request(probe.path), now() + ANSWER_SECONDS)).error) and now() < end:
+    while (error := (await ask_anew(route, route.request(probe.path), now() + ANSWER_SECONDS)).error) and now() < end:
         await asyncio.sleep(PAUSE_SECONDS)
     return error

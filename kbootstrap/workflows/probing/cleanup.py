@@ -1,7 +1,7 @@
-"""Takes the writing probes' objects away, straight from etcd.
+"""Delete the write probes' objects directly from etcd.
 
-Through the API, the namespace's controller deletes them one by one, which is as much work as writing them was: on two
-cores the objects of one minute at full rate took three minutes, and whatever was measured next felt it.
+Through the API, the namespace controller deletes them one by one, which costs as much as writing them. On two cores,
+deleting the objects of one minute at full rate took three minutes and distorted the next measurement.
 """
 
 from collections.abc import Iterator, Sequence
@@ -16,25 +16,25 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.probing.etcd_writes import etcdctl
 
 DIGITS = 3
-"""Of a name that may be anything: a thousand objects in a transaction, of which every apiserver hears in one answer."""
+"""Trailing digits of a name that a prefix omits: a thousand objects per transaction, and so per watch response."""
 
 
 def kept_at(stage: Stage) -> str:
-    """Where etcd has the objects of a run, unless the apiservers' --etcd-prefix is another than the default."""
+    """The etcd key prefix of a run's objects, assuming the API servers use the default --etcd-prefix."""
     return f"/registry/configmaps/{stage.namespace}/"
 
 
 def sweep(members: Sequence[Connection], stage: Stage, tracks: Sequence[Track], emit: Sink) -> None:
-    """Deletes them; what it cannot is told, and goes with the namespace."""
+    """Delete the probes' objects. On failure, report it and leave them to be deleted with the namespace."""
     try:
         for prefix in prefixes(tracks):
             etcdctl(members, f"del --prefix {kept_at(stage)}{prefix}")
     except KbootstrapError as error:
-        emit(Note(f"the probes' objects are left to the namespace's controller: {error}"))
+        emit(Note(f"the probes' objects are left to the namespace controller: {error}"))
 
 
 def prefixes(tracks: Sequence[Track]) -> Iterator[str]:
-    """Of the names of all objects that were written through the API, a thousand to each."""
+    """Name prefixes that cover all objects written through the API, a thousand objects each."""
     for track in tracks:
         if kinds.kind_of(track.name) in kinds.API_WRITES:
             for serial in range(0, track.highest + 1, 10**DIGITS):

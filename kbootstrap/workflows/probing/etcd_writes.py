@@ -1,7 +1,7 @@
-"""Writes straight into etcd, past the apiservers: what its clients feel when a member is lost.
+"""Write directly to etcd, bypassing the API servers, to measure what etcd clients see when a member is lost.
 
-They go through etcd's gateway: its API as JSON, on the client port, for those with a client certificate. The keys
-hang on a lease, so that they go away whatever becomes of this machine.
+The writes use etcd's JSON gateway on the client port, which requires a client certificate. The keys are attached to a
+lease, so they expire even if this machine dies.
 """
 
 import json
@@ -27,14 +27,14 @@ from kbootstrap.workflows.probing.routes import LOOPBACK, TUNNEL_RATE, Routes
 
 CLIENT = CertificateSpec("kbootstrap-probe", client=True)
 SERVER_NAME = "localhost"
-"""Every member's certificate has this name, so one set of credentials does for all."""
+"""Every member's certificate has this name, so one set of credentials works for all."""
 
 PUT = "/v3/kv/put"
 KEPT = 2
-"""Connections to each member: as long as one waits for an answer, the next request takes another."""
+"""Persistent connections per member: while one waits for a response, the next request uses another."""
 
 LEASE_SECONDS = 7200
-"""Longer than any drill. What a killed one has left goes by then, or when somebody probes again."""
+"""Longer than any drill. The keys of a killed drill expire after this time, or are deleted by the next probe run."""
 
 COMMAND_SECONDS = 10.0
 
@@ -42,34 +42,34 @@ _GRANTED = re.compile(r"lease ([0-9a-f]+) granted")
 
 
 def prefix_of(stage: Stage) -> str:
-    """Of the keys that are written in a run."""
+    """The prefix of the keys that a run writes."""
     return f"/{stage.namespace}/"
 
 
 @contextmanager
 def leased(members: Sequence[Connection], emit: Sink) -> Iterator[int]:
-    """A lease; its keys are taken away at the end, and first of all what killed runs have left.
+    """Delete the keys left by killed runs, then grant a lease. The lease and its keys are deleted on exit.
 
-    The caller holds the cluster's lock, so nobody else probes now. Raises CommandFailed when no member answers.
+    The caller holds the cluster lock, so no other run is probing. Raises CommandFailed if no member responds.
     """
     etcdctl(members, f"del --prefix /{PREFIX}-")
-    said = etcdctl(members, f"lease grant {LEASE_SECONDS}")
-    granted = _GRANTED.search(said)
+    output = etcdctl(members, f"lease grant {LEASE_SECONDS}")
+    granted = _GRANTED.search(output)
     if granted is None:
-        raise CommandFailed("etcd grants no lease", output=said)
+        raise CommandFailed("etcd did not grant a lease", output=output)
     try:
         yield int(granted[1], 16)
     finally:
         try:
             etcdctl(members, f"lease revoke {granted[1]}")
         except KbootstrapError as error:
-            emit(Note(f"the keys of {ETCD_WRITE} could not be taken away, and expire by themselves: {error}"))
+            emit(Note(f"the keys of {ETCD_WRITE} could not be deleted, and will expire: {error}"))
 
 
 def reachable(cluster: Cluster, routes: Routes, hurt: Collection[str]) -> list[Target]:
-    """The members to write to: those that nothing is done to, as a client's other endpoints are; else all.
+    """The members to write to: those that get no fault, like a client's other endpoints, or all if every one does.
 
-    A host that loses its power takes its SSH connection along, so that it is asked only where it is reached directly.
+    A host that loses power also loses its SSH connection, so it is used only if it is directly reachable.
     """
     members = [member for member in cluster.etcd_members if member.name in routes.connections]
     spared = [member for member in members if member.name not in hurt]
@@ -78,14 +78,14 @@ def reachable(cluster: Cluster, routes: Routes, hurt: Collection[str]) -> list[T
 
 
 def credentials(connection: Connection, now: datetime, days: float) -> Credentials:
-    """A client's, signed with etcd's authority, which this control-plane host has. Raises CommandFailed."""
-    authority = Authority(connection.get(str(paths.ETCD_CA_CERTIFICATE)), connection.get(str(paths.ETCD_CA_KEY)))
-    certificate, key = issue(authority, CLIENT, now, days)
-    return Credentials(SERVER_NAME, authority.certificate.decode(), certificate.decode(), key.decode())
+    """Issue a client certificate with the etcd CA on a control-plane host. Raises CommandFailed."""
+    ca = Authority(connection.get(str(paths.ETCD_CA_CERTIFICATE)), connection.get(str(paths.ETCD_CA_KEY)))
+    certificate, key = issue(ca, CLIENT, now, days)
+    return Credentials(SERVER_NAME, ca.certificate.decode(), certificate.decode(), key.decode())
 
 
 def probe(targets: Sequence[Target], who: Credentials, stage: Stage, lease: int, rate: float) -> Probe:
-    """Puts a key of its own each time, at the members in turn."""
+    """A probe that puts a new key with each request, rotating through the members."""
     tunnelled = any(target.host == LOOPBACK for target in targets)
     return Probe(
         ETCD_WRITE,
@@ -100,13 +100,13 @@ def probe(targets: Sequence[Target], who: Credentials, stage: Stage, lease: int,
 
 
 def connected(cluster: Cluster, connections: Mapping[str, Connection], hurt: Collection[str]) -> list[Connection]:
-    """The members' hosts, those that nothing is done to first."""
+    """The connections to the etcd hosts, starting with those that get no fault."""
     members = sorted(cluster.etcd_members, key=lambda member: member.name in hurt)
     return [connections[member.name] for member in members if member.name in connections]
 
 
 def etcdctl(members: Sequence[Connection], arguments: str) -> str:
-    """What the first member that can says. Raises CommandFailed, or Unreachable, of the last one."""
+    """Run etcdctl on each member until one succeeds. Raises the last member's CommandFailed or Unreachable."""
     *others, last = members
     command = f"{LOCAL_BIN}/etcdctl --command-timeout={COMMAND_SECONDS:.0f}s {arguments}"
     for member in others:
@@ -114,4 +114,4 @@ def etcdctl(members: Sequence[Connection], arguments: str) -> str:
             return member.run(command, timeout=2 * COMMAND_SECONDS).require().text
         except KbootstrapError:
             continue
-    return last.run(command, timeout=2 * COMMAND_SECONDS).require("etcd does not take what probes need").text
+    return last.run(command, timeout=2 * COMMAND_SECONDS).require("an etcdctl command for the probes failed").text

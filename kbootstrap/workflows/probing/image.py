@@ -1,4 +1,4 @@
-"""The test image of live checks and probes, brought to the nodes where they do not pull it from a registry."""
+"""The test image for live checks and probes, imported on nodes that do not pull it from a registry."""
 
 import shlex
 from collections.abc import Callable, Iterator, Sequence
@@ -14,12 +14,12 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.planning.supplies import obtained, release_of
 
 NAME = "agnhost"
-"""Kubernetes' own test image: answers over HTTP, and asks others on behalf of who asks it."""
+"""The Kubernetes test image: it serves HTTP, and sends requests to other servers on a client's behalf."""
 
 IMPORT_SECONDS = 300.0
 
 Fetch = Callable[[Connection, Sequence[str]], str]
-"""Gives the shell function `fetch DIGEST FILE` that works on a host."""
+"""Returns the definition of the shell function `fetch DIGEST FILE` for a host."""
 
 _SCRIPT = """\
 set -eu
@@ -34,14 +34,14 @@ fetch {sha256} "$folder/image.tar"
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """What live checks and probes run. Without an artifact the nodes pull it themselves."""
+    """The image that live checks and probes run. Without an artifact, the nodes pull it themselves."""
 
     reference: str
     artifact: Artifact | None = None
     fetch: Fetch | None = None
 
     def bring(self, connection: Connection) -> None:
-        """Imports the image on a node that does not have it. Raises CommandFailed."""
+        """Import the image on a node that does not have it. Raises CommandFailed."""
         if self.artifact is None or self.fetch is None:
             return
         script = _SCRIPT.format(
@@ -56,7 +56,7 @@ class Image:
 
 @contextmanager
 def supplied(cluster: Cluster, emit: Sink) -> Iterator[Image]:
-    """The image, obtained and ready to be fetched by hosts while open. Raises ArtifactError."""
+    """Fetch the image and serve it to the hosts for the duration of the context. Raises ArtifactError."""
     settings = cluster.settings.artifacts
     release = release_of(cluster)
     reference = release.image_reference(NAME)

@@ -1,4 +1,4 @@
-"""Probes at the rate that the hosts bear, for work that is done whether it can be measured or not."""
+"""Probe at a rate that the hosts can sustain, for operations that proceed whether or not they can be measured."""
 
 import time
 from collections.abc import Iterator, Mapping
@@ -25,9 +25,9 @@ from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 def paced(
     cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, rate: float | None
 ) -> Iterator[Recording]:
-    """Like `probed`, at no more than `rate`, and with a baseline before the work.
+    """Like `probed`, but limited to `rate`, and with a baseline measured before the operation.
 
-    Where responses stay slow, or requests could not be sent, the recording says why failures prove nothing.
+    If responses stay slow or requests could not be sent, the recording explains why failures are inconclusive.
     """
     with probed(cluster, connections, emit, ProbeSettings(rate=rate or RATE)) as recording:
         if not recording.unclear:

@@ -1,4 +1,4 @@
-"""A cluster under probes: brings what they need, starts them, and takes everything away again."""
+"""Probe a cluster: deploy what the probes need, start them, and clean up afterward."""
 
 import json
 import secrets
@@ -35,39 +35,40 @@ from kbootstrap.workflows.probing.image import supplied
 from kbootstrap.workflows.probing.routes import TUNNEL_RATE, Entry, Place, Routes
 
 USER = CertificateSpec("kbootstrap-probe", ("system:masters",), client=True)
-"""Who asks, as the audit log shows it; the group may do everything, whatever RBAC says."""
+"""The probes' identity in the audit log. The group bypasses RBAC."""
 
 CERTIFICATE_DAYS = 1.0
 """Longer than any run; the certificate is only ever in memory."""
 
 REPLICA_HOSTS = 2
-"""As many workers are needed for the application to stay while one of them is drained."""
+"""Workers needed to keep the application available while one of them is drained."""
 
 WRITTEN = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "{name}"}})
 
 WRITE_NEW_RATE = 10.0
-"""Requests per second, at the most, of what costs a cluster the most of all probes: a write, and a TLS handshake
-for it (some 10 ms of CPU on all hosts). Writes and new connections are each probed at the full rate by another, so
-that a worker does not send it at all."""
+"""Maximum requests per second of the most expensive probe: a write with its own TLS handshake (about 10 ms of CPU across
+the hosts). Other probes cover writes and new connections separately at the full rate, so workers do not send this
+one."""
 
 Reader = Callable[[Stage], Iterable[str]]
-"""Reads the names of the writing probes' objects from somewhere, such as an etcd member. Raises KbootstrapError."""
+"""Reads the names of the write probes' objects from a source such as an etcd member. Raises KbootstrapError."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeSettings:
-    """How is probed; the defaults suit an upgrade.
+    """Probe options; the defaults suit an upgrade.
 
-    `rate` is the most requests per second of each probe: they start low, and rise to it if the cluster sustains it.
-    `patience` is in seconds. The application is asked for at all nodes in
-    turn, or at the `entry` "endpoint": where users are led around a host that goes down, as by the VIP. `samples` is a
-    folder that keeps every sample; `through` names the host for tunnels, where they are needed (else a worker).
-    With `watch`, one long watch tells of every write. With `etcd`, keys are put straight into etcd as well. With a
-    `worker_rate`, a worker sends the same, so many times a second. `readers` look for the acknowledged writes in more
-    places than the API, by what these are called.
+    `rate` is the maximum requests per second of each probe: probes start lower and ramp up if the cluster sustains it.
+    `patience` is the timeout in seconds. The application is requested on each node in turn or, with the `entry`
+    "endpoint", at the endpoint, where users are routed around a failed host, for example by the VIP. `samples` is a
+    directory for saving every sample. `through` names the host for any tunnels (default: a worker).
 
-    `hurt` says to whom something will be done; it is asked when the application runs, before the first request.
-    Nothing is sent from these workers, and nothing to these etcd members, where there are others.
+    `watch` adds one long-running watch that reports every write. `etcd` adds direct writes to etcd. `worker_rate` has
+    a worker send the same requests at that rate. `readers` are named sources, besides the API, in which to look for
+    the acknowledged writes.
+
+    `hurt` returns the hosts that will get a fault. It is called once the application runs, before the first request.
+    If there are alternatives, no requests are sent from these workers or to these etcd members.
     """
 
     rate: float = RATE
@@ -88,11 +89,11 @@ class ProbeSettings:
 def probed(
     cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, settings: ProbeSettings | None = None
 ) -> Iterator[Recording]:
-    """Probes the cluster while open; afterwards the recording is complete (`Recording.observation`).
+    """Probe the cluster for the duration of the context. Afterward, `Recording.observation` is complete.
 
-    Give the work inside `recording.watch(emit)`, so that its phases are on the same axis. What is deployed for it is
-    taken away at the end. The caller holds the cluster's lock. Raises what is in the way of beginning; what goes
-    wrong at the end is in the recording, or told through `emit`.
+    Pass `recording.watch(emit)` to the operation, so that its phases appear on the same timeline. Everything deployed
+    for probing is removed on exit. The caller holds the cluster lock. Setup errors are raised; errors during cleanup
+    are in the recording or reported through `emit`.
     """
     settings = settings or ProbeSettings()
     with ExitStack() as stack:
@@ -109,16 +110,18 @@ def probed(
         hurt = settings.hurt()
         here = Place(endpoint, tuple(ports))
         spec = _spec(here, credentials, stage, settings)
-        there = routes.from_worker(here, hurt) if settings.worker_rate else None
-        if there is not None:
-            spec = replace(spec, probes=(*spec.probes, *_requests(there, stage, settings.worker_rate)))
+        worker = routes.from_worker(here, hurt) if settings.worker_rate else None
+        if worker is not None:
+            spec = replace(spec, probes=(*spec.probes, *_requests(worker, stage, settings.worker_rate)))
         if settings.etcd:
             spec = replace(spec, probes=(*spec.probes, *_etcd_writes(routes, hurt, stage, settings.rate, emit)))
         spec = replace(spec, probes=(*spec.probes, *_through_ingress(routes, settings, emit)))
         spec = replace(spec, probes=(*spec.probes, *applications.probes(routes, settings.rate, emit)))
         names = tuple(probe.name for probe in spec.probes)
-        recording = Recording(names, replicas_wanted=application.ready_always, place=_told(there) if there else "")
-        # Called after the prober has ended: its objects are read back, then taken away.
+        recording = Recording(
+            names, replicas_wanted=application.ready_always, place=_timing_note(worker) if worker else ""
+        )
+        # These run in reverse order after the prober has stopped: read its objects back, then delete them.
         stack.callback(_sweep, routes, hurt, stage, recording, emit)
         stack.callback(_read_back, recording, _api_reader(api), settings.readers, stage)
         stack.enter_context(probing(spec, recording, settings.samples))
@@ -128,23 +131,23 @@ def probed(
 
 
 def _control_plane(cluster: Cluster, connections: Mapping[str, Connection]) -> Connection:
-    """The first control-plane host that can be asked."""
+    """The connection to the first reachable control-plane host."""
     connection = next((connections[host.name] for host in cluster.control_planes if host.name in connections), None)
     if connection is None:
-        raise Unreachable("no control-plane host can be reached, and only they have the cluster's authority")
+        raise Unreachable("no control-plane host can be reached, and only they have the cluster CA")
     return connection
 
 
 def _credentials(cluster: Cluster, connections: Mapping[str, Connection]) -> Credentials:
-    """A certificate for this run, signed with the cluster's authority."""
+    """Issue a certificate for this run, signed by the cluster CA."""
     connection = _control_plane(cluster, connections)
-    authority = Authority(connection.get(str(paths.CA_CERTIFICATE)), connection.get(str(paths.CA_KEY)))
-    certificate, key = issue(authority, USER, datetime.now(UTC), CERTIFICATE_DAYS)
-    return Credentials(cluster.endpoint_host, authority.certificate.decode(), certificate.decode(), key.decode())
+    ca = Authority(connection.get(str(paths.CA_CERTIFICATE)), connection.get(str(paths.CA_KEY)))
+    certificate, key = issue(ca, USER, datetime.now(UTC), CERTIFICATE_DAYS)
+    return Credentials(cluster.endpoint_host, ca.certificate.decode(), certificate.decode(), key.decode())
 
 
 def _application(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> Application:
-    """The application under test, its image on every node that can be reached."""
+    """Import the test image on every reachable node, and return the application under test."""
     with supplied(cluster, emit) as image:
         on_all(
             {node.name: connections[node.name] for node in cluster.nodes if node.name in connections},
@@ -168,7 +171,7 @@ def _spec(place: Place, credentials: Credentials, stage: Stage, settings: ProbeS
 
 
 def _requests(place: Place, stage: Stage, rate: float) -> Iterator[Probe]:
-    """What users of the API and of the application send from a place."""
+    """The probes that send API and application requests from one origin."""
 
     def probe(kind: str, path: str, kept: int = 0, body: str = "", often: float = rate) -> Probe:
         return Probe(kinds.name_at(kind, place.host), (place.endpoint,), path, kept=kept, body=body, rate=often)
@@ -183,9 +186,9 @@ def _requests(place: Place, stage: Stage, rate: float) -> Iterator[Probe]:
 
 
 def _through_ingress(routes: Routes, settings: ProbeSettings, emit: Sink) -> Iterator[Probe]:
-    """Requests to the application by its name, at the NodePort of each ingress controller; all together at the rate."""
+    """Probes of the application by hostname, at each ingress controller's NodePort. They share the rate."""
     controllers = open_controllers(routes.cluster.settings.addons)
-    every = {
+    by_description = {
         f"the ingress controller {name}": Probe(
             kinds.name_at(kinds.INGRESS, name),
             tuple(routes.to_application(settings.entry, controller.node_port)),
@@ -196,19 +199,19 @@ def _through_ingress(routes: Routes, settings: ProbeSettings, emit: Sink) -> Ite
         )
         for name, controller in controllers.items()
     }
-    return applications.answered(every, emit)
+    return applications.answered(by_description, emit)
 
 
-def _told(place: Place) -> str:
-    """What the reader has to know of times from there."""
+def _timing_note(place: Place) -> str:
+    """A note on how to interpret the timings of probes from a worker."""
     return (
-        f"{place.host} probes too, through SSH: times are of this machine's clock, and contain a way there and back"
-        f" (a command took {place.round_trip * 1000:.0f} ms at the most)"
+        f"{place.host} probes too, through SSH: times are measured on this machine and include a round trip"
+        f" (a command took at most {place.round_trip * 1000:.0f} ms)"
     )
 
 
 def _etcd_writes(routes: Routes, hurt: Collection[str], stage: Stage, rate: float, emit: Sink) -> Iterator[Probe]:
-    """The probe that writes straight into etcd, where a member can be reached all the time."""
+    """Yield the probe that writes directly to etcd, if a member stays reachable throughout."""
     cluster, connections = routes.cluster, routes.connections
     if targets := etcd_writes.reachable(cluster, routes, hurt):
         who = etcd_writes.credentials(_control_plane(cluster, connections), datetime.now(UTC), CERTIFICATE_DAYS)
@@ -232,15 +235,15 @@ def _api_reader(api: Api) -> Reader:
 
 
 def _read_back(recording: Recording, api: Reader, readers: Mapping[str, Reader], stage: Stage) -> None:
-    """Looks for the acknowledged writes everywhere: the API knows those that went through it, the others all."""
+    """Look for the acknowledged writes: in the API for those made through it, and in each reader for all of them."""
     recording.ledgers = (
-        _compared(recording, kinds.API_WRITES, "the API", api, stage),
-        *(_compared(recording, kinds.WRITES, where, reader, stage) for where, reader in readers.items()),
+        _compare_writes(recording, kinds.API_WRITES, "the API", api, stage),
+        *(_compare_writes(recording, kinds.WRITES, where, reader, stage) for where, reader in readers.items()),
     )
 
 
-def _compared(recording: Recording, probes: Sequence[str], where: str, reader: Reader, stage: Stage) -> Verdict:
-    """What is in the way is a verdict too."""
+def _compare_writes(recording: Recording, probes: Sequence[str], where: str, reader: Reader, stage: Stage) -> Verdict:
+    """Compare the acknowledged writes with what a reader finds. A read error also yields a verdict."""
     written = ledger([track for track in recording.samples().tracks if kinds.kind_of(track.name) in probes])
     try:
         return written.compared(set(reader(stage)), where)

@@ -1,4 +1,4 @@
-"""How this machine reaches a cluster that it probes: directly, or through SSH to one of its hosts."""
+"""How this machine reaches a probed cluster: directly, or through an SSH tunnel to one of its hosts."""
 
 import socket
 import time
@@ -16,23 +16,23 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.timeouts import Timeouts
 
 TUNNEL_RATE = 10.0
-"""Requests of a probe per second where they go through SSH: a channel for each costs this process ten times as much."""
+"""Requests per second for a tunneled probe: opening an SSH channel per request costs this process ten times as much."""
 
 REACH_SECONDS = 3.0
-"""For this machine to reach an address, before a tunnel is used instead."""
+"""Timeout for a direct connection, after which a tunnel is used instead."""
 
 LOOPBACK = "127.0.0.1"
 
 Entry = Literal["nodes", "endpoint"]
-"""Where users find an application: at every node, or at the endpoint."""
+"""Where users reach an application: on every node, or at the endpoint."""
 
 ROUND_TRIPS = 10
-"""So many tell how long a way through SSH takes."""
+"""Number of samples for measuring the SSH round-trip time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where requests come from: this machine, or a `host` through SSH; `round_trip` is its longest, in seconds."""
+    """The origin of requests: this machine, or a `host` over SSH. `round_trip` is the longest one, in seconds."""
 
     endpoint: Target
     ports: tuple[Target, ...]
@@ -42,7 +42,7 @@ class Place:
 
 @dataclass(slots=True)
 class Routes:
-    """The routes to a cluster; what is opened for them is closed with `stack`. `tunnelled`: some go through SSH."""
+    """The routes to a cluster. Their tunnels close with `stack`; `tunnelled` is whether any route uses SSH."""
 
     cluster: Cluster
     connections: Mapping[str, Connection]
@@ -51,11 +51,11 @@ class Routes:
     tunnelled: bool = False
 
     def endpoint(self) -> Target:
-        """The API as clients find it: of proxies on every node, a worker's."""
+        """The API as clients reach it. In the mode with a proxy on every node, a worker's proxy."""
         port = self.cluster.settings.endpoint.port
         if self.cluster.settings.endpoint.mode == "local":
             return self._tunnel(LOOPBACK, port)
-        if _answers(self.cluster.endpoint_host, port):
+        if _is_reachable(self.cluster.endpoint_host, port):
             return Target(self.cluster.endpoint_host, port)
         return self._tunnel(self.cluster.endpoint_host, port)
 
@@ -68,13 +68,13 @@ class Routes:
     def to_edge(self, port: int) -> Target:
         """A port of the endpoint's virtual IP, where load balancers serve applications."""
         address = self.cluster.endpoint_host
-        return Target(address, port) if _answers(address, port) else self._tunnel(address, port)
+        return Target(address, port) if _is_reachable(address, port) else self._tunnel(address, port)
 
     def from_worker(self, here: Place, hurt: Collection[str]) -> Place | None:
-        """A worker to which nothing is done, as a place to send the same from; None where there is none.
+        """A worker that gets no fault, as a second origin for the same requests; None if there is none.
 
-        The host itself makes the connections, with its own routes and what it has learned of its neighbours. What
-        comes from `here` through SSH comes from a worker already.
+        The worker opens the connections itself, using its own routes and neighbor cache. If the requests from `here`
+        are tunneled, they already come from a worker.
         """
         workers = (host for host in self.cluster.nodes if host.is_worker and host.name not in hurt)
         host = next((host for host in workers if host.name in self.connections), None)
@@ -89,12 +89,12 @@ class Routes:
             endpoint=endpoint,
             ports=tuple(ports),
             host=host.name,
-            round_trip=max(_timed(connection) for _ in range(ROUND_TRIPS)),
+            round_trip=max(_measure_round_trip(connection) for _ in range(ROUND_TRIPS)),
         )
 
     def to_member(self, member: Host, port: int, *, lasting: bool) -> Target | None:
-        """A port of a host, directly or, if its connection is `lasting`, through SSH to that very host."""
-        if _answers(str(member.address), port):
+        """A port of a host, reached directly or, if its SSH connection is `lasting`, through a tunnel to that host."""
+        if _is_reachable(str(member.address), port):
             return Target(str(member.address), port, member.name)
         if not lasting:
             return None
@@ -102,8 +102,8 @@ class Routes:
         return Target(LOOPBACK, tunnel, member.name)
 
     def _to_node(self, address: str, name: str, port: int) -> Target:
-        """Whether a node can be reached is tried where something listens on every one: at the kubelet's."""
-        if _answers(address, KUBELET_PORT):
+        """A port of a node. Direct reachability is tested on the kubelet port, which is open on every node."""
+        if _is_reachable(address, KUBELET_PORT):
             return Target(address, port, name)
         return replace(self._tunnel(address, port), name=name)
 
@@ -112,16 +112,16 @@ class Routes:
         return Target(LOOPBACK, self.stack.enter_context(self._connection().tunnel(address, port)))
 
     def _connection(self) -> Connection:
-        """Of the host that was named, else of a worker: they are less of a control plane's load."""
+        """The connection for tunnels: to the `through` host, or else to a worker, to spare the control plane."""
         hosts = sorted(self.cluster.nodes, key=lambda host: (host.name != self.through, host.is_control_plane))
         found = next((self.connections[host.name] for host in hosts if host.name in self.connections), None)
         if found is None:
-            raise Unreachable("this machine does not reach the cluster's endpoint, and no host is there to go through")
+            raise Unreachable("this machine cannot reach the cluster's endpoint, and has no host to tunnel through")
         return found
 
 
-def _answers(host: str, port: int) -> bool:
-    """Whether a TCP connection can be made from here."""
+def _is_reachable(host: str, port: int) -> bool:
+    """Whether this machine can open a TCP connection to the address."""
     try:
         socket.create_connection((host, port), REACH_SECONDS).close()
     except OSError:
@@ -129,8 +129,8 @@ def _answers(host: str, port: int) -> bool:
     return True
 
 
-def _timed(connection: Connection) -> float:
-    """Seconds of a command that does nothing."""
+def _measure_round_trip(connection: Connection) -> float:
+    """Measure the duration of a no-op command, in seconds."""
     began = time.monotonic()
     connection.run(":")
     return time.monotonic() - began

@@ -1,1 +1,1 @@
-"""Work on the cluster's own image registry."""
+"""Maintenance of the cluster's image registry."""

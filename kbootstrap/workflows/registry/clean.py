@@ -1,7 +1,7 @@
-"""`registry clean`: frees the room of layers that no image has any more.
+"""`registry clean`: garbage-collect layers that no image references.
 
-Docker's collector deletes what no image had when it began, so nobody may push meanwhile, on any host. What it deletes
-on one host goes on the others as well.
+Docker's garbage collector deletes whatever was unreferenced when it started, so pushes are blocked on all hosts while
+it runs. Its deletions on one host are replicated to the others.
 """
 
 import time
@@ -26,18 +26,18 @@ from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.registry.manifests import LISTING, abandoned, parse
 
 COLLECT_SECONDS = 3600.0
-"""A terabyte of images on a slow disk."""
+"""Enough for a terabyte of images on a slow disk."""
 IN_STEP_SECONDS = 600.0
-"""For the last pushes to reach all hosts."""
+"""Timeout for the last pushes to reach all hosts."""
 NOTICED_SECONDS = 3.0
-"""Syncthing looks at what has changed a second later."""
+"""Syncthing scans changes after a delay of one second."""
 
 _CLOSED = f"trap 'rm -f {registry.CLOSED}' EXIT; touch {registry.CLOSED} && echo closed && cat"
-"""Ends with this machine or the connection: then people push again."""
+"""Blocks pushes. Exits if this machine or the connection is lost, which allows pushes again."""
 
 
 def clean(cluster: Cluster, emit: Sink, now: datetime, untagged: timedelta | None = None) -> int:
-    """The octets that were freed on each host. With `untagged`, images without a tag go, too, if they are that old.
+    """Collect garbage and return the bytes freed per host. Also delete untagged images older than `untagged`, if set.
 
     Raises Unreachable, HostsFailed, Locked, CheckFailed and CommandFailed.
     """
@@ -48,26 +48,26 @@ def clean(cluster: Cluster, emit: Sink, now: datetime, untagged: timedelta | Non
         closed.enter_context(phase(emit, "clean", first.name))
         for connection in connections.values():
             closed.enter_context(connection.hold(_CLOSED))
-        _require_in_step(connections)
+        _require_in_sync(connections)
         before = _size(first)
         if untagged is not None:
-            _forget(first, now - untagged)
+            _delete_untagged(first, now - untagged)
         command = f"runuser -u {copies.USER} -- {registry.PROGRAM} garbage-collect {registry.CONFIG} >/dev/null"
         first.run(command, timeout=COLLECT_SECONDS).require()
-        _require_in_step(connections)
+        _require_in_sync(connections)
         return before - _size(first)
 
 
-def _require_in_step(connections: Mapping[str, Connection]) -> None:
-    """Raises CheckFailed if some host does not have what the others have."""
+def _require_in_sync(connections: Mapping[str, Connection]) -> None:
+    """Wait until all hosts have the same images. Raises CheckFailed on timeout."""
 
-    def in_step() -> bool:
+    def in_sync() -> bool:
         return all(on_all(connections, lambda _name, host: host.run(f"{copies.PROGRAM} in-step").ok).values())
 
     time.sleep(NOTICED_SECONDS)
     retrying = Retrying(stop=stop_after_delay(IN_STEP_SECONDS), wait=wait_fixed(1), retry=retry_if_not_result(bool))
     try:
-        retrying(in_step)
+        retrying(in_sync)
     except RetryError as error:
         hint = f"on each control-plane host: journalctl -u {copies.UNIT}"
         raise CheckFailed("the registry's hosts do not all have the same images", hint=hint) from error
@@ -77,8 +77,8 @@ def _size(connection: Connection) -> int:
     return int(connection.run(f"du -H --summarize --bytes {IMAGES} | cut -f 1").require().text)
 
 
-def _forget(connection: Connection, before: datetime) -> None:
-    """Deletes the manifests of abandoned images, by the registry itself."""
+def _delete_untagged(connection: Connection, before: datetime) -> None:
+    """Delete the manifests of old untagged images through the registry API."""
     found = parse(connection.run_script(LISTING, timeout=COLLECT_SECONDS).require().text)
     lines = [
         f"{CURL} --show-error --fail --max-time 30 --request DELETE --unix-socket {registry.SOCKET}"

@@ -1,4 +1,4 @@
-"""Which images of a registry's storage have a tag. Pure."""
+"""Find the tagged and untagged images in a registry's storage. Pure functions."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -17,12 +17,12 @@ find repositories -path '*/_manifests/revisions/sha256/*/link' | sed 's|.*/\\([0
     ! grep -qs '"manifests"' "$data" || echo "index $digest $(grep -o 'sha256:[0-9a-f]*' "$data" | tr '\\n' ' ')"
   done
 """
-"""As the storage of Docker's registry is laid out (registry/storage/paths.go)."""
+"""Lists tags, images and indexes, following the storage layout of Docker's registry (registry/storage/paths.go)."""
 
 
 @dataclass(slots=True)
 class Manifests:
-    """By repository: the digests that have a tag, and when each image came; by digest: what an index lists."""
+    """Tagged digests and image push times, by repository; and the members of each index, by digest."""
 
     tagged: dict[str, set[str]] = field(default_factory=dict)
     images: dict[str, dict[str, float]] = field(default_factory=dict)
@@ -30,7 +30,7 @@ class Manifests:
 
 
 def parse(listing: str) -> Manifests:
-    """What LISTING prints."""
+    """Parse the output of LISTING."""
     found = Manifests()
     for line in listing.splitlines():
         kind, *words = line.split()
@@ -46,10 +46,10 @@ def parse(listing: str) -> Manifests:
 
 
 def abandoned(found: Manifests, before: float) -> Iterator[tuple[str, str]]:
-    """Images, by repository and digest, that came before this time and that neither a tag nor a tagged index has."""
+    """Yield repository and digest of the images older than `before` that no tag or tagged index references."""
     for repository, images in found.images.items():
         kept, new = set(), found.tagged.get(repository, set())
         while new:
             kept |= new
             new = {child for digest in new for child in found.listed.get(digest, ())} - kept
-        yield from ((repository, digest) for digest, came in images.items() if digest not in kept and came < before)
+        yield from ((repository, digest) for digest, pushed in images.items() if digest not in kept and pushed < before)

@@ -1,4 +1,4 @@
-"""`registry restore`: images from a backup target."""
+"""`registry restore`: restore images from a backup target."""
 
 from kbootstrap.components.control_plane.backup import PROGRAM
 from kbootstrap.errors import InvalidInput
@@ -9,20 +9,20 @@ from kbootstrap.workflows.converge.phases import phase
 from kbootstrap.workflows.hosts.access import reached, require_all
 
 SECONDS = 12 * 3600.0
-"""Half a terabyte at 12 MB/s."""
+"""Enough for half a terabyte at 12 MB/s."""
 
 
 def restore(cluster: Cluster, target: str, emit: Sink) -> None:
-    """Has one host fetch them; the others get them from it. Raises InvalidInput, Unreachable, CommandFailed."""
+    """Fetch the images on one host, which replicates them. Raises InvalidInput, Unreachable, CommandFailed."""
     targets = cluster.settings.backup.targets
     if target not in targets:
         hint = f"one of {', '.join(targets)}" if targets else "the inventory has none: see `backup.targets`"
-        raise InvalidInput(f"{target} is no target of the backups", hint=hint)
+        raise InvalidInput(f"{target} is not a backup target", hint=hint)
     if not cluster.settings.registry.backed_up:
         raise InvalidInput("the inventory does not copy images to backup targets", hint="registry: {backup: true}")
     host = next((host for host in cluster.control_planes if host.is_etcd), None)
     if host is None:
-        raise InvalidInput("no control-plane host makes backups: etcd is on others")
+        raise InvalidInput("no control-plane host takes backups: etcd runs on other hosts")
     with reached(cluster, [host]) as (connections, failures):
         require_all(failures)
         with phase(emit, "images", host.name):

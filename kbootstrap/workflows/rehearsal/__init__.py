@@ -1,1 +1,1 @@
-"""Backups proven by restoring them in a scratch place."""
+"""Verify backups by restoring them in a scratch environment."""

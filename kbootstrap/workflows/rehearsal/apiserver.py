@@ -1,4 +1,4 @@
-"""A kube-apiserver on restored data: what it can read of them. It reaches nothing but its own etcd."""
+"""Run a kube-apiserver on restored data and read the objects. It can reach nothing but its own etcd."""
 
 import http.client
 import json
@@ -27,10 +27,10 @@ START_SECONDS = 240.0
 """An emulated host took 72 s."""
 ANSWER_SECONDS = 60.0
 PAGE = 500
-"""Objects in one answer, as kubectl asks for them."""
+"""Objects per page, the same as kubectl requests."""
 
 _UNREADABLE = "unable to transform key"
-"""What the apiserver says of a value that no key of its EncryptionConfiguration decrypts (apiserver, etcd3/store)."""
+"""The API server's error for a value that no key in its EncryptionConfiguration decrypts (apiserver, etcd3/store)."""
 
 COUNTED: Mapping[str, str] = {
     "namespaces": "/api/v1/namespaces",
@@ -45,7 +45,7 @@ COUNTED: Mapping[str, str] = {
     "customresourcedefinitions": "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
 }
 
-_NOWHERE = """\
+_BLOCK_EGRESS = """\
 apiVersion: apiserver.k8s.io/v1beta1
 kind: EgressSelectorConfiguration
 egressSelections:
@@ -54,29 +54,29 @@ egressSelections:
       proxyProtocol: HTTPConnect
       transport: {uds: {udsName: SOCKET}}
 """
-"""Webhooks, aggregated APIs and kubelets in the restored data are those of the running cluster: all of that traffic
-goes to a socket that does not exist."""
+"""The webhooks, aggregated APIs and kubelets in the restored data belong to the running cluster, so all traffic to them
+is sent to a socket that does not exist."""
 
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """An administrator's way to the scratch apiserver."""
+    """An admin client for the scratch API server."""
 
     port: int
     tls: ssl.SSLContext
 
     def get(self, path: str) -> tuple[int, bytes]:
-        """Status and body of an answer. Raises OSError or HTTPException when there is none."""
-        line = http.client.HTTPSConnection(LOOPBACK, self.port, timeout=ANSWER_SECONDS, context=self.tls)
+        """Send a GET request and return the status and body. Raises OSError or HTTPException without a response."""
+        connection = http.client.HTTPSConnection(LOOPBACK, self.port, timeout=ANSWER_SECONDS, context=self.tls)
         try:
-            line.request("GET", path)
-            answer = line.getresponse()
-            return answer.status, answer.read()
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read()
         finally:
-            line.close()
+            connection.close()
 
     def is_ready(self) -> bool:
-        """Whether it says that it is. Raises Unproven when it never will: it waits for Secrets that it cannot read."""
+        """Whether the API server is ready. Raises Unproven if it is stuck on Secrets that it cannot decrypt."""
         try:
             if self.get("/readyz")[0] == http.HTTPStatus.OK:
                 return True
@@ -88,31 +88,31 @@ class Api:
         return False
 
     def page(self, path: str) -> dict[str, Any]:
-        """A list. Raises Unproven with the apiserver's own words."""
+        """Get one page of a list. Raises Unproven with the API server's error message."""
         try:
             status, body = self.get(path)
         except (OSError, http.client.HTTPException) as error:
-            raise CommandFailed(f"the apiserver does not answer for {path}: {error}", hint=NO_VERDICT) from error
+            raise CommandFailed(f"the apiserver does not respond to {path}: {error}", hint=NO_VERDICT) from error
         if status != http.HTTPStatus.OK:
             raise Unproven(f"the apiserver cannot read {path}", output=_message(body))
         value: dict[str, Any] = json.loads(body)
         return value
 
     def count(self, path: str) -> int:
-        """How many objects there are."""
+        """Count the objects of a collection."""
         page = self.page(f"{path}?limit=1")
         return len(page["items"]) + int(page["metadata"].get("remainingItemCount", 0))
 
     def names(self, path: str) -> Iterator[str]:
-        """Every object, read whole; yields its name."""
-        following = ""
+        """Read every object of a collection in full, and yield its name."""
+        continuation = ""
         while True:
-            page = self.page(f"{path}?limit={PAGE}{following}")
+            page = self.page(f"{path}?limit={PAGE}{continuation}")
             yield from (item["metadata"]["name"] for item in page["items"])
             token = page["metadata"].get("continue")
             if not token:
                 return
-            following = f"&continue={quote(token)}"
+            continuation = f"&continue={quote(token)}"
 
 
 def _message(body: bytes) -> str:
@@ -125,12 +125,12 @@ def _message(body: bytes) -> str:
 def start_apiserver(
     scratch: Place, program: Path, keys: Mapping[PurePosixPath, bytes], pki: Pki, member: Member
 ) -> Api:
-    """Starts it with the backup's keys (the files, and what they mean). Raises Unproven."""
+    """Start the API server with the backup's keys: `keys` as files, `pki` parsed. Raises Unproven."""
     (port,) = scratch.ports(1)
     serving = CertificateSpec("kube-apiserver", addresses=(IPv4Address(LOOPBACK),), server=True)
-    certificate, key = _issued(scratch, "serving", pki, serving)
-    authority = scratch.write("ca.crt", pki.kubernetes.certificate)
-    nowhere = _NOWHERE.replace("SOCKET", str(scratch.path("nowhere.sock")))
+    certificate, key = _issue_certificate(scratch, "serving", pki, serving)
+    ca = scratch.write("ca.crt", pki.kubernetes.certificate)
+    nowhere = _BLOCK_EGRESS.replace("SOCKET", str(scratch.path("nowhere.sock")))
     arguments = {
         "bind-address": LOOPBACK,
         "advertise-address": LOOPBACK,
@@ -142,7 +142,7 @@ def start_apiserver(
         "encryption-provider-config": scratch.write("encryption.yaml", keys[paths.ENCRYPTION_CONFIG]),
         "tls-cert-file": certificate,
         "tls-private-key-file": key,
-        "client-ca-file": authority,
+        "client-ca-file": ca,
         "anonymous-auth": "false",
         "authorization-mode": "RBAC",
         "service-account-issuer": "https://rehearsal.invalid",
@@ -151,7 +151,7 @@ def start_apiserver(
         "endpoint-reconciler-type": "none",
         "egress-selector-config-file": scratch.write("egress.yaml", nowhere.encode()),
         "disable-admission-plugins": "MutatingAdmissionWebhook,ValidatingAdmissionWebhook",
-        "watch-cache": "false",  # it would read everything before it is ready
+        "watch-cache": "false",  # the cache would read everything before the server is ready
         "v": 1,
     }
     scratch.start("kube-apiserver", (program, *(f"--{name}={value}" for name, value in arguments.items())))
@@ -160,21 +160,21 @@ def start_apiserver(
     return api
 
 
-def _issued(scratch: Place, name: str, pki: Pki, spec: CertificateSpec) -> tuple[Path, Path]:
+def _issue_certificate(scratch: Place, name: str, pki: Pki, spec: CertificateSpec) -> tuple[Path, Path]:
     certificate, key = issue(pki.kubernetes, spec, datetime.now(UTC), CERTIFICATE_DAYS)
     return scratch.write(f"{name}.crt", certificate), scratch.write(f"{name}.key", key)
 
 
 def _client(pki: Pki) -> ssl.SSLContext:
-    """Who asks from here; ssl reads its certificate from files only."""
+    """Create the TLS context for the admin client. `ssl` loads client certificates only from files."""
     context = ssl.create_default_context(cadata=pki.kubernetes.certificate.decode())
     with private_folder() as folder:
-        context.load_cert_chain(*_issued(Scratch(folder), "client", pki, USER))
+        context.load_cert_chain(*_issue_certificate(Scratch(folder), "client", pki, USER))
     return context
 
 
 def read_objects(api: Api) -> dict[str, int]:
-    """How many objects of each kind there are; every Secret is read, so decrypted. Raises Unproven."""
+    """Count the objects of each kind. Reads, and therefore decrypts, every Secret. Raises Unproven."""
     secrets = sum(1 for _ in api.names(COUNTED["secrets"]))
     namespaces = set(api.names(COUNTED["namespaces"]))
     if "kube-system" not in namespaces:

@@ -1,4 +1,4 @@
-"""A backup's database, as etcdutl sees it and as a member of its own that nobody else can talk to."""
+"""Check a backup's database with etcdutl, and run it as an isolated etcd member."""
 
 import json
 from collections.abc import Mapping
@@ -18,7 +18,7 @@ from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, Place, Rejected, wa
 NAME = "rehearsal"
 CERTIFICATE_DAYS = 1
 QUOTA_BYTES = 16 * 2**30
-"""Twice the largest that etcd recommends: a database that was full must start."""
+"""Twice etcd's recommended maximum, so that a database that had reached its quota still starts."""
 
 READ_SECONDS = 300.0
 START_SECONDS = 120.0
@@ -27,7 +27,7 @@ COMMAND_SECONDS = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Programs:
-    """The programs of the backup's versions."""
+    """The binaries in the backup's versions."""
 
     etcd: Path
     etcdctl: Path
@@ -35,20 +35,20 @@ class Programs:
     apiserver: Path
 
     def at(self, place: Place) -> "Programs":
-        """The same, where the place finds them."""
+        """Make the binaries available in a scratch environment, and return their paths there."""
         return Programs(*(place.bring(file) for file in (self.etcd, self.etcdctl, self.etcdutl, self.apiserver)))
 
 
 def require_snapshot(scratch: Place, etcdutl: Path, database: Path, manifest: Manifest) -> None:
-    """The snapshot is the one that the manifest was written for.
+    """Check that the snapshot matches the manifest.
 
     Raises BackupDamaged, or CommandFailed if it could not be checked.
     """
     try:
-        said = scratch.run((etcdutl, "snapshot", "status", database, "--write-out=json"), seconds=READ_SECONDS)
+        output = scratch.run((etcdutl, "snapshot", "status", database, "--write-out=json"), seconds=READ_SECONDS)
     except Rejected as error:
         raise BackupDamaged("etcd cannot read the snapshot", output=error.output) from error
-    status = json.loads(said)
+    status = json.loads(output)
     wanted = {"revision": manifest.revision, "totalKey": manifest.keys, "hash": manifest.hash}
     _require_same("the snapshot", wanted, {name: status.get(name) for name in wanted}, BackupDamaged)
 
@@ -56,14 +56,14 @@ def require_snapshot(scratch: Place, etcdutl: Path, database: Path, manifest: Ma
 def _require_same(
     what: str, wanted: Mapping[str, object], found: Mapping[str, object], kind: type[BackupDamaged] | type[Unproven]
 ) -> None:
-    others = [f"{name} is {found[name]}, not {value}" for name, value in wanted.items() if found[name] != value]
-    if others:
-        raise kind(f"{what} is not what the manifest says: {', '.join(others)}")
+    mismatches = [f"{name} is {found[name]}, not {value}" for name, value in wanted.items() if found[name] != value]
+    if mismatches:
+        raise kind(f"{what} does not match the manifest: {', '.join(mismatches)}")
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member that runs in the scratch place. Only holders of a certificate of the backup's etcd CA may ask it."""
+    """An etcd member in the scratch environment. Clients need a certificate from the backup's etcd CA."""
 
     url: str
     authority: Path
@@ -72,7 +72,7 @@ class Member:
     etcdctl: Path
 
     def ask(self, scratch: Place, *words: str) -> str:
-        """What etcdctl answers. Raises CommandFailed."""
+        """Run etcdctl and return its JSON output. Raises CommandFailed."""
         environment = {
             "ETCDCTL_ENDPOINTS": self.url,
             "ETCDCTL_CACERT": str(self.authority),
@@ -87,7 +87,7 @@ class Member:
 
 
 def start_member(scratch: Place, programs: Programs, database: Path, manifest: Manifest, pki: Pki) -> Member:
-    """Restores the snapshot and starts etcd on it. Raises Unproven."""
+    """Restore the snapshot and start etcd on it. Raises Unproven."""
     client, peer = (f"https://{LOOPBACK}:{port}" for port in scratch.ports(2))
     member = _credentials(scratch, pki, client, programs.etcdctl)
     cluster = (f"--name={NAME}", f"--initial-cluster={NAME}={peer}", f"--initial-advertise-peer-urls={peer}")
@@ -114,11 +114,11 @@ def start_member(scratch: Place, programs: Programs, database: Path, manifest: M
         "peer-trusted-ca-file": member.authority,
         "peer-client-cert-auth": "true",
         "quota-backend-bytes": QUOTA_BYTES,
-        "unsafe-no-fsync": "true",  # nothing of it is kept
+        "unsafe-no-fsync": "true",  # the data is discarded
         "log-level": "warn",
     }
     scratch.start("etcd", (programs.etcd, *cluster, *(f"--{name}={value}" for name, value in arguments.items())))
-    wait(scratch, "etcd", lambda: _answers(scratch, member), seconds=START_SECONDS)
+    wait(scratch, "etcd", lambda: _is_healthy(scratch, member), seconds=START_SECONDS)
     return member
 
 
@@ -134,7 +134,7 @@ def _credentials(scratch: Place, pki: Pki, url: str, etcdctl: Path) -> Member:
     )
 
 
-def _answers(scratch: Place, member: Member) -> bool:
+def _is_healthy(scratch: Place, member: Member) -> bool:
     try:
         return bool(member.ask(scratch, "endpoint", "health"))
     except CommandFailed:
@@ -143,29 +143,29 @@ def _answers(scratch: Place, member: Member) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """What a restored member has."""
+    """A summary of a restored member's data."""
 
     revision: int
     keys: int
-    """Those that are alive; the manifest counts their earlier revisions too."""
+    """The number of live keys. The manifest's count also includes their earlier revisions."""
     hash_compared: bool
 
 
 def require_contents(scratch: Place, member: Member, manifest: Manifest) -> Contents:
-    """The revision, and etcd's hash of all keys as the members of the cluster gave it. Raises Unproven."""
+    """Check the revision and the keyspace hash against those that the cluster reported. Raises Unproven."""
     revision = json.loads(member.ask(scratch, "endpoint", "status"))[0]["Status"]["header"]["revision"]
     _require_same("the restored data", {"revision": manifest.revision}, {"revision": revision}, Unproven)
     keys = json.loads(member.ask(scratch, "get", "", "--from-key", "--keys-only", "--limit=1")).get("count", 0)
-    return Contents(revision, keys, _hash_agrees(scratch, member, manifest))
+    return Contents(revision, keys, _compare_hash(scratch, member, manifest))
 
 
-def _hash_agrees(scratch: Place, member: Member, manifest: Manifest) -> bool:
-    """Whether the hashes could be compared: not if the cluster compacted between the snapshot and its hash."""
-    told = manifest.hashkv
-    if told is None or told.revision > manifest.revision:
+def _compare_hash(scratch: Place, member: Member, manifest: Manifest) -> bool:
+    """Compare the hashes. Return False if that is impossible, as after a compaction between snapshot and hash."""
+    expected = manifest.hashkv
+    if expected is None or expected.revision > manifest.revision:
         return False
-    answer = json.loads(member.ask(scratch, "endpoint", "hashkv", f"--rev={told.revision}"))[0]["HashKV"]
-    if told.compact_revision is None or answer.get("compact_revision", 0) != told.compact_revision:
+    response = json.loads(member.ask(scratch, "endpoint", "hashkv", f"--rev={expected.revision}"))[0]["HashKV"]
+    if expected.compact_revision is None or response.get("compact_revision", 0) != expected.compact_revision:
         return False
-    _require_same("the restored data", {"hash": told.hash}, {"hash": answer.get("hash")}, Unproven)
+    _require_same("the restored data", {"hash": expected.hash}, {"hash": response.get("hash")}, Unproven)
     return True

@@ -1,4 +1,4 @@
-"""A scratch place on a host of the cluster: the same as here, by way of SSH. The private key stays here."""
+"""A scratch environment on a cluster host, driven over SSH. The age private key stays on this machine."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -12,9 +12,9 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, STOP_SECONDS, failure, last_lines
 
 PARENT = "/var/lib/kbootstrap"
-"""On a disk: what is restored may be larger than a host's memory."""
+"""On disk, because the restored data may be larger than the host's memory."""
 LOWEST_PORT, HIGHEST_PORT = 20_000, 29_999
-"""Below what Services may use as NodePorts (30000 to 32767)."""
+"""Below the NodePort range (30000 to 32767)."""
 SEND_SECONDS = 900.0
 
 _PLACE = f"""\
@@ -22,7 +22,7 @@ umask 077
 mkdir -p PARENT && place=$(mktemp -d -p PARENT rehearsal.XXXXXXXX) && echo "$place" || exit 1
 set -- "$place"
 {KEEPER}"""
-"""Says where it is, and takes it away when its stdin ends: that is when this machine closes it, or dies."""
+"""Creates the directory, prints its path, and removes it when stdin ends: when this machine closes it or dies."""
 
 _FREE = f"""\
 for port in $(shuf --input-range={LOWEST_PORT}-{HIGHEST_PORT} --head-count=200); do
@@ -32,14 +32,14 @@ done | head --lines=COUNT"""
 
 @contextmanager
 def host_scratch(connection: Connection, needed_bytes: int, parent: str = PARENT) -> Iterator["HostScratch"]:
-    """A folder of a host, for root alone, and what runs in it; both are gone afterwards, also when this machine dies.
+    """Create a root-only directory on a host. It and its processes are removed on exit, even if this machine dies.
 
-    Raises CommandFailed where there is no room.
+    Raises CommandFailed if there is not enough free space.
     """
     with ExitStack() as stack:
         folder = stack.enter_context(connection.hold(_PLACE.replace("PARENT", parent)))
         if not folder:
-            raise CommandFailed(f"no folder can be made in {parent}", host=connection.name)
+            raise CommandFailed(f"cannot create a directory in {parent}", host=connection.name)
         place = HostScratch(connection, Path(folder), stack)
         stack.callback(place.stop)
         place.require_room(needed_bytes)
@@ -48,7 +48,7 @@ def host_scratch(connection: Connection, needed_bytes: int, parent: str = PARENT
 
 @dataclass(slots=True)
 class HostScratch:
-    """A `Place` on a host. What runs there runs behind everything else."""
+    """A `Place` on a host. Its processes run at the lowest CPU priority."""
 
     connection: Connection
     folder: Path
@@ -56,7 +56,7 @@ class HostScratch:
     _running: list[str] = field(default_factory=list)
 
     def require_room(self, needed: int) -> None:
-        """Raises CommandFailed when the disk has less."""
+        """Raise CommandFailed if the disk has fewer than `needed` bytes free."""
         free = int(self.connection.run(f"df --output=avail --block-size=1 {self.folder} | tail -n 1").require().text)
         if free < needed:
             raise CommandFailed(
@@ -66,9 +66,9 @@ class HostScratch:
             )
 
     def bring(self, file: Path) -> Path:
-        there = self.folder / file.name
-        self.connection.put_file(str(file), str(there), mode=0o700)
-        return there
+        remote = self.folder / file.name
+        self.connection.put_file(str(file), str(remote), mode=0o700)
+        return remote
 
     def path(self, name: str) -> Path:
         return self.folder / name
@@ -79,8 +79,8 @@ class HostScratch:
 
     def run(self, argv: Sequence[object], *, seconds: float, environment: Mapping[str, str] | None = None) -> str:
         words = " ".join(quote(word) for word in argv)
-        given = " ".join(f"{name}={quote(value)}" for name, value in (environment or {}).items())
-        done = self.connection.run(f"cd {self.folder} && {given} nice -n 19 {words}", timeout=seconds)
+        variables = " ".join(f"{name}={quote(value)}" for name, value in (environment or {}).items())
+        done = self.connection.run(f"cd {self.folder} && {variables} nice -n 19 {words}", timeout=seconds)
         if not done.ok:
             shown = words.removeprefix(f"{self.folder}/")
             raise failure(done.exit_code, shown, done.errors or done.text, done.host)

@@ -1,6 +1,6 @@
-"""`backup rehearse`: a backup restored in a scratch place, started, read, and taken away again.
+"""`backup rehearse`: restore a backup in a scratch environment, start it, read its data, and clean up.
 
-Nothing of it touches the running cluster, whose hosts are only asked for the backup and given the result.
+The running cluster is not affected: its hosts only supply the backup and store the result.
 """
 
 import getpass
@@ -34,12 +34,12 @@ from kbootstrap.workflows.rehearsal.on_host import host_scratch
 from kbootstrap.workflows.rehearsal.scratch import NO_VERDICT, Place, Scratch, why_not_runnable
 
 SPARE_BYTES = 512 * 2**20
-"""Needed on a host beside the database, twice: for the binaries, and etcd's log."""
+"""Space needed on a host for the binaries and etcd's WAL, in addition to two copies of the database."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rehearsal:
-    """What `ID.rehearsed.json` says. `keys` are those of etcd that are alive, `objects` are counted by kind."""
+    """The content of `ID.rehearsed.json`. `keys` counts live etcd keys; `objects` counts objects by kind."""
 
     id: str
     at: str
@@ -58,10 +58,10 @@ class Rehearsal:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What is asked for: a backup (an id, or `latest`), and from where (as for `found`).
+    """Rehearsal options: the backup (an ID or `latest`) and its origin (see `found`).
 
-    `identity` is the age private key. `keys` is an export of the cluster's own keys, for a backup that lacks them.
-    `on` names a host to do it on; without it, it is done here if this machine can run the hosts' binaries.
+    `identity` is the age private key. `keys` is an export of the cluster's keys, for a backup that lacks them. `on`
+    names the host to rehearse on; the default is this machine, if it can run the hosts' binaries.
     """
 
     identity: Path
@@ -73,8 +73,9 @@ class Order:
 
 
 def rehearse(cluster: Cluster, order: Order, emit: Sink) -> Rehearsal:
-    """Restores the backup and records the result beside it. Raises BackupUnusable for a backup that is not good,
-    after it has been recorded; other errors say nothing of the backup.
+    """Rehearse the backup and record the result next to it.
+
+    Raises BackupUnusable for a bad backup, after recording the failure. Other errors say nothing about the backup.
     """
     began = time.monotonic()
     with found(cluster, order.wanted, order.origin, emit, order.targets) as backup:
@@ -82,18 +83,18 @@ def rehearse(cluster: Cluster, order: Order, emit: Sink) -> Rehearsal:
             proof = _prove(cluster, backup, order, emit)
         except BackupUnusable as error:
             if not isinstance(error, WrongKey | WrongCluster):
-                said = "\n".join(part for part in (error.message, error.output) if part)
-                with suppress(KbootstrapError):  # what is wrong with the backup matters more
-                    _record(backup, _result(backup.listing, began, ok=False, error=said))
+                details = "\n".join(part for part in (error.message, error.output) if part)
+                with suppress(KbootstrapError):  # the backup's own error is more important
+                    _record(backup, _result(backup.listing, began, ok=False, error=details))
             raise
         result = _result(backup.listing, began, ok=True, **proof)
         _record(backup, result)
         return result
 
 
-def _result(listing: Manifest, began: float, **said: object) -> Rehearsal:
+def _result(listing: Manifest, began: float, **details: object) -> Rehearsal:
     by = f"{getpass.getuser()}@{socket.gethostname()}"
-    return Rehearsal(id=listing.id, at=now(), by=by, seconds=round(time.monotonic() - began, 1), **said)  # type: ignore[arg-type]
+    return Rehearsal(id=listing.id, at=now(), by=by, seconds=round(time.monotonic() - began, 1), **details)  # type: ignore[arg-type]
 
 
 def _record(backup: Found, result: Rehearsal) -> None:
@@ -101,7 +102,7 @@ def _record(backup: Found, result: Rehearsal) -> None:
 
 
 def _prove(cluster: Cluster, backup: Found, order: Order, emit: Sink) -> dict[str, object]:
-    """What was found in it. Raises BackupUnusable."""
+    """Restore and read the backup, and return the fields for its Rehearsal. Raises BackupUnusable."""
     with ExitStack() as stack:
         with phase(emit, "decrypt"):
             more = exported_keys(order.keys, order.identity, cluster.name) if order.keys else {}
@@ -125,7 +126,7 @@ def _prove(cluster: Cluster, backup: Found, order: Order, emit: Sink) -> dict[st
         with phase(emit, "objects"), _kms_aware(pki):
             objects = read_objects(api)
     if not objects["secrets"]:
-        emit(Note("there is no Secret in it, so encryption at rest was not tried", level="warning"))
+        emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
     return {**asdict(contents), "objects": objects}
 
 
@@ -142,7 +143,7 @@ def _fallback_host(cluster: Cluster, programs: Programs, emit: Sink) -> str | No
 
 @contextmanager
 def _kms_aware(pki: Pki) -> Iterator[None]:
-    """Values that cannot be decrypted are no verdict on a backup whose keys are in a KMS: its plugin may be missing."""
+    """Do not blame a backup that uses a KMS for decryption failures: the KMS plugin may be missing."""
     try:
         yield
     except Unproven as error:
@@ -154,7 +155,7 @@ def _kms_aware(pki: Pki) -> Iterator[None]:
 
 @contextmanager
 def _place(cluster: Cluster, on: str | None, manifest: Manifest) -> Iterator[Place]:
-    """Here, or on a host. Raises InvalidInput for one that is not in the inventory."""
+    """Open a scratch environment on this machine or on a host. Raises InvalidInput for an unknown host."""
     if on is None:
         with private_folder() as folder:
             scratch = Scratch(folder)
@@ -165,7 +166,7 @@ def _place(cluster: Cluster, on: str | None, manifest: Manifest) -> Iterator[Pla
         return
     host = next((host for host in cluster.hosts if host.name == on), None)
     if host is None:
-        raise InvalidInput(f"--on: no host is called {on}")
+        raise InvalidInput(f"--on: there is no host named {on}")
     needed = 2 * manifest.db_bytes + SPARE_BYTES
     with opened_hosts(cluster, [host]) as connections, host_scratch(connections[on], needed) as place:
         yield place

@@ -1,4 +1,4 @@
-"""Rehearsals by themselves: a systemd timer on this machine, which has the age key; no host of the cluster has it."""
+"""Scheduled rehearsals: a systemd timer on this machine, because no cluster host has the age key."""
 
 import sys
 from dataclasses import dataclass
@@ -12,9 +12,9 @@ _SERVICE = ("UMask=0077", "Nice=10", "IOSchedulingClass=idle")
 
 @dataclass(frozen=True, slots=True)
 class Timetable:
-    """When (systemd OnCalendar) which cluster's latest backup is rehearsed, with which keys. Paths are absolute.
+    """When (systemd OnCalendar) to rehearse a cluster's latest backup, and with which keys. Paths are absolute.
 
-    `on` names the host that it is done on; the timer is always this machine's.
+    `on` names the host to rehearse on; the timer always runs on this machine.
     """
 
     cluster: str
@@ -32,9 +32,9 @@ class Timetable:
 
 
 def schedule(wanted: Timetable, systemd: Systemd | None = None) -> str:
-    """Sets the timer, or with the calendar `off` removes it; answers what is in force now, for people.
+    """Install the timer, or remove it if the calendar is `off`. Return a description of the resulting schedule.
 
-    Raises InvalidInput for a time that systemd does not understand.
+    Raises InvalidInput if systemd rejects the calendar.
     """
     place = systemd or LocalSystemd()
     if wanted.calendar == OFF:

@@ -1,4 +1,4 @@
-"""A scratch place: processes on loopback ports, in a folder that takes them with it; here, on this machine."""
+"""A scratch environment on this machine: processes on loopback ports that are removed with their directory."""
 
 import os
 import re
@@ -21,11 +21,11 @@ _LAST_LINES = 15
 NO_VERDICT = "this says nothing about the backup: try again, or on another machine with `backup rehearse --on HOST`"
 
 _RUN = 'echo $$ >"$1"; shift; exec "$@"'
-"""The folder's keeper must know a process before that does anything."""
+"""Writes the PID file first: the directory's cleanup process must know a process before it does anything."""
 
 _SHELL_CODES = 126
-"""From here on an exit code is the shell's: the program could not be run, or a signal ended it."""
-_MACHINE_TROUBLE = re.compile(
+"""Exit codes from this one up come from the shell: the binary could not be run, or was killed by a signal."""
+_MACHINE_ERROR = re.compile(
     "no space left on device|disk quota exceeded|read-only file system|too many open files|out of memory"
     "|cannot allocate memory|address already in use",
     re.IGNORECASE,
@@ -33,18 +33,18 @@ _MACHINE_TROUBLE = re.compile(
 
 
 class Rejected(CommandFailed):
-    """A program ran and rejected its input. No other failure of a program says anything about a backup."""
+    """A binary ran and rejected its input. This is the only command failure that says anything about a backup."""
 
 
 def is_rejection(code: int, output: str) -> bool:
-    """Whether a program that ended like this failed because of its input, and not because of the machine."""
-    return 0 < code < _SHELL_CODES and not _MACHINE_TROUBLE.search(output)
+    """Whether this exit code and output indicate bad input rather than a problem with the machine."""
+    return 0 < code < _SHELL_CODES and not _MACHINE_ERROR.search(output)
 
 
 def failure(code: int, command: str, output: str, host: str | None = None) -> CommandFailed:
-    """The error for a program that ended with `code`."""
+    """The error for a command that exited with `code`."""
     kind = Rejected if is_rejection(code, output) else CommandFailed
-    return kind(f"ended with exit code {code}", host=host, command=command, output=last_lines(output))
+    return kind(f"exited with code {code}", host=host, command=command, output=last_lines(output))
 
 
 def why_not_runnable(place: "Place", etcdutl: Path) -> str:
@@ -57,30 +57,30 @@ def why_not_runnable(place: "Place", etcdutl: Path) -> str:
 
 
 class Place(Protocol):
-    """Where a backup is tried. Paths are those of its machine."""
+    """A scratch environment for testing a backup. Paths refer to the machine that it is on."""
 
     def bring(self, file: Path) -> Path:
-        """A file of this machine, where the place's programs find it."""
+        """Make a local file available in the environment, and return its path there."""
         ...
 
     def write(self, name: str, content: bytes) -> Path:
-        """A file that only its user may read."""
+        """Write a file that only its owner can read."""
         ...
 
     def path(self, name: str) -> Path:
-        """Where something of that name may be made."""
+        """The path for a name in the scratch directory."""
         ...
 
     def run(self, argv: Sequence[object], *, seconds: float, environment: Mapping[str, str] | None = None) -> str:
-        """A program's output. Raises CommandFailed, which may be Rejected."""
+        """Run a command and return its output. Raises CommandFailed or its subclass Rejected."""
         ...
 
     def start(self, name: str, argv: Sequence[object]) -> None:
-        """A process that runs until it is stopped, or the folder goes."""
+        """Start a process that runs until it is stopped or the directory is removed."""
         ...
 
     def exit_code(self, name: str) -> int | None:
-        """How a process ended; None while it runs."""
+        """The exit code of a process; None while it runs."""
         ...
 
     def said(self, name: str) -> str:
@@ -88,28 +88,28 @@ class Place(Protocol):
         ...
 
     def ports(self, count: int) -> list[int]:
-        """Ports of its loopback that nobody listens on, all different."""
+        """Find distinct free loopback ports in the environment."""
         ...
 
     def reach(self, port: int) -> int:
-        """The port of this machine's loopback that leads to one of its."""
+        """The local loopback port that leads to a port in the environment."""
         ...
 
     def stop(self) -> None:
-        """Ends all processes. They have nothing to save."""
+        """Kill all processes. They have no state to save."""
         ...
 
 
 def wait(place: Place, name: str, ready: Callable[[], bool], *, seconds: float) -> None:
-    """Until a process is ready. Raises Unproven when it rejects the data; CommandFailed when it is killed or late."""
+    """Wait until a process is ready. Raises Unproven if it rejects the data, CommandFailed if killed or too slow."""
     deadline = time.monotonic() + seconds
     while not ready():
         code = place.exit_code(name)
         if code is not None:
             log = place.said(name)
             if is_rejection(code, log):
-                raise Unproven(f"{name} ended with exit code {code} on the restored data", output=log)
-            raise CommandFailed(f"{name} ended with exit code {code}", output=log, hint=NO_VERDICT)
+                raise Unproven(f"{name} exited with code {code} on the restored data", output=log)
+            raise CommandFailed(f"{name} exited with code {code}", output=log, hint=NO_VERDICT)
         if time.monotonic() > deadline:
             raise CommandFailed(
                 f"{name} was not ready within {seconds:.0f} s", output=place.said(name), hint=NO_VERDICT
@@ -118,7 +118,7 @@ def wait(place: Place, name: str, ready: Callable[[], bool], *, seconds: float) 
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of this machine's loopback that nobody listens on, all different."""
+    """Find distinct free loopback ports on this machine."""
     sockets = [socket.socket() for _ in range(count)]
     try:
         for each in sockets:
@@ -131,7 +131,7 @@ def free_ports(count: int) -> list[int]:
 
 @dataclass(slots=True)
 class Scratch:
-    """A private folder of this machine (see kbootstrap/private.py), and what runs in it."""
+    """A private directory on this machine (see kbootstrap/private.py), and the processes that run in it."""
 
     folder: Path
     _running: dict[str, "subprocess.Popen[bytes]"] = field(default_factory=dict)
@@ -185,7 +185,7 @@ class Scratch:
         return port
 
     def stop(self) -> None:
-        """The last one first."""
+        """Kill all processes, in reverse start order."""
         for name, process in reversed(self._running.items()):
             process.kill()
             process.wait(STOP_SECONDS)
@@ -194,5 +194,5 @@ class Scratch:
 
 
 def last_lines(text: str) -> str:
-    """What matters of a log."""
+    """The last lines of a log, for an error message."""
     return "\n".join(text.strip().splitlines()[-_LAST_LINES:])

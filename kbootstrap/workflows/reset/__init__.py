@@ -1,1 +1,1 @@
-"""`reset`: takes everything of kbootstrap's off the hosts again."""
+"""`reset`: remove everything that kbootstrap installed from the hosts."""

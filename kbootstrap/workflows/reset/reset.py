@@ -1,4 +1,4 @@
-"""`reset`: takes everything off the hosts again, and says what it left."""
+"""`reset`: remove kbootstrap from the hosts, and report what remains."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -20,12 +20,12 @@ from kbootstrap.workflows.hosts.access import opened
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.reset.steps import KEPT, PHASES, Removal, concerned, volumes_folder
 
-_LEFT = {
+_LEFTOVERS = {
     "/var/log/kbootstrap (the journal)": "[ -d /var/log/kbootstrap ]",
     f"{KEPT} (etcd's data, the keys and the backups)": f"[ -d {KEPT} ]",
     "packages that kbootstrap installed (--packages removes them)": f"[ -s {INSTALLED} ]",
     **{
-        f"{folder} (a file system of its own, now empty)": f"mountpoint -q {folder}"
+        f"{folder} (a separate file system, now empty)": f"mountpoint -q {folder}"
         for folder in ("/var/lib/etcd", "/var/lib/kubelet", "/var/lib/containerd")
     },
 }
@@ -34,30 +34,30 @@ _UNTIL_REBOOT = "kernel parameters and modules (until the next boot)"
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """A reset that can begin: hosts connected and locked, changes known."""
+    """A reset that is ready to start: the hosts are connected and locked, and the changes are planned."""
 
     cluster: Cluster
     connections: Mapping[str, Connection]
     plan: Plan
     untouched: tuple[str, ...]
-    """Hosts that have nothing of kbootstrap's."""
+    """Hosts on which kbootstrap has installed nothing."""
     run: Run
 
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """What a reset did and left."""
+    """The result of a reset."""
 
     changes: int
     left: Mapping[str, tuple[str, ...]]
-    """By host."""
+    """What remains, by host."""
 
 
 @contextmanager
 def prepared(
     cluster: Cluster, hosts: Sequence[Host], playbook: Playbook, removal: Removal, run: Run
 ) -> Iterator[Ready]:
-    """Connects, locks and reads the hosts. Raises when one cannot be reached, or somebody else holds the lock."""
+    """Connect to, lock and read the hosts. Raises an error if a host is unreachable or locked by another run."""
     with opened(cluster, hosts) as connections, locked(connections, run.owner):
         yield ready(cluster, connections, playbook, removal, run)
 
@@ -65,13 +65,13 @@ def prepared(
 def ready(
     cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook, removal: Removal, run: Run
 ) -> Ready:
-    """The same for hosts that are connected and locked."""
+    """Plan a reset of hosts that are already connected and locked."""
     steps = {name: _steps(playbook, cluster, cluster.host(name), removal) for name in connections}
-    is_ours = concerned(removal)
-    seen = on_all(connections, lambda name, host: read(host, (is_ours, *needs(steps[name]))))
-    ours = {name: wanted for name, wanted in steps.items() if seen[name][is_ours]}
-    plan = make_plan(playbook, ours, seen)
-    return Ready(cluster, connections, plan, tuple(name for name in steps if name not in ours), run)
+    is_managed = concerned(removal)
+    seen = on_all(connections, lambda name, host: read(host, (is_managed, *needs(steps[name]))))
+    managed = {name: wanted for name, wanted in steps.items() if seen[name][is_managed]}
+    plan = make_plan(playbook, managed, seen)
+    return Ready(cluster, connections, plan, tuple(name for name in steps if name not in managed), run)
 
 
 def _steps(playbook: Playbook, cluster: Cluster, host: Host, removal: Removal) -> HostSteps:
@@ -79,7 +79,7 @@ def _steps(playbook: Playbook, cluster: Cluster, host: Host, removal: Removal) -
 
 
 def take_off(ready: Ready) -> Done:
-    """Carries the reset out. What was begun and not ended is ended by resetting again."""
+    """Run the reset. After an interruption, running it again completes it."""
     run = ready.run
     with (
         recorded(state_folder(ready.cluster.name), run.owner.run, run.emit) as sink,
@@ -96,13 +96,13 @@ def take_off(ready: Ready) -> Done:
         ).run()
     touched = {task.host for task in ready.plan.tasks}
     left = on_all(
-        ready.connections, lambda name, connection: _left(connection, ready.cluster) if name in touched else ()
+        ready.connections, lambda name, connection: _leftovers(connection, ready.cluster) if name in touched else ()
     )
     return Done(ready.plan.changes, left)
 
 
-def _left(connection: Connection, cluster: Cluster) -> tuple[str, ...]:
-    guards = {what: Guard(test) for what, test in _LEFT.items()}
+def _leftovers(connection: Connection, cluster: Cluster) -> tuple[str, ...]:
+    guards = {what: Guard(test) for what, test in _LEFTOVERS.items()}
     if volumes := volumes_folder(cluster):
         guards[f"{volumes} (the applications' volumes)"] = Guard(f"ls -d {quote(volumes)}/pvc-*")
     seen = read(connection, list(guards.values()))

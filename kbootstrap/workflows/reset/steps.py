@@ -1,8 +1,8 @@
-"""The steps of `reset`: what takes everything of kbootstrap's off a host again. Pure.
+"""The steps of `reset`, which remove everything that kbootstrap installed from a host. Pure functions.
 
-Every step is a command with a guard that tells whether there is anything to do, so that a reset can be planned,
-repeated, and continued. Only what is ours is touched: a unit or a link of that name that does not lead to our
-folder is somebody else's. Data are deleted within their own file system only, never through a mount.
+Every step is a command with a guard that detects whether there is anything to do, so a reset can be planned, repeated
+and resumed. Only kbootstrap's own files are touched: a unit or link with the same name that does not refer to our
+directory is left alone. Deletion never crosses into another mounted file system.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -39,31 +39,31 @@ from kbootstrap.steps.step import REPLACED, Step, quote
 
 MARKS = PurePosixPath("/var/lib/kbootstrap")
 KEPT = PurePosixPath("/var/backups/kbootstrap")
-"""Where --keep-data puts etcd's data, the registry's images, the keys, and the backups that are on the host."""
+"""Where --keep-data moves etcd's data, the registry's images, the keys and the host's backups."""
 
 _END_PROCESSES_TRIES = 100
 _SHUTDOWN_INHIBITOR = PurePosixPath("/etc/systemd/logind.conf.d/99-kubelet.conf")
 """Written by kubelet for its graceful shutdown."""
 _SCRIPT_KIB = 8
-"""Commands of ours that are scripts are shorter than this; what is longer is not looked into."""
+"""Our wrapper scripts are smaller than this, so larger files are not searched."""
 
 
 @dataclass(frozen=True, slots=True)
 class Removal:
-    """How far a reset goes. `kept` is the folder for what is put aside, None when nothing is."""
+    """Reset options. `kept` is the directory for preserved data, or None to preserve nothing."""
 
     kept: PurePosixPath | None = None
     packages: bool = False
 
 
 def concerned(removal: Removal) -> Guard:
-    """Whether kbootstrap has been on the host: the first thing that it makes there is the folder of its marks."""
+    """A guard for whether kbootstrap has touched the host. The first thing it creates is its marker directory."""
     installed = f" || [ -s {INSTALLED} ]" if removal.packages else ""
     return Guard(f"[ -e {MARKS} ] || [ -e {OPT} ] || [ -e {nginx.CONFIG.parent} ]{installed}")
 
 
 def services(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
-    """Every unit of ours is stopped. The apiservers are not waited for: nobody is to be served any more."""
+    """Stop all managed units. The API servers are killed, since there are no more clients to serve."""
     ours = " ".join(str(UNITS / unit) for unit in ALL_UNITS)
     apiserver = kube_apiserver.UNIT
     return [
@@ -89,25 +89,25 @@ leftover() {{
   ls -l /proc/[0-9]*/exe 2>/dev/null | sed -n 's|.* /proc/\\([0-9]*\\)/exe -> {OPT}/.*|\\1|p'
 }}
 """
-"""Processes in pods (below this host's own cgroup), and whatever still runs a program of ours."""
+"""Shell that lists the processes in pods (below this host's cgroup) and any that still run one of our binaries."""
 
 _POD_SLICE = "kubepods.slice"
 
 _MOUNT_ROOTS = f"$(realpath -m {kubelet.FOLDER} /var/lib/containerd /run/containerd | paste -sd'|')"
 _MOUNTED = f"awk '{{ print $2 }}' /proc/self/mounts | sort -r | grep -E \"^({_MOUNT_ROOTS})/|^/run/netns/cni-\""
-"""Mounts below our directories, which may be symbolic links, or disks of their own that stay mounted."""
+"""Lists the mounts below our directories. Those may be symbolic links, or separate disks that stay mounted."""
 
 
 def workloads(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
-    """Containers end, their mounts go."""
+    """Kill the containers and unmount their volumes."""
     return [
         Command(
-            "end the containers",
+            "stop the containers",
             f"""\
 {_OUR_PROCESSES}
 tries=0
 while processes=$(leftover) && [ -n "$processes" ]; do
-  [ "$tries" -lt {_END_PROCESSES_TRIES} ] || {{ echo "these processes do not end: $processes" >&2; exit 1; }}
+  [ "$tries" -lt {_END_PROCESSES_TRIES} ] || {{ echo "these processes do not exit: $processes" >&2; exit 1; }}
   kill -KILL $processes 2>/dev/null || true
   tries=$((tries + 1)); sleep 0.1
 done
@@ -128,27 +128,27 @@ rm -f /run/netns/cni-*
 
 
 def network(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
-    """Interfaces, firewall rules, routes and addresses that our services made."""
+    """Remove the interfaces, firewall rules, routes and addresses that our services created."""
     links = f"flannel.{flannel.VXLAN_ID} cni0 {kube_proxy.IPVS_LINK}"
     return [
-        _unless_found(
-            "remove the network's interfaces",
+        _run_if_found(
+            "remove the network interfaces",
             f"[ ! -e /sys/class/net/{kube_proxy.IPVS_LINK} ] || ipvsadm --clear\n"
             f"for link in {links}; do [ ! -e /sys/class/net/$link ] || ip link delete $link; done",
             f"ls -d {' '.join(f'/sys/class/net/{link}' for link in links.split())}",
         ),
-        _unless_found(
+        _run_if_found(
             "remove the nftables rules",
             without_tables(*_NFT_NAMES),
             tables(*_NFT_NAMES),
         ),
-        _unless_found(
+        _run_if_found(
             "remove the iptables rules",
             without_chains(_CHAINS),
             f"{{ iptables-save; ip6tables-save; }} | grep -E '{_CHAINS}'",
         ),
-        _unless_found("remove the sets of addresses", without_sets(_SETS), sets(_SETS)),
-        _unless_found(
+        _run_if_found("remove the IP sets", without_sets(_SETS), sets(_SETS)),
+        _run_if_found(
             "remove the routes to pods",
             f"ip route flush root {cluster.settings.network.pods}",
             f"ip route show root {cluster.settings.network.pods} | grep .",
@@ -160,21 +160,21 @@ def network(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
 
 _NFT_NAMES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "cni_hostport", MASQUERADE_TABLE, HANDOVER_TABLE)
 _CHAINS = "KUBE-|FLANNEL-|CNI-"
-"""What the names of all chains of kube-proxy, kubelet, flannel and the CNI plugins begin with."""
+"""The name prefixes of all chains of kube-proxy, kubelet, flannel and the CNI plugins."""
 _SETS = "KUBE-"
-"""The same of the sets of kube-proxy and kube-router."""
+"""The name prefix of the IP sets of kube-proxy and kube-router."""
 
 
 def _forwarding(cluster: Cluster, host: Host) -> list[Step]:
-    """A keepalived that was killed has left its table; what others forward with it stays."""
+    """Remove the IPVS service that a killed keepalived leaves behind. Other IPVS services are kept."""
     endpoint = cluster.settings.endpoint
     if not host.is_load_balancer or endpoint.vip is None:
         return []
     service = f"{endpoint.vip}:{endpoint.port}"
-    table = "[ ! -e /proc/net/ip_vs ] || ipvsadm --save --numeric"  # it would load the module
+    table = "[ ! -e /proc/net/ip_vs ] || ipvsadm --save --numeric"  # ipvsadm would load the module
     return [
-        _unless_found(
-            f"forward {service} no longer",
+        _run_if_found(
+            f"remove the IPVS service {service}",
             f"ipvsadm --delete-service --tcp-service {service}",
             f"{{ {table}; }} | grep -F -- '-A -t {service} '",
         )
@@ -186,15 +186,15 @@ def _virtual_addresses(cluster: Cluster) -> list[Step]:
     for vip in cluster.vips:
         shown = f"ip -4 -o address show to {vip}/32"
         drop = f'{shown} | while read -r _ device _ address _; do ip address delete "$address" dev "$device"; done'
-        steps.append(_unless_found(f"give the VIP {vip} up", drop, f"{shown} | grep ."))
+        steps.append(_run_if_found(f"release the VIP {vip}", drop, f"{shown} | grep ."))
     return steps
 
 
 def state(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
-    """Data and logs; etcd's data, the keys and the backups are put aside first if they are to be kept."""
+    """Delete data and logs, after moving etcd's data, the keys and the backups aside if they are to be kept."""
     steps: list[Step] = []
     if removal.kept is not None:
-        steps.append(_put_aside(removal.kept))
+        steps.append(_move_aside(removal.kept))
     folders = (
         etcd.DATA,
         copies.DATA,
@@ -214,13 +214,13 @@ def state(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
 
 
 def volumes_folder(cluster: Cluster) -> PurePosixPath | None:
-    """Where the nodes have the applications' volumes, if the cluster makes any."""
+    """The directory of application volumes on the nodes, if the cluster provisions any."""
     path = getattr(settings_of(cluster.settings.addons, "local-path"), "path", None)
     return None if path is None else PurePosixPath(path)
 
 
 def _volumes(cluster: Cluster, removal: Removal) -> list[Step]:
-    """Those on the host's own disks. Other hosts may still use what is on a file system of the network."""
+    """Delete the volumes on local disks only. Other hosts may still use those on a network file system."""
     path = volumes_folder(cluster)
     if path is None or removal.kept is not None:
         return []
@@ -236,18 +236,18 @@ def _volumes(cluster: Cluster, removal: Removal) -> list[Step]:
     ]
 
 
-def _put_aside(kept: PurePosixPath) -> Step:
+def _move_aside(kept: PurePosixPath) -> Step:
     sources = f"{etcd.DATA / 'member'} {host_files.IMAGES} {paths.PKI} {paths.ENCRYPTION_CONFIG} {BACKUPS}"
     sources += f" {paths.KUBERNETES / REPLACED}"
-    return _unless_found(
-        f"put etcd's data, the keys and the backups aside, in {kept}",
+    return _run_if_found(
+        f"move etcd's data, the keys and the backups to {kept}",
         f"umask 077; mkdir -p {kept}\nfor path in {sources}; do [ ! -e $path ] || mv $path {kept}/; done\nsync {kept}",
         f"ls -d {sources}",
     )
 
 
 def programs(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
-    """Units, configuration, keys, binaries, and the links to them."""
+    """Remove the units, configuration, keys, binaries and links to them."""
     units = " ".join(str(UNITS / unit) for unit in ALL_UNITS)
     commands = (
         f'set -- {LOCAL_BIN}; [ ! -d {containerd.CNI_BIN} ] || set -- "$@" {containerd.CNI_BIN}\n'
@@ -266,23 +266,23 @@ def programs(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
     folders = (*(file.parent for file in files if file != containerd.CRICTL_CONFIG), containerd.CNI_CONFIG.parent)
     aside = f"{containerd.CNI_CONFIG}/*{ASIDE} {containerd.CONFIG}{ASIDE}"
     return [
-        _unless_found(
+        _run_if_found(
             "remove the units",
             f"rm -f $(grep -lF kbootstrap {units})\nsystemctl daemon-reload\n"
             f"systemctl reset-failed {' '.join(ALL_UNITS)} 2>/dev/null || true",
             f"grep -lF kbootstrap {units}",
         ),
-        _unless_found(
+        _run_if_found(
             "remove the commands",
             f"{commands} -exec rm -f {{}} +\n"
             f"rmdir {containerd.CNI_BIN} {containerd.CNI_BIN.parent} 2>/dev/null || true",
             f"{commands} -print",
         ),
         emptied(
-            "delete keys and programs",
+            "delete keys and binaries",
             (paths.KUBERNETES, CERTS, nginx.CONFIG.parent, PurePosixPath("/opt/containerd"), OPT),
         ),
-        _unless_found(
+        _run_if_found(
             "remove the configuration",
             f"rm -f {_joined(files)}\n"
             f'for file in {aside}; do [ ! -e "$file" ] || mv "$file" "${{file%{ASIDE}}}"; done\n'
@@ -293,28 +293,28 @@ def programs(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
 
 
 def system(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
-    """What was set in the operating system."""
+    """Revert the operating system settings."""
     files = (host_files.MODULES_FILE, host_files.SYSCTL_LINK, SYSCTL_FILE, host_files.JOURNAL_FILE, edge.ROTATION)
     steps: list[Step] = [
         Block(host_files.HOSTS_FILE, "kbootstrap", ""),
-        _unless_found(
+        _run_if_found(
             "remove kernel and journal settings",
             f"rm -f {_joined(files)}\nsystemctl restart systemd-journald",
             f"ls -d {_joined(files)}",
         ),
-        *(_no_user(name, home) for name, home in ((etcd.USER, etcd.DATA), (copies.USER, copies.DATA))),
+        *(_remove_user(name, home) for name, home in ((etcd.USER, etcd.DATA), (copies.USER, copies.DATA))),
     ]
     if cluster.settings.host.swap == "disable":
         steps.append(
             Command(
-                "let swap be used again",
+                "allow swap again",
                 f"systemctl unmask --quiet {' '.join(('swap.target', *SWAP_SERVICES))}",
                 unless='[ "$(systemctl is-enabled swap.target)" != masked ]',
             )
         )
     if removal.packages:
         steps.append(
-            _unless_found(
+            _run_if_found(
                 "remove the packages that kbootstrap installed",
                 f"{PATIENTLY}patiently dpkg --purge $(sort -u {INSTALLED})\nrm -f {INSTALLED} {PRESET}\n"
                 f"rmdir {PRESET.parent} 2>/dev/null || true",
@@ -324,15 +324,15 @@ def system(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
     return steps
 
 
-def _no_user(name: str, home: PurePosixPath) -> Step:
-    """Somebody else's user of that name, with another home, stays."""
+def _remove_user(name: str, home: PurePosixPath) -> Step:
+    """Remove a system user that kbootstrap created. A user with the same name but another home directory is kept."""
     ours = f"getent passwd {name} | grep -qF ':{home}:/usr/sbin/nologin'"
     return Command(f"remove the user {name}", f"userdel {name}", unless=f"! {ours}")
 
 
 def marks(cluster: Cluster, host: Host, removal: Removal) -> list[Step]:
-    """Our own folder. The journal stays: it tells that, and by whom, the host was reset."""
-    return [emptied("remove the marks", (PurePosixPath("/var/cache/kbootstrap"), MARKS))]
+    """Remove kbootstrap's own directories. The journal is kept: it records the reset and who ran it."""
+    return [emptied("remove the marker files", (PurePosixPath("/var/cache/kbootstrap"), MARKS))]
 
 
 PHASES: Mapping[str, Callable[[Cluster, Host, Removal], list[Step]]] = {
@@ -344,11 +344,11 @@ PHASES: Mapping[str, Callable[[Cluster, Host, Removal], list[Step]]] = {
     "system": system,
     "marks": marks,
 }
-"""By the names of playbooks/reset.yml."""
+"""Step builders by phase in playbooks/reset.yml."""
 
 
-def _unless_found(title: str, script: str, found: str) -> Command:
-    """Runs where `found` prints something."""
+def _run_if_found(title: str, script: str, found: str) -> Command:
+    """A command that runs only if `found` prints something."""
     return Command(title, script, unless=f'[ -z "$( {found} )" ]')
 
 
@@ -357,7 +357,7 @@ def _joined(values: Iterable[object]) -> str:
 
 
 def emptied(title: str, folders: tuple[PurePosixPath, ...]) -> Command:
-    """Deletes folders; of one that is a mount point or a symbolic link, what is in it."""
+    """A command that deletes directories, or only the content of one that is a mount point or symbolic link."""
     names = _joined(folders)
     return Command(
         title,

@@ -1,1 +1,1 @@
-"""Backups read, checked, and put back."""
+"""`restore`: read, check and restore backups."""

@@ -1,4 +1,4 @@
-"""Whether a backup can be restored on these hosts, and what would be lost. Pure: decides; touches nothing."""
+"""Decide whether a backup can be restored on these hosts, and what would be lost. Pure functions."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -21,35 +21,35 @@ from kbootstrap.workflows.restore.record import RECORD_FACTS, Record, under_way
 from kbootstrap.workflows.restore.steps import BUMP_REVISION, STAGE
 
 SPARE_BYTES = 256 * 2**20
-"""Beside the database: etcd lays out its log in files of 64 MiB, two at a time."""
+"""Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""
 
 STATUS = EtcdStatus(LOCAL_BIN / "etcdctl")
 _PLACES = (etcd.DATA, STAGE)
 SPACES = {place: DiskSpace(PurePosixPath(place)) for place in _PLACES}
 
 ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, *SPACES.values(), *RECORD_FACTS)
-"""What has to be read from the hosts of etcd and of the control plane."""
+"""The facts to read from etcd and control-plane hosts."""
 
 
 def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) -> None:
-    """The programs that will run can read what the backup's wrote. Raises WrongVersion.
+    """Raise WrongVersion unless the inventory's etcd and Kubernetes versions can read the backup.
 
-    As for an upgrade: the same minor release, or the next one; never back.
+    As in an upgrade, each must be the backup's minor release or the next one, never an older one.
     """
-    for part, made, here in (
+    for part, made, new in (
         ("etcd", manifest.etcd, Version.parse(release.etcd)),
         ("Kubernetes", manifest.kubernetes, cluster.kubernetes),
     ):
-        there = Version.parse(made)
-        if here.major != there.major or here.minor - there.minor not in (0, 1):
+        old = Version.parse(made)
+        if new.major != old.major or new.minor - old.minor not in (0, 1):
             raise WrongVersion(
-                f"{manifest.id} was made with {part} {there}, and the inventory means {part} {here}",
+                f"{manifest.id} was taken with {part} {old}, but the inventory uses {part} {new}",
                 hint=f"restore with `kubernetes: {manifest.kubernetes}` in the inventory, and upgrade afterwards",
             )
 
 
 def require_room(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> None:
-    """Every member's host has room for the snapshot and for what becomes of it. Raises PreflightFailed."""
+    """Raise PreflightFailed unless every etcd host has free space for the snapshot and the restored data."""
     problems = []
     for host in cluster.etcd_members:
         needed: dict[str, int] = {}
@@ -65,52 +65,52 @@ def require_room(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster
         ]
     if problems:
         raise PreflightFailed(
-            "there is no room for the restored data; nothing was changed", problems, hint="the old data are kept"
+            "not enough free space for the restored data; nothing was changed", problems, hint="the old data is kept"
         )
 
 
 def require_no_other(record: Mapping[str, Record], backup: str) -> None:
-    """No restore of another backup is under way. Raises PreflightFailed."""
+    """Raise PreflightFailed if a restore of another backup is in progress."""
     others = sorted({each.backup for each in record.values()} - {backup})
     if others:
         raise PreflightFailed(
-            f"a restore of {', '.join(others)} was begun and not ended; nothing was changed",
-            hint=f"go on with `kbootstrap restore {others[0]}`, or take it back with `kbootstrap restore --undo`",
+            f"a restore of {', '.join(others)} is unfinished; nothing was changed",
+            hint=f"resume it with `kbootstrap restore {others[0]}`, or roll it back with `kbootstrap restore --undo`",
         )
 
 
 def begun(seen: Mapping[str, Facts]) -> dict[str, Record]:
-    """The restores that are under way, by host."""
+    """The restores in progress, by host."""
     return {name: record for name, facts in seen.items() if RECORD_FACTS[0] in facts and (record := under_way(facts))}
 
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """What a restore takes away. `revisions` is None where that cannot be known."""
+    """What a restore discards. `revisions` is None if it cannot be determined."""
 
     age_seconds: float
     running: bool
-    """Whether etcd answers now."""
+    """Whether etcd currently responds."""
     revisions: int | None = None
     why_unknown: str = ""
 
 
 def loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster, now: datetime) -> Loss:
-    """How far the cluster has gone on since the backup."""
+    """Determine how far the cluster has advanced since the backup."""
     age = manifest.age(now)
     states = [state for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
     if not states:
-        return Loss(age, running=False, why_unknown="no member of etcd answers")
+        return Loss(age, running=False, why_unknown="no etcd member responds")
     newest = max(states, key=lambda state: state.revision)
     if f"{newest.cluster:x}" != manifest.cluster_id.removeprefix("0x").lstrip("0"):
         return Loss(
             age,
             running=True,
-            why_unknown="etcd was made anew since the backup, or restored: all that was written there is replaced",
+            why_unknown="etcd was recreated or restored since the backup: everything written to it is replaced",
         )
     return Loss(age, running=True, revisions=max(0, newest.revision - manifest.revision))
 
 
 def restored_revision(manifest: Manifest) -> int:
-    """Where revisions go on from."""
+    """The revision from which the restored etcd continues."""
     return manifest.revision + BUMP_REVISION

@@ -1,4 +1,4 @@
-"""The cluster's own keys for a restore: those of the hosts, completed and made able to read what is restored."""
+"""The cluster's keys for a restore: the hosts' keys, plus those from the backup that are needed to read its data."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -20,41 +20,41 @@ from kbootstrap.workflows.archives.faults import BackupIncomplete
 def restored_keys(
     cluster: Cluster, seen: Mapping[str, Facts], kept: Mapping[PurePosixPath, bytes], now: datetime
 ) -> Pki:
-    """The keys with which the restored cluster goes on.
+    """Determine the keys that the restored cluster uses.
 
-    On bare hosts they are the backup's. Where hosts have newer CAs or encryption keys, those stay in use, and the
-    backup's encryption keys are added to decrypt with. What the backup lacks may be on hosts. Raises PkiUnusable when
-    they belong to another cluster, BackupIncomplete when some are nowhere, BackupDamaged when the backup's own do not
-    fit together.
+    Bare hosts get the backup's keys. Newer CAs or encryption keys on the hosts stay in use, and the backup's encryption
+    keys are added for decryption. Keys that the backup lacks may come from the hosts. Raises PkiUnusable if the hosts'
+    keys belong to another cluster, BackupIncomplete if a key is in neither place, and BackupDamaged if the backup's
+    keys are inconsistent.
     """
     files = key_files(cluster, seen)
-    there = {path for found in files.values() for path, content in found.items() if content.strip()}
-    require_complete(there | kept.keys(), "what the backup and the hosts have together")
+    present = {path for found in files.values() for path, content in found.items() if content.strip()}
+    require_complete(present | kept.keys(), "the combined key set of the backup and the hosts")
     on_hosts = parse_valid({host: found[paths.ENCRYPTION_CONFIG] for host, found in files.items()})
-    of_backup = {path: content for path, content in kept.items() if path != paths.ENCRYPTION_CONFIG or not on_hosts}
+    from_backup = {path: content for path, content in kept.items() if path != paths.ENCRYPTION_CONFIG or not on_hosts}
     try:
-        found = _recovered(files, of_backup, cluster.name, now)
+        found = _recover_keys(files, from_backup, cluster.name, now)
     except PkiUnusable as error:
         if kept.keys() >= set(PKI_PATHS):
             backup_pki(kept, cluster.name)
         raise PkiUnusable(
-            "the keys on the hosts are not those of the backup; nothing was changed",
+            "the keys on the hosts do not match the backup; nothing was changed",
             error.problems,
-            hint="`up` on new hosts makes a new cluster with keys of its own: take that off with `kbootstrap reset`,"
+            hint="`up` on new hosts creates a new cluster with its own keys: remove it with `kbootstrap reset`,"
             " then restore",
         ) from error
     if found is None:
-        raise BackupIncomplete("there are no keys, neither in the backup nor on the hosts")
+        raise BackupIncomplete("neither the backup nor the hosts have any keys")
     encryption = found.encryption
     for older in parse_valid({BACKUP: kept.get(paths.ENCRYPTION_CONFIG, b"")}).values():
         encryption = add_readers(encryption, older)
     return replace(found, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again
 
 
-def _recovered(
+def _recover_keys(
     files: Mapping[str, Mapping[PurePosixPath, bytes]], kept: Mapping[PurePosixPath, bytes], name: str, now: datetime
 ) -> Pki | None:
-    """From hosts and backup together; from the hosts alone if a CA of the same cluster was replaced since."""
+    """Recover the Pki from the hosts and the backup, or from the hosts alone if a CA was replaced since the backup."""
     try:
         return recover_pki(Survey({**files, BACKUP: kept}), name, now, 1)
     except PkiUnusable:

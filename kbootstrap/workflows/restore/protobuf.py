@@ -1,10 +1,10 @@
-"""Reads single fields of a protobuf message without its schema."""
+"""Read single fields of a protobuf message without its schema."""
 
 from io import BytesIO
 
 _VARINT, _DELIMITED = 0, 2
 _FIXED_BYTES = {1: 8, 5: 4}
-"""By wire type."""
+"""The size of fixed-width values, by wire type."""
 
 
 def field(message: bytes, *path: int) -> bytes:

@@ -1,4 +1,4 @@
-"""The note on a host that a restore is under way there, or was: what is needed to go on with it, or to undo it."""
+"""The marker file for a running or finished restore on a host, with the data needed to resume or undo it."""
 
 from contextlib import suppress
 from pathlib import PurePosixPath
@@ -11,14 +11,14 @@ from kbootstrap.facts.paths import PathState
 
 MARKS = PurePosixPath("/var/lib/kbootstrap")
 UNDER_WAY = MARKS / "restore-under-way.json"
-"""As long as it is there, the apiserver of its host does not start."""
+"""While this file exists, the host's API server does not start."""
 DONE = MARKS / "restored.json"
 
 RECORD_FACTS = (PathState(UNDER_WAY), PathState(DONE))
 
 
 class Record(BaseModel):
-    """One restore. `run` is the run that began it, and makes the new cluster's token."""
+    """One restore. `run` is the run that started it, and is part of the new etcd cluster token."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
@@ -28,17 +28,17 @@ class Record(BaseModel):
 
     @property
     def aside(self) -> PurePosixPath:
-        """Where the data from before lie: on the same file system, so that nothing has to be copied."""
+        """The directory for the previous data. It is on the same file system, so nothing has to be copied."""
         return etcd.DATA / f"before-{self.run}"
 
 
 def under_way(seen: Facts) -> Record | None:
-    """The restore that was begun on a host and not ended."""
+    """The unfinished restore on a host, if any."""
     return _read(seen, UNDER_WAY)
 
 
 def done(seen: Facts) -> Record | None:
-    """The last restore that was ended on a host."""
+    """The last finished restore on a host, if any."""
     return _read(seen, DONE)
 
 

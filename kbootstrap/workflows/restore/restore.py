@@ -1,6 +1,6 @@
-"""`restore`: the cluster as it was when a backup was made, on its own hosts or on new ones.
+"""`restore`: return the cluster to the state of a backup, on its own hosts or on new ones.
 
-All that can be known is checked before anything is stopped. It may be killed anywhere and run again.
+Every possible check runs before anything is stopped. A restore can be killed at any point and run again.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -64,16 +64,16 @@ from kbootstrap.workflows.restore.volumes import stored_volumes, volume_changes
 SEND_SECONDS = 900.0
 START_SECONDS = kube_apiserver.START_SECONDS + 30.0
 LEAD_SECONDS = 20
-"""For controllers to lead: they look for a free lease every 2 s."""
+"""Timeout for the controllers to elect leaders; they try to acquire the lease every 2 s."""
 ELECTED = ("kube-controller-manager", "kube-scheduler")
-"""What elects a leader: their leases are called as they are."""
+"""The components that use leader election. Their leases have the same names."""
 
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What is asked for. `identity` is the age private key; `without` are hosts that are given up.
+    """Restore options. `identity` is the age private key; `without` lists the hosts to abandon.
 
-    `keys` is an export of the cluster's own keys (see export.py), for a backup that lacks them.
+    `keys` is an export of the cluster's keys (see export.py), for a backup that lacks them.
     """
 
     identity: Path
@@ -86,7 +86,7 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """A restore that can begin: everything was checked, the hosts are connected and locked."""
+    """A restore that is ready to start: all checks have passed, and the hosts are connected and locked."""
 
     cluster: Cluster
     archive: Archive
@@ -97,18 +97,18 @@ class Ready:
     restoration: Restoration
     loss: Loss
     fresh: bool
-    """Whether no host has any etcd data: there is nothing to move aside, and nothing to lose."""
+    """Whether all hosts are without etcd data, so that there is nothing to move aside or lose."""
     resumed: bool
     run: Run
     without: tuple[str, ...] = ()
-    """Hosts that are given up; `cluster` has them no more."""
+    """The abandoned hosts, which `cluster` no longer includes."""
     volumes: tuple[str, ...] = ()
     """Warnings about claims that the restore separates from their data."""
 
 
 @contextmanager
 def prepared(cluster: Cluster, order: Order, owner: Owner, emit: Sink) -> Iterator[Ready]:
-    """Gets the backup and looks at the hosts. Raises whatever speaks against the restore; nothing is changed."""
+    """Fetch the backup and check the hosts, without changing anything. Raises an error if the restore cannot run."""
     cluster = remaining(cluster, order.without)
     with ExitStack() as stack:
         with phase(emit, "fetch"):
@@ -122,19 +122,19 @@ def prepared(cluster: Cluster, order: Order, owner: Owner, emit: Sink) -> Iterat
         connections = stack.enter_context(opened_hosts(cluster))
         run = stack.enter_context(exclusive(cluster, connections, owner, emit))
         looks = look_around(cluster, connections, connections, run.emit, _more_facts)
-        ready = _judged(cluster, archive, backup.where, connections, looks, run)
+        ready = _validate(cluster, archive, backup.where, connections, looks, run)
         yield replace(ready, without=order.without, volumes=_volume_warnings(ready))
 
 
 def _require_database(cluster: Cluster, archive: Archive, emit: Sink) -> None:
-    """etcdutl of the version that will restore it reads the same as when the backup was made."""
+    """Check that the etcdutl version that will restore the snapshot reports the values in the manifest."""
     [etcdutl] = _binaries(cluster, emit, "etcdutl")
     with _scratch(cluster, etcdutl, archive.manifest.db_bytes + etcdutl.stat().st_size, emit) as place:
         require_snapshot(place, place.bring(etcdutl), place.bring(archive.database), archive.manifest)
 
 
 def _volume_warnings(ready: Ready) -> tuple[str, ...]:
-    """Compares the cluster's volumes with the backup's. A failure of that does not stop a restore."""
+    """Compare the cluster's volumes with the backup's. A failed comparison does not stop the restore."""
     if ready.fresh or ready.resumed:  # the API has no state from before the restore
         return ()
     serving = (name for name, look in ready.looks.items() if look.facts.get(RELEASES, None) is not None)
@@ -150,12 +150,12 @@ def _volume_warnings(ready: Ready) -> tuple[str, ...]:
 
 
 def _backup_volumes(ready: Ready) -> dict[LocalVolume, bool]:
-    """Reads them from a scratch etcd with the backup's data. Raises CommandFailed, Unproven, ValueError."""
+    """Read the backup's volumes from a scratch etcd. Raises CommandFailed, Unproven, ValueError."""
     archive = ready.archive
-    *of_etcd, apiserver = _binaries(ready.cluster, ready.run.emit, "etcd", "etcdctl", "etcdutl", "kube-apiserver")
-    needed = 2 * archive.manifest.db_bytes + SPARE_BYTES + sum(file.stat().st_size for file in of_etcd)
-    with phase(ready.run.emit, "volumes"), _scratch(ready.cluster, of_etcd[-1], needed, ignore) as place:
-        server, etcdctl, etcdutl = map(place.bring, of_etcd)
+    *etcd_binaries, apiserver = _binaries(ready.cluster, ready.run.emit, "etcd", "etcdctl", "etcdutl", "kube-apiserver")
+    needed = 2 * archive.manifest.db_bytes + SPARE_BYTES + sum(file.stat().st_size for file in etcd_binaries)
+    with phase(ready.run.emit, "volumes"), _scratch(ready.cluster, etcd_binaries[-1], needed, ignore) as place:
+        server, etcdctl, etcdutl = map(place.bring, etcd_binaries)
         programs = Programs(server, etcdctl, etcdutl, apiserver)
         member = start_member(place, programs, place.bring(archive.database), archive.manifest, ready.pki)
         return stored_volumes(place, member)
@@ -187,7 +187,7 @@ def _more_facts(host: Host) -> tuple[Fact[Any], ...]:
     return ETCD_FACTS if host.is_etcd or host.is_control_plane else ()
 
 
-def _judged(
+def _validate(
     cluster: Cluster,
     archive: Archive,
     where: str,
@@ -220,49 +220,49 @@ def _judged(
 
 
 def _has_data(connection: Connection) -> bool:
-    """Those of now, or those that a restore has moved aside."""
+    """Whether a host has etcd data, either current or moved aside by a restore."""
     return connection.run(f"ls -d {etcd.DATA}/member {etcd.DATA}/*/member 2>/dev/null | grep -q .").ok
 
 
 def restore(ready: Ready) -> None:
-    """Does it. Whatever stops it, running it again goes on."""
+    """Run the restore. After any interruption, running it again resumes it."""
     cluster, emit = ready.cluster, ready.run.emit
     members = {host.name: ready.connections[host.name] for host in cluster.etcd_members}
-    on_all(members, lambda name, host: _send(name, host, ready.archive, emit))
+    on_all(members, lambda name, host: _send_snapshot(name, host, ready.archive, emit))
     survey = restoring_survey(ready, builtin("restore"))
     execute(cluster, ready.connections, survey, ready.run)
     if not ready.fresh:
         forget_leaders(cluster, ready.connections, emit)
-        _give_up(ready)
+        _delete_abandoned_nodes(ready)
     start_everything(cluster, ready.connections, ready.run)
     if ready.fresh:
         forget_leaders(cluster, ready.connections, emit, leading=True)
-        _give_up(ready)
+        _delete_abandoned_nodes(ready)
     else:
         restart_dns(cluster, ready.connections, emit)
     finish(cluster, ready.connections, FINISHED)
 
 
-def _give_up(ready: Ready) -> None:
-    """The nodes of hosts that do not come back go; where the API is too busy for that, its controllers see to them."""
+def _delete_abandoned_nodes(ready: Ready) -> None:
+    """Delete the abandoned hosts' nodes. If the API is too busy for that, its controllers deal with them."""
     with suppress(CommandFailed):
         forget_nodes(ready.cluster, ready.connections, ready.without, ready.run.emit)
 
 
-def _send(name: str, connection: Connection, archive: Archive, emit: Sink) -> None:
-    """Brings the snapshot to a member's host, where only root can read it."""
+def _send_snapshot(name: str, connection: Connection, archive: Archive, emit: Sink) -> None:
+    """Upload the snapshot to an etcd host, readable only by root."""
     with phase(emit, "send", name):
         digest = sha256_of(archive.database)
-        whole = f"printf '%s  %s\\n' {digest} {SNAPSHOT} | sha256sum --check --status"
-        if connection.run(whole, timeout=SEND_SECONDS).ok:
+        checksum = f"printf '%s  %s\\n' {digest} {SNAPSHOT} | sha256sum --check --status"
+        if connection.run(checksum, timeout=SEND_SECONDS).ok:
             return
-        connection.run(f"mkdir -p -m 700 {STAGE} && chmod 700 {STAGE}").require("there is no place for the snapshot")
+        connection.run(f"mkdir -p -m 700 {STAGE} && chmod 700 {STAGE}").require("cannot create the snapshot directory")
         connection.put_file(str(archive.database), str(SNAPSHOT), mode=0o600)
-        connection.run(whole, timeout=SEND_SECONDS).require("the snapshot did not arrive whole", hint="run it again")
+        connection.run(checksum, timeout=SEND_SECONDS).require("the uploaded snapshot is corrupt", hint="run it again")
 
 
 def start_everything(cluster: Cluster, connections: Mapping[str, Connection], run: Run) -> None:
-    """What `up` does: on bare hosts everything, else it starts what was stopped."""
+    """Run the `up` playbook, which installs everything on bare hosts and otherwise starts what was stopped."""
     looks = first_look(cluster, connections)
     execute(cluster, connections, make_survey(cluster, connections, looks, builtin("up"), Path(), run.emit), run)
 
@@ -270,10 +270,10 @@ def start_everything(cluster: Cluster, connections: Mapping[str, Connection], ru
 def forget_leaders(
     cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, leading: bool = False
 ) -> None:
-    """Starts the apiservers, and drops the leases of controllers that run nowhere: who starts then leads at once.
+    """Start the API servers and delete the controllers' stale leases, so that a new leader is elected immediately.
 
-    Otherwise each would watch the lease of a leader of the past for 12 s. A host that has no apiserver yet, or where
-    it does not start, is for `up` to see to. With `leading`, the controllers run, and are waited for until they lead.
+    Otherwise each controller would wait 12 s for the old leader's lease. A host whose API server is missing or does
+    not start is left to `up`. With `leading`, the controllers are already running: wait until they hold the leases.
     """
     hosts = {host.name: connections[host.name] for host in cluster.control_planes}
     leases = " ".join(f"lease/{name}" for name in ELECTED)
@@ -283,12 +283,12 @@ def forget_leaders(
         first = hosts[cluster.control_planes[0].name]
         first.run(f"for try in 1 2 3 4 5; do {forget} && exit; sleep 1; done")
         if leading:
-            led = f"{kubectl(f'--namespace=kube-system get {leases}')} >/dev/null 2>&1"
-            first.run(f"for try in $(seq {LEAD_SECONDS}); do {led} && exit; sleep 1; done")
+            has_leases = f"{kubectl(f'--namespace=kube-system get {leases}')} >/dev/null 2>&1"
+            first.run(f"for try in $(seq {LEAD_SECONDS}); do {has_leases} && exit; sleep 1; done")
 
 
 def restart_dns(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> None:
-    """CoreDNS keeps what it was told by the API. Raises CheckFailed when it does not come back."""
+    """Restart CoreDNS to clear its cache of API objects. Raises CheckFailed if it does not become ready."""
     first = cluster.control_planes[0]
     connection = connections[first.name]
     check = CHECKS["dns-ready"](Scope(cluster, first, cluster.hosts))
@@ -299,5 +299,5 @@ def restart_dns(cluster: Cluster, connections: Mapping[str, Connection], emit: S
 
 
 def finish(cluster: Cluster, connections: Mapping[str, Connection], note: str) -> None:
-    """Notes on every host that there is no restore under way any more."""
-    on_all(connections, lambda _name, connection: connection.run(note).require("the end could not be noted"))
+    """Record on every host that the restore is no longer in progress."""
+    on_all(connections, lambda _name, connection: connection.run(note).require("cannot record the end of the restore"))

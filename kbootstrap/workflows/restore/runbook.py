@@ -1,4 +1,4 @@
-"""A recovery runbook to be printed: what to do when the cluster is lost, with its own names and addresses."""
+"""A printable disaster recovery runbook with the cluster's own names and addresses."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -58,7 +58,7 @@ class _Runbook:
 
 
 def runbook(cluster: Cluster, inventory: Path) -> str:
-    """Markdown. It holds no secret, only where each is kept."""
+    """Render the runbook as Markdown. It contains no secrets, only their locations."""
     backup = cluster.settings.backup
     endpoint = f"{cluster.endpoint_host}:{cluster.settings.endpoint.port}"
     return render(

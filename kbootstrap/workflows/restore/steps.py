@@ -1,6 +1,6 @@
-"""What a restore, and its undoing, do to a host. Pure.
+"""The steps of a restore and of its undo. Pure functions.
 
-Every script looks again at what is there: it may be the second time that it runs. Old data are moved, never deleted.
+Every script checks the current state, because it may run a second time. Old data is moved, never deleted.
 """
 
 from collections.abc import Callable, Mapping
@@ -36,44 +36,44 @@ CACHES = (
     network_policies.UNIT,
     *BACKUP_UNITS,
 )
-"""What talks to the API and remembers what it was told; and what would back up a cluster that is half restored."""
+"""The units that cache API objects, and those that would back up a half-restored cluster."""
 
 BUMP_REVISION = 1_000_000_000
-"""Further than any cluster writes between a backup and its restore, so that no client has seen these revisions
+"""More revisions than any cluster writes between a backup and its restore, so that no client has seen the new ones
 (Kubernetes documentation, restoring an etcd cluster)."""
 
-_TOGETHER = PurePosixPath("/run/systemd/system") / f"{etcd.UNIT}.d" / "restore.conf"
-"""Gone after a boot."""
+_ETCD_DROP_IN = PurePosixPath("/run/systemd/system") / f"{etcd.UNIT}.d" / "restore.conf"
+"""A temporary drop-in for etcd, which a reboot removes."""
 
 _STOP_ETCD = f"""\
 systemctl stop --no-block {etcd.UNIT} 2>/dev/null || true
 systemctl kill --signal=KILL {etcd.UNIT} 2>/dev/null || true
 systemctl stop {etcd.UNIT} 2>/dev/null || true
 if systemctl is-active --quiet {etcd.UNIT}; then echo "etcd does not stop" >&2; exit 1; fi"""
-"""Not gently: all members stop at once, and a leader would look for a successor among them for 6 s (etcd, leadership
-transfer). What etcd has acknowledged is on the disk."""
+"""Kills etcd: all members stop at once, and in a graceful stop the leader would spend 6 s looking for a successor
+(etcd, leadership transfer). Acknowledged writes are already on disk."""
 
 APISERVERS = "/registry/masterleases/"
-"""Where each apiserver says every 10 s that it lives, for the endpoints of the service `kubernetes`; it counts for 15 s
+"""Where each API server renews its lease for the endpoints of the Service `kubernetes`, every 10 s with a TTL of 15 s
 (Kubernetes, pkg/controlplane/reconcilers; the prefix is the default of --etcd-prefix)."""
 
 ALWAYS = "false"
-"""The guard of what earlier phases of the same plan make necessary."""
+"""The `unless` condition of steps that must always run, because earlier phases of the plan make them necessary."""
 
 
 @dataclass(frozen=True, slots=True)
 class Restoration:
-    """Which restore is carried out, or undone."""
+    """The restore that is being run or undone."""
 
     record: Record
 
     def token(self, site: Site) -> str:
-        """Tells the members of the new cluster from those of any before it."""
+        """The etcd cluster token, which distinguishes the new cluster's members from those of earlier ones."""
         return f"{site.cluster.name}-{self.record.run}"
 
 
 def fence(site: Site, restoration: Restoration) -> list[Step]:
-    """Nothing reads or writes through the API any more, also not after a boot, until the restore has ended."""
+    """Block all API reads and writes until the restore has finished, even across a reboot."""
     units = " ".join(CACHES)
     steps: list[Step] = []
     if site.host.is_control_plane or site.host.is_etcd:
@@ -94,11 +94,11 @@ for unit in {units}; do
   [ "$(systemctl show --property=LoadState --value $unit)" = not-found ] || systemctl stop $unit
 done"""
     active = f"systemctl show --property=ActiveState --value {units} | grep -qvxE '(inactive|failed|)'"
-    return [*steps, Command("stop what uses the API", stop, unless=f"! {active}")]
+    return [*steps, Command("stop the services that use the API", stop, unless=f"! {active}")]
 
 
 def aside(site: Site, restoration: Restoration) -> list[Step]:
-    """The member is stopped, and its data are kept."""
+    """Stop the etcd member and move its data aside."""
     folder = restoration.record.aside
     script = f"""\
 {_STOP_ETCD}
@@ -110,18 +110,18 @@ touch {folder}/moved"""
 
 
 def member(site: Site, restoration: Restoration) -> list[Step]:
-    """etcd as the inventory wants it, started on the restored data."""
+    """Configure etcd according to the inventory and start it on the restored data."""
     steps = etcd.etcd(site)
     return [
         *(step for step in steps if not isinstance(step, Unit)),
-        _restored(site, restoration),
-        _together(),
+        _restore_snapshot(site, restoration),
+        _skip_corruption_check(),
         *(step for step in steps if isinstance(step, Unit)),
-        _started(),
+        _start_etcd(),
     ]
 
 
-def _restored(site: Site, restoration: Restoration) -> Step:
+def _restore_snapshot(site: Site, restoration: Restoration) -> Step:
     host, data = site.host, etcd.DATA
     work = data / ".restoring"
     members = ",".join(f"{other.name}={etcd.peer_url(other)}" for other in site.cluster.etcd_members)
@@ -144,29 +144,29 @@ sync {data}"""
     )
 
 
-def _together() -> Step:
-    """Until the end of the restore, etcd starts without asking the other members for the hash of their keys.
+def _skip_corruption_check() -> Step:
+    """Disable etcd's initial corruption check until the restore has finished.
 
-    Members that start together answer each other only afterwards: each would wait 6 s for each (etcd 3.6,
-    InitialCheck; 13 s were measured). The phase `in-step` compares them.
+    Members that start together respond to each other only after that check, so each would wait 6 s per peer (etcd 3.6,
+    InitialCheck; 13 s measured). The phase `in-step` compares their hashes instead.
     """
     script = f"""\
-mkdir -p {_TOGETHER.parent}
+mkdir -p {_ETCD_DROP_IN.parent}
 {{ printf '[Service]\\nExecStart=\\n'
   sed -n '/^ExecStart=/,/[^\\\\]$/p' {unit_path(etcd.UNIT)} |
     sed 's/\\(InitialCorruptCheck\\|initial-corrupt-check\\)=true/\\1=false/'
-}} >{_TOGETHER}
+}} >{_ETCD_DROP_IN}
 systemctl daemon-reload"""
     return Command("start etcd's members together", script, unless=ALWAYS)
 
 
-def _started() -> Step:
-    """The unit ran when the plan was made, and was stopped since: its own step sees no reason to start it."""
+def _start_etcd() -> Step:
+    """Start etcd explicitly: it was running at planning time and stopped since, so its Unit step would not start it."""
     return Command("start etcd", f"systemctl start --no-block {etcd.UNIT}", unless=ALWAYS)
 
 
 def back(site: Site, restoration: Restoration) -> list[Step]:
-    """The data from before the restore again; those of the restore are kept in their place."""
+    """Put back the data from before the restore, and keep the restored data aside instead."""
     folder, data = restoration.record.aside, etcd.DATA
     script = f"""\
 {_STOP_ETCD}
@@ -177,37 +177,43 @@ if [ -e {folder}/moved ]; then
   sync {data}
   rm -f {folder}/moved
 fi"""
-    return [Command(f"put etcd's data back from {folder}", script, unless=ALWAYS), _together(), _started()]
+    return [
+        Command(f"put etcd's data back from {folder}", script, unless=ALWAYS),
+        _skip_corruption_check(),
+        _start_etcd(),
+    ]
 
 
 def unfence(site: Site, restoration: Restoration) -> list[Step]:
-    """The apiserver may start again, etcd's next start is like any other, and the plain snapshot goes."""
+    """Allow the API server to start, restore etcd's normal startup, and delete the unencrypted snapshot."""
     steps: list[Step] = [Command("remove the snapshot", f"rm -rf {STAGE}", unless=f"[ ! -e {STAGE} ]")]
     if site.host.is_etcd:
-        steps.append(_nobody_lives())
-        steps.append(Command("etcd starts as ever", f"rm -f {_TOGETHER}\nsystemctl daemon-reload", unless=ALWAYS))
+        steps.append(_delete_apiserver_leases())
+        steps.append(
+            Command("reset etcd's start options", f"rm -f {_ETCD_DROP_IN}\nsystemctl daemon-reload", unless=ALWAYS)
+        )
     if site.host.is_control_plane:
         script = f"rm -f {FENCE}\nrmdir {FENCE.parent} 2>/dev/null || true\nsystemctl daemon-reload"
-        steps.append(Command("take the fence away", script, unless=ALWAYS))
+        steps.append(Command("unfence the apiserver", script, unless=ALWAYS))
     return steps
 
 
-def _nobody_lives() -> Step:
-    """The service `kubernetes` has only apiservers that run, as soon as the first of them does.
+def _delete_apiserver_leases() -> Step:
+    """Delete the API servers' leases, so that the Service `kubernetes` lists only running ones from the start.
 
-    Otherwise it would send pods also to those that lived when the backup was made, on hosts that are given up or were
-    replaced: their leases come back with the backup, and a restore can be quicker than they expire.
+    Otherwise it would also send pods to the API servers from the time of the backup, on abandoned or replaced hosts:
+    their leases are restored with the backup, and a restore can finish before they expire.
     """
     forget = f"{LOCAL_BIN}/etcdctl --command-timeout=10s del --prefix {APISERVERS} >/dev/null"
-    return Command("forget the apiservers of the past", forget, unless=ALWAYS)
+    return Command("delete stale apiserver leases", forget, unless=ALWAYS)
 
 
 FINISHED = f"[ ! -e {UNDER_WAY} ] || mv -fT {UNDER_WAY} {DONE}"
-"""Shell that notes the end of a restore."""
+"""Shell command that records a restore as finished."""
 UNDONE = f"rm -f {UNDER_WAY} {DONE}"
-"""Shell that forgets one."""
+"""Shell command that removes the records of a restore."""
 
 PHASES: Mapping[str, Callable[[Site, Restoration], list[Step]]] = MappingProxyType(
     {"fence": fence, "aside": aside, "etcd": member, "back": back, "unfence": unfence}
 )
-"""By the names of playbooks/restore.yml and playbooks/restore-undo.yml; their other phases are made of components."""
+"""Step builders by phase in playbooks/restore.yml and playbooks/restore-undo.yml. Their other phases use components."""

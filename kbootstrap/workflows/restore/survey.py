@@ -1,4 +1,4 @@
-"""The plan of a restore: steps of components and of its own, with the keys that the restored cluster goes on with."""
+"""The plan of a restore: component steps and restore steps, using the keys of the restored cluster."""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -16,7 +16,7 @@ from kbootstrap.workflows.restore.steps import PHASES, Restoration
 
 
 class Judged(Protocol):
-    """What a plan is made from."""
+    """The inputs for planning a restore or its undo."""
 
     @property
     def cluster(self) -> Cluster: ...
@@ -33,9 +33,9 @@ class Judged(Protocol):
 
 
 def restoring_survey(ready: Judged, playbook: Playbook) -> Survey:
-    """The plan for all hosts. Reads them once more, since the first look."""
+    """Plan the playbook for all hosts, reading further facts from them."""
 
-    def own(phase: Phase, site: Site) -> Sequence[Step]:
+    def restore_steps(phase: Phase, site: Site) -> Sequence[Step]:
         return PHASES[phase.phase](site, ready.restoration) if phase.phase in PHASES else ()
 
     return make_survey(
@@ -46,5 +46,5 @@ def restoring_survey(ready: Judged, playbook: Playbook) -> Survey:
         Path(),
         ready.run.emit,
         pki=ready.pki,
-        more=own,
+        more=restore_steps,
     )

@@ -1,4 +1,4 @@
-"""`restore --undo`: etcd as it was before a restore, whether that came to its end or not."""
+"""`restore --undo`: return etcd to its state before a restore, whether or not the restore finished."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -24,17 +24,17 @@ from kbootstrap.workflows.restore.steps import UNDONE, Restoration
 from kbootstrap.workflows.restore.survey import restoring_survey
 
 BLIND = (
-    "programs in pods that watch the API (operators, ingress controllers, metrics) may hear of nothing new until they"
+    "pods that watch the API (operators, ingress controllers, metrics) may receive no updates until they"
     " restart: kubectl --namespace=NAMESPACE rollout restart deployment,daemonset,statefulset"
 )
-"""They have seen later revisions than there are now, and wait for still later ones. An apiserver takes such a watch,
-and client-go does not list again after a refused connection (reflector.go, isWatchErrorRetriable).
+"""Such clients have seen revisions newer than the current one and wait for later ones. The API server accepts such a
+watch, and client-go does not list again after a refused connection (reflector.go, isWatchErrorRetriable).
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Undo:
-    """An undoing that can begin."""
+    """An undo that is ready to start."""
 
     cluster: Cluster
     connections: Mapping[str, Connection]
@@ -42,13 +42,13 @@ class Undo:
     pki: Pki
     restoration: Restoration
     ended: bool
-    """Whether the restore had ended: what was written since is lost."""
+    """Whether the restore had finished, in which case everything written since is lost."""
     run: Run
 
 
 @contextmanager
 def prepared_undo(cluster: Cluster, owner: Owner, emit: Sink) -> Iterator[Undo]:
-    """Looks for what can be put back. Raises PreflightFailed when there is nothing, or too little for a quorum."""
+    """Find the data to roll back to. Raises PreflightFailed if there is none, or too little for a quorum."""
     with opened_hosts(cluster) as connections, exclusive(cluster, connections, owner, emit) as run:
         more = dict.fromkeys(connections, RECORD_FACTS)
         looks = first_look(cluster, connections, more)
@@ -57,7 +57,7 @@ def prepared_undo(cluster: Cluster, owner: Owner, emit: Sink) -> Iterator[Undo]:
         _require_quorum(cluster, connections, record)
         pki = gather_pki(cluster, seen, datetime.now(UTC))
         if pki is None:
-            raise PreflightFailed("the hosts have no keys of a cluster; there is nothing to go back to")
+            raise PreflightFailed("the hosts have no cluster keys; there is nothing to roll back to")
         yield Undo(cluster, connections, looks, pki, Restoration(record), ended, run)
 
 
@@ -67,24 +67,24 @@ def _record(seen: Mapping[str, Facts]) -> tuple[Record, bool]:
             record = find(facts)
             if record is not None:
                 return record, ended
-    raise PreflightFailed("no restore was begun on these hosts; there is nothing to undo")
+    raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
 
 
 def _require_quorum(cluster: Cluster, connections: Mapping[str, Connection], record: Record) -> None:
-    """The old data are on a majority of the members: where they were moved to, or not moved at all yet."""
+    """Raise PreflightFailed unless a majority of members have the old data, moved aside or still in place."""
     folder = record.aside
     test = f"[ -d {folder}/member ] || {{ [ ! -e {folder}/moved ] && [ -d {etcd.DATA}/member ]; }}"
     members = [host.name for host in cluster.etcd_members]
     holders = [name for name in members if connections[name].run(test).ok]
     if len(holders) <= len(members) // 2:
         raise PreflightFailed(
-            f"data from before the restore are on {len(holders)} of {len(members)} members: that is no quorum;"
+            f"data from before the restore is on {len(holders)} of {len(members)} members, which is not a quorum;"
             " nothing was changed"
         )
 
 
 def undo(ready: Undo) -> None:
-    """Does it. Whatever stops it, running it again goes on."""
+    """Undo the restore. After any interruption, running it again resumes it."""
     survey = restoring_survey(ready, builtin("restore-undo"))
     execute(ready.cluster, ready.connections, survey, ready.run)
     forget_leaders(ready.cluster, ready.connections, ready.run.emit)

@@ -1,4 +1,4 @@
-"""Volumes that were created or deleted since a backup: a restore brings back their objects, but not their data."""
+"""Volumes created or deleted since a backup: a restore reverts their objects, but not their data."""
 
 import base64
 import json
@@ -48,10 +48,10 @@ def volume_changes(stored: dict[LocalVolume, bool], live: Sequence[LocalVolume])
         place += f" on {', '.join(sorted(volume.nodes))}" if volume.nodes else ""
         yield (
             f"Claim {volume.namespace}/{volume.claim} got the volume {volume.name} after the backup:"
-            f" its data stay{place}, but nothing uses or deletes them."
+            f" its data remains{place}, but nothing uses or deletes it."
         )
     for volume in (before[key] for key in sorted(before.keys() - now.keys()) if stored[before[key]]):
         yield (
             f"Claim {volume.namespace}/{volume.claim} lost the volume {volume.name} after the backup:"
-            " both return, but its pods may find the volume empty or missing."
+            " both objects are restored, but its pods may find the volume empty or missing."
         )

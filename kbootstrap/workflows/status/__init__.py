@@ -1,1 +1,1 @@
-"""`status`: how a cluster is, what is wrong with it, and what to do next."""
+"""`status`: the cluster's health, its problems, and the next step for each."""

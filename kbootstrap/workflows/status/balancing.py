@@ -1,4 +1,4 @@
-"""Who gets connections to the API, and who does not: by the proxies, and by the kernels of load balancers."""
+"""Which API servers receive connections, according to the proxies and the load balancers' IPVS tables."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ _PROXIED = ProxiedServers(endpoint.PROGRAM)
 
 @dataclass(frozen=True, slots=True)
 class PassedOver:
-    """An apiserver that the proxies of `hosts` give no connections: `out` for planned work, or `unready`."""
+    """An API server that the proxies on `hosts` do not use: `out` for maintenance, or `unready`."""
 
     server: str
     state: str
@@ -27,7 +27,7 @@ class PassedOver:
 
 @dataclass(frozen=True, slots=True)
 class Forwarding:
-    """What the kernel of a load balancer forwards; `server` is None where that is nothing."""
+    """A load balancer's IPVS entry for the API; `server` is None if the entry is missing."""
 
     host: str
     address: str
@@ -35,12 +35,12 @@ class Forwarding:
 
 
 def is_director(cluster: Cluster, host: Host) -> bool:
-    """Whether the kernel of the host forwards connections for the virtual IP."""
+    """Whether the host's kernel forwards connections for the virtual IP."""
     return host.is_load_balancer and cluster.lvs is not None
 
 
 def balancing_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
-    """What is read from a host."""
+    """The load-balancing facts to read from a host."""
     if has_proxy(cluster, host):
         yield _PROXIED
     if is_director(cluster, host):
@@ -48,22 +48,22 @@ def balancing_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
 
 
 def passed_over(cluster: Cluster, seen: Mapping[str, Facts]) -> list[PassedOver]:
-    """The apiservers that proxies give no connections, with the same state together."""
+    """The API servers that proxies do not use, grouped by state."""
     names = {str(host.address): host.name for host in cluster.control_planes}
-    together: dict[tuple[str, str, bool], dict[str, str]] = {}
+    groups: dict[tuple[str, str, bool], dict[str, str]] = {}
     for name, facts in seen.items():
         for server in facts[_PROXIED] if has_proxy(cluster, cluster.host(name)) else ():
             if server.state != "in":
                 key = (names.get(server.address, server.address), server.state, server.reason == RECOVERING)
-                together.setdefault(key, {})[name] = server.reason
+                groups.setdefault(key, {})[name] = server.reason
     return [
         PassedOver(server, state, next(iter(reasons.values())), tuple(reasons))
-        for (server, state, _), reasons in together.items()
+        for (server, state, _), reasons in groups.items()
     ]
 
 
 def forwarded(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Forwarding, ...]:
-    """What each director that was read forwards to the apiservers."""
+    """The IPVS entry for the API of each director that could be read."""
     if cluster.lvs is None:
         return ()
     address = f"{cluster.settings.endpoint.vip}:{cluster.settings.endpoint.port}"
@@ -75,14 +75,14 @@ def forwarded(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Forwarding, 
 
 
 def not_forwarded_to(cluster: Cluster, forwarding: Sequence[Forwarding]) -> list[PassedOver]:
-    """The control-plane hosts to whose proxies directors give no connections."""
+    """The control-plane hosts whose proxies get no connections from one or more directors."""
     found = []
     for host in cluster.control_planes:
         without = tuple(
-            one.host
-            for one in forwarding
-            if one.server is not None
-            and not any(s.weight for s in one.server.servers if s.address.startswith(f"{host.address}:"))
+            entry.host
+            for entry in forwarding
+            if entry.server is not None
+            and not any(s.weight for s in entry.server.servers if s.address.startswith(f"{host.address}:"))
         )
         if without:
             found.append(PassedOver(host.name, "out", "LVS gives its proxy no connections", without))

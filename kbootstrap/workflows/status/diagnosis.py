@@ -1,4 +1,4 @@
-"""What is wrong with a cluster, judged from its status, and what to do next."""
+"""Derive a cluster's problems from its status, each with a next step."""
 
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -26,34 +26,34 @@ from kbootstrap.workflows.status.trouble import RESTORE_FILES, Trouble
 
 _Source = Callable[[Status, Settings], Iterator[Trouble]]
 
-_REVERT = "`kbootstrap up` reverts changes to its objects; else: "
+_REVERT = "`kbootstrap up` reverts changes to its objects; otherwise: "
 
 
 def troubles(status: Status, settings: Settings) -> list[Trouble]:
-    """Everything that is not as it should be, what matters most first. Empty for a healthy cluster."""
-    return [*failures(status, settings), *_from(_MAINTENANCE, status, settings)]
+    """All problems, most important first. Empty for a healthy cluster."""
+    return [*failures(status, settings), *_collect(_MAINTENANCE, status, settings)]
 
 
 def failures(status: Status, settings: Settings) -> list[Trouble]:
-    """What does not work now. Failed DNS queries are a symptom, and reported only where no cause is known."""
-    causes = [*degraded(status, settings), *_from((broken_hosts, _dns), status, settings)]
-    others = _from((_api_services, _addons, _charts), status, settings)
+    """What is broken now. Failed DNS queries are a symptom, and are reported only if no cause is known."""
+    causes = [*degraded(status, settings), *_collect((broken_hosts, _dns), status, settings)]
+    others = _collect((_api_services, _addons, _charts), status, settings)
     return [*(causes or failed_queries(status, settings)), *others]
 
 
 def degraded(status: Status, settings: Settings) -> list[Trouble]:
-    """What keeps the cluster from serving as it should, or leaves it without what it has in reserve, now."""
+    """The problems that currently impair the cluster's service or reduce its redundancy."""
     sources = (_unreachable, _endpoint, _vip, _forwarding, etcd_troubles, stopped_units, unhealthy_units, _nodes)
-    return _from(sources, status, settings)
+    return _collect(sources, status, settings)
 
 
-def _from(sources: Iterable[_Source], status: Status, settings: Settings) -> list[Trouble]:
+def _collect(sources: Iterable[_Source], status: Status, settings: Settings) -> list[Trouble]:
     return [trouble for source in sources for trouble in source(status, settings)]
 
 
 def _unreachable(status: Status, _: Settings) -> Iterator[Trouble]:
     for host, unread in status.unreachable.items():
-        dead = f"; dead for good: `kbootstrap node replace {host}`, or `node remove {host} --gone`"
+        dead = f"; if it is lost permanently: `kbootstrap node replace {host}`, or `node remove {host} --gone`"
         yield Trouble(host, f"cannot be read: {unread.why}", unread.hint + dead)
 
 
@@ -64,13 +64,13 @@ def _endpoint(status: Status, _: Settings) -> Iterator[Trouble]:
     if not endpoint.answered:
         yield Trouble(
             endpoint.address,
-            "the API answers nobody at its endpoint",
-            f"look at what follows: etcd first, then the apiservers, then {nginx.UNIT} and {keepalived.UNIT}",
+            "no host gets a response from the API endpoint",
+            f"see the problems below: etcd first, then the apiservers, then {nginx.UNIT} and {keepalived.UNIT}",
         )
         return
     for host, why in endpoint.failed.items():
         advice = RESTORE_FILES if status.has_damaged_files(host) else "check its network, and its proxy if any"
-        yield Trouble(host, f"does not reach the API at its endpoint: {why}", advice)
+        yield Trouble(host, f"cannot reach the API endpoint: {why}", advice)
 
 
 def _vip(status: Status, _: Settings) -> Iterator[Trouble]:
@@ -78,73 +78,79 @@ def _vip(status: Status, _: Settings) -> Iterator[Trouble]:
         return
     if not status.vip_holders and not status.unreachable:
         yield Trouble(
-            status.vip, "no host holds the VIP", f"on the hosts that may: journalctl -u {keepalived.UNIT} -n 50"
+            status.vip, "no host holds the VIP", f"on the keepalived hosts: journalctl -u {keepalived.UNIT} -n 50"
         )
     if len(status.vip_holders) > 1:
         yield Trouble(
             status.vip,
             f"more than one host holds the VIP: {', '.join(status.vip_holders)}",
-            "VRRP (IP protocol 112) does not pass between them: check firewalls, and that no other cluster in this"
+            "VRRP (IP protocol 112) is blocked between them: check firewalls, and that no other cluster in this"
             " network has the same keepalived: {router_id: …}",
         )
 
 
 def _forwarding(status: Status, _: Settings) -> Iterator[Trouble]:
-    for one in status.forwarding:
-        if one.server is None and not any(service.host == one.host for service in status.stopped):
-            yield Trouble(one.host, f"IPVS forwards nothing for {one.address}", "`kbootstrap up` restores its table")
+    for entry in status.forwarding:
+        if entry.server is None and not any(service.host == entry.host for service in status.stopped):
+            yield Trouble(
+                entry.host, f"IPVS forwards nothing for {entry.address}", "`kbootstrap up` restores its table"
+            )
 
 
 def _nodes(status: Status, _: Settings) -> Iterator[Trouble]:
     if status.api is None:
         if any(status.endpoint.answered):
-            yield Trouble("nodes", "the API gave no list of the nodes", "on a control-plane host: kubectl get nodes")
+            yield Trouble("nodes", "the API did not list the nodes", "on a control-plane host: kubectl get nodes")
         return
     for name in status.missing_nodes:
-        yield Trouble(name, "is not a node of the cluster", "`kbootstrap up` makes it one")
+        yield Trouble(name, "is not a node of the cluster", "`kbootstrap up` joins it")
     for node in status.api.nodes:
         if node.ready != "True" and node.name not in status.unreachable:
             what = f"the node is not Ready: {node.message}" if node.message else "the node is not Ready"
-            look = "on the host: journalctl -u kubelet -u containerd -u flanneld -n 50"
-            yield Trouble(node.name, what, _removal(status, node.name) if node.name in status.foreign_nodes else look)
+            advice = "on the host: journalctl -u kubelet -u containerd -u flanneld -n 50"
+            yield Trouble(
+                node.name, what, _removal_advice(status, node.name) if node.name in status.foreign_nodes else advice
+            )
 
 
 def _ready_nodes(status: Status, _: Settings) -> Iterator[Trouble]:
-    """Nodes that are Ready, but take no pods or get no maintenance."""
+    """Report nodes that are Ready but accept no pods or are unmanaged."""
     for node in status.api.nodes if status.api else ():
         if node.ready != "True":
             continue
         if node.name in status.foreign_nodes:
-            yield Trouble(node.name, "is a node of the cluster, but not of the inventory", _removal(status, node.name))
+            yield Trouble(
+                node.name, "is a node in the cluster, but not in the inventory", _removal_advice(status, node.name)
+            )
         elif node.pressures:
-            advice = f"relieve it, and the condition ends within 5 minutes; see kubectl describe node {node.name}"
+            advice = f"relieve the pressure, and it clears within 5 minutes; see kubectl describe node {node.name}"
             yield Trouble(node.name, f"the node reports {', '.join(node.pressures)}", advice)
 
 
-def _removal(status: Status, node: str) -> str:
+def _removal_advice(status: Status, node: str) -> str:
     return way_out_of_role(node) if node in status.hosts else way_out(node)
 
 
-def _left_out(status: Status, settings: Settings) -> Iterator[Trouble]:
-    """Apiservers that are ready and get no connections, although nobody works on them."""
+def _out_of_rotation(status: Status, settings: Settings) -> Iterator[Trouble]:
+    """Report ready API servers that get no connections although no run is in progress."""
     ready = {part.host for part in status.parts if part.unit == kube_apiserver.UNIT and part.health and part.health.ok}
     advice = {
-        "out": "`kbootstrap up` puts it in again",
+        "out": "`kbootstrap up` puts it back into rotation",
         "unready": f"open TCP port {settings.endpoint.port} between these hosts",
     }
     for server in status.passed_over if status.lock is None else ():
         if server.state in advice and server.reason != RECOVERING and server.server in ready:
-            what = f"its apiserver is ready, and gets no connections from {', '.join(server.hosts)}: {server.reason}"
+            what = f"its apiserver is ready but gets no connections from {', '.join(server.hosts)}: {server.reason}"
             yield Trouble(server.server, what, advice[server.state])
 
 
 def _cordons(status: Status, _: Settings) -> Iterator[Trouble]:
-    """Only those that a run of ours has left."""
+    """Report nodes that a kbootstrap run left cordoned."""
     for node in status.api.nodes if status.api and status.lock is None else ():
         if node.cordoned_by:
             yield Trouble(
                 node.name,
-                f"the node takes no new pods: the run {node.cordoned_by} cordoned it, and has ended",
+                f"the node accepts no new pods: the run {node.cordoned_by} left it cordoned",
                 "`kbootstrap up` uncordons it",
             )
 
@@ -154,7 +160,7 @@ def _api_services(status: Status, _: Settings) -> Iterator[Trouble]:
         yield Trouble(
             f"APIService {service.name}",
             f"is not available, and no namespace can be deleted: {service.message}",
-            f"look at the pods of the Service {service.service}; if nothing serves it any more:"
+            f"check the pods of the Service {service.service}; if nothing serves it any more:"
             f" kubectl delete apiservice {service.name}",
         )
 
@@ -163,7 +169,7 @@ def _dns(status: Status, _: Settings) -> Iterator[Trouble]:
     replicas, runtime = status.api.dns if status.api else None, status.runtime
     if runtime is not None and runtime.missing_objects:
         what = f"objects of CoreDNS or RBAC were deleted: {', '.join(runtime.missing_objects)}"
-        yield Trouble("kube-system", what, "`kbootstrap up` creates them again")
+        yield Trouble("kube-system", what, "`kbootstrap up` recreates them")
     elif replicas is not None and not replicas.wanted:
         yield Trouble("CoreDNS", "it is scaled to 0", "`kbootstrap up` scales it up")
     elif replicas is not None and replicas.ready < replicas.wanted:
@@ -174,7 +180,7 @@ def _dns(status: Status, _: Settings) -> Iterator[Trouble]:
 def _addons(status: Status, _: Settings) -> Iterator[Trouble]:
     for name, pods in status.addons.items() if status.api else ():
         if is_service(name):
-            continue  # one that does not run is among the services
+            continue  # reported with the stopped services
         if pods is None:
             yield Trouble(name, "the add-on is not in the cluster", "`kbootstrap up` installs it")
         elif not pods.wanted:
@@ -189,7 +195,7 @@ def _charts(status: Status, _: Settings) -> Iterator[Trouble]:
         if not state:
             yield Trouble(name, "the chart is not installed", "`kbootstrap up` installs it")
         elif state != DEPLOYED:
-            yield Trouble(name, f"its last upgrade is {state}", "`kbootstrap up` goes on, and says what is wrong")
+            yield Trouble(name, f"its last upgrade is {state}", "`kbootstrap up` retries it and reports any error")
 
 
 def _certificates(status: Status, _: Settings) -> Iterator[Trouble]:
@@ -200,7 +206,7 @@ def _certificates(status: Status, _: Settings) -> Iterator[Trouble]:
 
 
 def backup_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
-    """Backups that have failed, are damaged, or are overdue."""
+    """Report backups that have failed, are damaged or are overdue."""
     if status.backups is None:
         return
     for host, last in status.backups.runs.items():
@@ -212,13 +218,13 @@ def backup_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
             )
     for kept, place in status.backups.unreplaced_damage:
         what = f"its copy of {kept.id} is damaged: {kept.damaged[place]}"
-        yield Trouble(place, what, f"`kbootstrap backup run --limit {kept.host}` makes a newer one")
+        yield Trouble(place, what, f"`kbootstrap backup run --limit {kept.host}` creates a newer one")
     point = status.backups.recovery_point
     if status.backups.overdue and point is not None:
         old = timedelta(seconds=round((status.seen_at - point.made).total_seconds()))
         yield Trouble(
             "backups",
-            f"overdue: the last good one is {old} old, and one is due every {status.backups.pause}",
+            f"overdue: the last valid one is {old} old, and one is due every {status.backups.pause}",
             f"`kbootstrap backup run`; on the etcd hosts: systemctl list-timers {backup.TIMER}",
         )
     scheduled = settings.backup.schedule is not None
@@ -230,26 +236,26 @@ def _runs(status: Status, _: Settings) -> Iterator[Trouble]:
     run = status.last_run
     if run is None or status.lock is not None or run.outcome == "ok":
         return
-    how = "was cut short" if run.outcome == CUT_SHORT else f"ended as {run.outcome}: {run.error}".removesuffix(": ")
-    is_drill = bool(run.drill)  # what it has left the host puts right by itself, or the next one
-    if is_drill and run.outcome != CUT_SHORT:  # it was undone: what is wrong now is told for itself
+    how = "was interrupted" if run.outcome == CUT_SHORT else f"ended as {run.outcome}: {run.error}".removesuffix(": ")
+    is_drill = bool(run.drill)  # the host itself, or the next drill, cleans up after a drill
+    if is_drill and run.outcome != CUT_SHORT:  # it was reverted, and any remaining problem is reported separately
         return
     yield Trouble(
         "runs",
         f"the last run (`{run.command}` by {run.who}, {run.at}) {how}",
-        "the next drill puts right what it has left" if is_drill else _goes_on(run.command, status),
+        "the next drill cleans up after it" if is_drill else _resume_advice(run.command, status),
     )
 
 
-def _goes_on(command: str, status: Status) -> str:
-    """What ends a run that did not come to its end."""
+def _resume_advice(command: str, status: Status) -> str:
+    """The advice for completing an unfinished run."""
     if command == "reboot" and not status.unbooted:
-        return "its hosts have booted: `kbootstrap up` puts right what it has left, and boots none"
+        return "its hosts have rebooted: `kbootstrap up` cleans up after it, and reboots none"
     if command == "reboot":
-        return f"`kbootstrap reboot` goes on with {', '.join(status.unbooted)}, and boots no others"
+        return f"`kbootstrap reboot` resumes with {', '.join(status.unbooted)}, and reboots no others"
     upgrade = re.fullmatch(r"upgrade \S+ -> (\S+)", command)
-    return f"`kbootstrap {f'upgrade --to {upgrade[1]}' if upgrade else command}` goes on"
+    return f"`kbootstrap {f'upgrade --to {upgrade[1]}' if upgrade else command}` resumes it"
 
 
-_MAINTENANCE = (drifted_files, _ready_nodes, _left_out, _cordons, _certificates, backup_troubles, _runs)
-"""What needs attention although the cluster works."""
+_MAINTENANCE = (drifted_files, _ready_nodes, _out_of_rotation, _cordons, _certificates, backup_troubles, _runs)
+"""Sources of problems that need attention even though the cluster works."""

@@ -1,4 +1,4 @@
-"""What is wrong with etcd, and what repairs it."""
+"""Diagnose etcd, and advise how to repair it."""
 
 from collections.abc import Iterator
 
@@ -10,20 +10,20 @@ from kbootstrap.workflows.status.status import Status
 from kbootstrap.workflows.status.trouble import Trouble
 
 RAFT_LAG = 1_000
-"""Entries behind the leader from which on a member is called late; etcd itself sends a snapshot at 5,000."""
+"""How many entries a member may lag before it is reported. etcd itself sends a snapshot at 5,000."""
 
 DATABASE_SHARE = 0.8
-"""Of the quota, from which on the database is called large: at 1 etcd takes no more writes."""
+"""Fraction of the quota above which the database size is reported. At 1, etcd rejects writes."""
 
 LEAST_DISK_BYTES = 128 * 2**20
-"""Two segments of etcd's log: it makes each whole before it writes in it, and ends where it cannot."""
+"""Two segments of etcd's WAL: etcd preallocates each one, and exits if it cannot."""
 
 RESTORE = "restore a backup (`kbootstrap restore -h`)"
 _OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
 
 
 def etcd_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
-    """Those of the cluster as a whole, then of each member that runs."""
+    """Report cluster-wide etcd problems, then those of each running member."""
     yield from _quorum(status)
     yield from _alarms(status, settings)
     yield from _members(status, settings)
@@ -31,12 +31,12 @@ def etcd_troubles(status: Status, settings: Settings) -> Iterator[Trouble]:
         if space.mount and space.free_bytes < LEAST_DISK_BYTES:
             free = f"{space.free_bytes / 2**20:.0f} MiB are left on {space.mount}"
             yield Trouble(
-                host, f"its disk with etcd's data is full: {free}", "make room there; etcd then starts by itself"
+                host, f"its etcd data disk is full: {free}", "free up space there; etcd then starts automatically"
             )
 
 
 def replacement(status: Status, host: str) -> str:
-    """The next step for a member whose data are damaged, or that was removed."""
+    """The next step for a member that has damaged data or was removed."""
     if host in status.non_members:  # all at once: `node replace` refuses while other hosts are broken
         removed = (name for name in status.non_members if name == host or status.is_crashing(name, etcd.UNIT))
         return f"`kbootstrap node replace {' '.join(removed)} --force`"
@@ -44,40 +44,40 @@ def replacement(status: Status, host: str) -> str:
     if others >= quorum(len(status.members)):
         return f"`kbootstrap node replace {host} --force`"
     if len(status.members) > 2:
-        return f"bring the other members back first; if their data are damaged too, {RESTORE}"
+        return f"bring the other members back first; if their data is damaged too, {RESTORE}"
     return f"etcd has no quorum without this member: {RESTORE}"
 
 
 def _quorum(status: Status) -> Iterator[Trouble]:
-    """Members on hosts that cannot be read may be healthy; one that knows of a leader proves that there is a quorum."""
-    answering = [member for member in status.members.values() if member is not None]
+    """Report a lost quorum. Members on unreadable hosts may be healthy, and one with a leader proves a quorum."""
+    responding = [member for member in status.members.values() if member is not None]
     members = status.members.keys() - status.non_members
     unknown = sum(host in status.unreachable for host in members)
     needed = quorum(len(members))
-    if len(answering) + unknown < needed:
+    if len(responding) + unknown < needed:
         yield Trouble(
             "etcd",
-            f"{len(answering)} of {len(members)} members answer, {needed} are a quorum: nothing can be written",
-            f"bring the other members back, as listed below; if they are lost for good, {RESTORE}",
+            f"{len(responding)} of {len(members)} members respond, quorum is {needed}: nothing can be written",
+            f"bring the other members back, as listed below; if they are lost permanently, {RESTORE}",
         )
-    elif answering and not any(member.leader for member in answering):
-        advice = "bring back the hosts that cannot be read" if len(answering) < needed else _OPEN_PEER_PORT
-        yield Trouble("etcd", "no member knows of a leader: nothing can be written", advice)
+    elif responding and not any(member.leader for member in responding):
+        advice = "bring back the hosts that cannot be read" if len(responding) < needed else _OPEN_PEER_PORT
+        yield Trouble("etcd", "no member has a leader: nothing can be written", advice)
 
 
 def _alarms(status: Status, settings: Settings) -> Iterator[Trouble]:
-    """Every member reports the alarms of all."""
+    """Report NOSPACE and CORRUPT alarms. Every member lists the alarms of all members."""
     members = [member for member in status.members.values() if member]
     if any(member.has_alarm(AlarmKind.NOSPACE) for member in members):
         size = max(member.db_bytes for member in members)
         what = f"alarm:NOSPACE: the database has reached its quota at {size / 2**20:.0f} MiB, and rejects writes"
-        has_room = size < settings.etcd.quota_bytes * DATABASE_SHARE
-        yield Trouble("etcd", what, "`kbootstrap up` disarms the alarm" if has_room else _raise_quota(size))
+        has_space = size < settings.etcd.quota_bytes * DATABASE_SHARE
+        yield Trouble("etcd", what, "`kbootstrap up` disarms the alarm" if has_space else _quota_advice(size))
     if not any(member.has_alarm(AlarmKind.CORRUPT) for member in members):
         return
     diverged = status.runtime.diverged if status.runtime else None
     for host in diverged or ():
-        what = "alarm:CORRUPT: the data of its etcd member differ from the others', and etcd rejects writes"
+        what = "alarm:CORRUPT: its etcd member's data differs from the others', and etcd rejects writes"
         yield Trouble(host, what, replacement(status, host))
     if diverged == ():
         yield Trouble("etcd", "alarm:CORRUPT, though all members now agree", "`kbootstrap up` disarms the alarm")
@@ -86,10 +86,11 @@ def _alarms(status: Status, settings: Settings) -> Iterator[Trouble]:
         yield Trouble("etcd", what, f"bring back the members that do not respond; if all respond, {RESTORE}")
 
 
-def _reconnect(status: Status) -> str:
-    """A leader whose Raft configuration lacks a member sends it nothing, whatever `member list` shows.
+def _reconnect_advice(status: Status) -> str:
+    """The next step for a member that is cut off from the leader.
 
-    See `etcd.SNAPSHOT_ENTRIES` for how that happens.
+    A leader sends nothing to a member that is missing from its Raft configuration, whatever `member list` shows. See
+    `etcd.SNAPSHOT_ENTRIES` for how that happens.
     """
     leader = next((host for host, one in status.members.items() if one and one.leader == one.member), None)
     if leader is None:
@@ -100,7 +101,7 @@ def _reconnect(status: Status) -> str:
     )
 
 
-def _raise_quota(size: int) -> str:
+def _quota_advice(size: int) -> str:
     return f"set `etcd: {{quota_bytes: {2 * size}}}` or more in the inventory, then `kbootstrap up`"
 
 
@@ -110,25 +111,25 @@ def _members(status: Status, settings: Settings) -> Iterator[Trouble]:
     for host, member in status.members.items():
         if member is None:
             if host not in status.unreachable and host not in stopped:  # those are reported with their cause
-                yield Trouble(host, "its etcd member does not answer", status.restart_advice(host, etcd.UNIT))
+                yield Trouble(host, "its etcd member does not respond", status.restart_advice(host, etcd.UNIT))
             continue
         if member.learner:
             yield Trouble(
-                host, "its etcd member is on its way in, and has no vote yet", "`kbootstrap up` goes on with it"
+                host, "its etcd member is still a learner and cannot vote", "`kbootstrap up` finishes adding it"
             )
         if host in status.astray:
             yield Trouble(
-                host, "its etcd member counts on others that are gone", f"`kbootstrap node replace {host} --force`"
+                host, "its etcd member still lists removed members", f"`kbootstrap node replace {host} --force`"
             )
         if not member.leader and any(other and other.leader for other in status.members.values()):
-            yield Trouble(host, "its etcd member is cut off from the leader", _reconnect(status))
+            yield Trouble(host, "its etcd member is cut off from the leader", _reconnect_advice(status))
         if newest - member.raft_index > RAFT_LAG:
             behind = newest - member.raft_index
-            yield Trouble(host, f"its etcd member is {behind} entries behind", "is its disk slow, or its network?")
+            yield Trouble(host, f"its etcd member is {behind} entries behind", "check for a slow disk or network")
         if member.db_bytes > settings.etcd.quota_bytes * DATABASE_SHARE and not member.has_alarm(AlarmKind.NOSPACE):
             fragmented = member.db_used_bytes < member.db_bytes / 2
             yield Trouble(
                 host,
-                f"its etcd database has {member.db_bytes / 2**20:.0f} MiB of {settings.etcd.quota_bytes / 2**20:.0f}",
-                "on the host: `etcdctl defrag`, one member at a time" if fragmented else _raise_quota(member.db_bytes),
+                f"its etcd database uses {member.db_bytes / 2**20:.0f} MiB of {settings.etcd.quota_bytes / 2**20:.0f}",
+                "on the host: `etcdctl defrag`, one member at a time" if fragmented else _quota_advice(member.db_bytes),
             )

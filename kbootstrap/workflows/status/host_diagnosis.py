@@ -1,4 +1,4 @@
-"""What is wrong with the daemons, the files and the data path of hosts, and what repairs it."""
+"""Diagnose the daemons, files and data path of hosts, and advise how to repair them."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,18 +21,18 @@ _DAMAGED_DATA = re.compile(
     r"|has already been bootstrapped|permanently removed|has no data any more",
     re.IGNORECASE,
 )
-"""How etcd exits over its data directory."""
-_NOT_THE_DATA = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
+"""Matches the errors with which etcd exits when its data directory is damaged."""
+_OTHER_CAUSE = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
 
 
 def stopped_units(status: Status, _: Settings) -> Iterator[Trouble]:
-    """Units that do not run, or keep crashing."""
+    """Report units that are not running or keep crashing."""
     crashing = dict(_crashing(status))
     yield from crashing.values()
     stopped = (service for service in status.stopped if (service.host, service.unit) not in crashing)
     for (host, state), services in grouped(stopped, attrgetter("host", "state")).items():
         names = ", ".join(service.unit.removesuffix(".service") for service in services)
-        advice = f"`kbootstrap up` installs and starts what should run; on the host: journalctl -u {services[0].unit}"
+        advice = f"`kbootstrap up` installs and starts missing services; on the host: journalctl -u {services[0].unit}"
         yield Trouble(host, f"{state}: {names}", f"{advice} -n 50")
 
 
@@ -53,7 +53,7 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Trouble]]:
 def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
     if status.has_damaged_files(host):
         return RESTORE_FILES
-    is_damaged = _DAMAGED_DATA.search(error) and not _NOT_THE_DATA.search(error)
+    is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)
     if unit == etcd.UNIT and (is_damaged or host in status.non_members):
         return replacement(status, host)
     if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host):
@@ -62,26 +62,26 @@ def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
 
 
 def _etcd_is_down_for(status: Status, host: str) -> bool:
-    """An apiserver uses the member on its own host, where there is one."""
+    """Whether etcd is down for a host's API server, which uses the local member if there is one."""
     members = [status.members[host]] if host in status.members else status.members.values()
     return not any(member and member.leader and not member.active_alarms for member in members)
 
 
 def unhealthy_units(status: Status, _: Settings) -> Iterator[Trouble]:
-    """Units that run, and whose health endpoint fails."""
-    answers = [(part.host, part.unit, part.health) for part in status.parts if part.active == "active"]
-    answers += [(host, *one) for host, found in _hosts(status).items() for one in found.unhealthy.items()]
+    """Report running units whose health endpoint fails."""
+    responses = [(part.host, part.unit, part.health) for part in status.parts if part.active == "active"]
+    responses += [(host, *entry) for host, found in _hosts(status).items() for entry in found.unhealthy.items()]
     crashing = dict(_crashing(status))
-    for host, unit, answer in answers:
-        if answer is None or answer.ok or (host, unit) in crashing:
+    for host, unit, health in responses:
+        if health is None or health.ok or (host, unit) in crashing:
             continue
         needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
         advice = "it needs etcd: repair that first" if needs_etcd else status.restart_advice(host, unit)
-        yield Trouble(host, f"{unit} is not healthy: {said(answer)}", advice)
+        yield Trouble(host, f"{unit} is not healthy: {said(health)}", advice)
 
 
 def broken_hosts(status: Status, _: Settings) -> Iterator[Trouble]:
-    """What fails now or at the next restart, although every unit runs."""
+    """Report faults that break a host now or at the next restart, even though its units are running."""
     stopped = grouped(status.stopped, attrgetter("host"))
     for host, found in _hosts(status).items():
         for fault in found.faults:
@@ -98,15 +98,15 @@ def broken_hosts(status: Status, _: Settings) -> Iterator[Trouble]:
 
 
 def _vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> Trouble:
-    what = "keepalived is in FAULT, and would not take the VIP"
+    what = "keepalived is in FAULT and cannot take over the VIP"
     if not failing_scripts:
         return Trouble(host, what, status.restart_advice(host, keepalived.UNIT))
-    advice = "it recovers by itself when its proxy reaches a ready apiserver, and the host reaches its peers"
+    advice = "it recovers automatically once its proxy reaches a ready apiserver and the host reaches its peers"
     return Trouble(host, f"{what}: its check {', '.join(failing_scripts)} fails", advice)
 
 
 def drifted_files(status: Status, _: Settings) -> Iterator[Trouble]:
-    """Managed files that somebody changed: a daemon reads them at its next restart."""
+    """Report managed files that have drifted. A daemon reads them at its next restart."""
     for host, found in _hosts(status).items() if status.lock is None else ():
         paths = [f"{path} ({how})" for path, how in found.drifted.items() if path not in found.bad_credentials]
         if paths:
@@ -115,7 +115,7 @@ def drifted_files(status: Status, _: Settings) -> Iterator[Trouble]:
 
 
 def failed_queries(status: Status, settings: Settings) -> Iterator[Trouble]:
-    """DNS queries that fail. They show a broken path between nodes that no host knows of."""
+    """Report failed DNS queries. They reveal network faults between nodes that no single host can detect."""
     for host, found in _hosts(status).items():
         lost = [response for response in found.dns if response.rcode is None]
         nodes = sorted({response.node for response in lost if response.node is not None})
@@ -125,7 +125,7 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Trouble]:
             yield Trouble(host, what, _path_advice(settings, remote=nodes != [host]))
         elif any(response.unroutable for response in lost):
             what = f"it has no route to the Service CIDR {settings.network.services}"
-            yield Trouble(host, what, "restore the host's default route; a reboot does, if its network is configured")
+            yield Trouble(host, what, "restore the host's default route, or reboot if its network configuration has it")
         elif lost:
             what = f"the DNS Service at {lost[0].address} does not respond here, though its pods do"
             yield Trouble(host, what, status.restart_advice(host, kube_proxy.UNIT))

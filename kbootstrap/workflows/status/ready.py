@@ -1,4 +1,4 @@
-"""The verdict of `status` at the end of `up` and in `verify`, with time for what is still settling."""
+"""The health check at the end of `up` and in `verify`, which waits for the cluster to stabilize."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -25,10 +25,10 @@ from kbootstrap.workflows.status.trouble import Trouble
 PHASE = "health"
 
 SETTLE_SECONDS = 150
-"""After changes, before the timeouts' scale: for leases, endpoints and restarted pods. After a long etcd outage an
-apiserver takes longest: gRPC's reconnect backoff reaches 120 s, plus 20 % of jitter."""
+"""Unscaled time for leases, endpoints and restarted pods to recover after changes. The slowest case is an API server
+after a long etcd outage: gRPC's reconnect backoff reaches 120 s, plus 20 % jitter."""
 RETRY_SECONDS = 10
-"""A single timeout on a busy host is not a verdict."""
+"""How long to retry, so that a single timeout on a busy host does not fail the check."""
 PAUSE_SECONDS = 1
 
 _NOT_CONNECTED = Unread("there is no connection to it", LOG_IN_BY_HAND)
@@ -38,9 +38,9 @@ _NOT_CONNECTED = Unread("there is no connection to it", LOG_IN_BY_HAND)
 def ending_healthy(
     cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, emit: Sink
 ) -> Iterator[None]:
-    """Around a run: raises Unhealthy if `status` would then report a problem of its hosts, or of the cluster.
+    """Wrap a run, and raise Unhealthy if `status` then reports a problem with the run's hosts or the cluster.
 
-    Makes a backup where one is missing or the last has failed: nothing else would clear that.
+    Takes a backup if one is missing or the last one failed, because nothing else would clear that problem.
     """
     if survey.plan.changes:
         yield
@@ -56,25 +56,25 @@ def ending_healthy(
 def _require_healthy(
     cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, emit: Sink, first: Status | None = None
 ) -> None:
-    """`first` is the status of a run without changes, after which nothing has to settle."""
+    """Raise Unhealthy if problems persist. `first` is the status from a run without changes, which needs no wait."""
     is_limited = len(survey.sites) < len(cluster.hosts)
 
     def remaining(status: Status, find: Callable[[Status, Settings], list[Trouble]] = troubles) -> list[Trouble]:
         return [one for one in find(status, cluster.settings) if not is_limited or one.where in survey.sites]
 
     def apart_from_backups(status: Status) -> list[Trouble]:
-        of_backups = set(backup_troubles(status, cluster.settings))
-        return [trouble for trouble in remaining(status) if trouble not in of_backups]
+        backup_problems = set(backup_troubles(status, cluster.settings))
+        return [trouble for trouble in remaining(status) if trouble not in backup_problems]
 
     began, host = time.monotonic(), next(iter(survey.sites))
     emit(PhaseStarted(PHASE, host))
-    # Only failures take long to settle: no wait ends a drifted file or an expiring certificate.
-    status = first or _settled(cluster, connections, partial(remaining, find=failures), SETTLE_SECONDS)
-    status = _settled(cluster, connections, apart_from_backups, RETRY_SECONDS, status)
+    # Wait long only for failures: waiting does not fix a drifted file or an expiring certificate.
+    status = first or _poll_status(cluster, connections, partial(remaining, find=failures), SETTLE_SECONDS)
+    status = _poll_status(cluster, connections, apart_from_backups, RETRY_SECONDS, status)
     if not is_limited and not apart_from_backups(status) and (due := _backups_due(cluster, status)):
         is_running = [_back_up(connections[name], emit) for name in due]
         wait = (remaining, SETTLE_SECONDS) if any(is_running) else (apart_from_backups, RETRY_SECONDS)
-        status = _settled(cluster, connections, *wait)
+        status = _poll_status(cluster, connections, *wait)
     found = remaining(status)
     message = "the inventory is applied, but the cluster is not healthy"
     emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if found else None))
@@ -84,22 +84,22 @@ def _require_healthy(
 
 
 def lasting_failures(cluster: Cluster, connections: Mapping[str, Connection]) -> list[Trouble]:
-    """What `status` finds broken for some seconds, apart from hosts that cannot be read."""
+    """The failures that `status` reports for several seconds, except for hosts that cannot be read."""
 
     def broken(status: Status) -> list[Trouble]:
         return [trouble for trouble in failures(status, cluster.settings) if trouble.where not in status.unreachable]
 
-    return broken(_settled(cluster, connections, broken, RETRY_SECONDS))
+    return broken(_poll_status(cluster, connections, broken, RETRY_SECONDS))
 
 
-def _settled(
+def _poll_status(
     cluster: Cluster,
     connections: Mapping[str, Connection],
     find: Callable[[Status], list[Trouble]],
     seconds: int,
     first: Status | None = None,
 ) -> Status:
-    """The first status in which `find` finds nothing, or the last one before the deadline."""
+    """Poll until `find` reports nothing or the deadline passes, and return the last status."""
     deadline = time.monotonic() + cluster.settings.timeouts.scaled(seconds)
     status = first or _read(cluster, connections, {})
     while find(status) and time.monotonic() < deadline:
@@ -109,20 +109,20 @@ def _settled(
 
 
 def _read(cluster: Cluster, connections: Mapping[str, Connection], known: Mapping[str, Facts]) -> Status:
-    """Facts in `known` are not read again. The lock and the last run are the caller's own, and left out."""
+    """Read the status, reusing the facts in `known`. Omits the lock and the last run, which are the caller's own."""
 
     def of(host: str) -> Facts:
         return known.get(host, Facts())
 
-    answers = ask_through(cluster, connections, lambda h: [f for f in all_facts(cluster, h) if f not in of(h.name)])
-    seen = {name: of(name).merged(facts) for name, facts in answers.seen.items()}
-    unread = {host.name: answers.unread.get(host.name, _NOT_CONNECTED) for host in cluster.hosts}
+    responses = ask_through(cluster, connections, lambda h: [f for f in all_facts(cluster, h) if f not in of(h.name)])
+    seen = {name: of(name).merged(facts) for name, facts in responses.seen.items()}
+    unread = {host.name: responses.unread.get(host.name, _NOT_CONNECTED) for host in cluster.hosts}
     unread = {name: why for name, why in unread.items() if name not in seen}
     return replace(full_condition(cluster, seen, unread, datetime.now(UTC)), lock=None, last_run=None)
 
 
 def _backups_due(cluster: Cluster, status: Status) -> list[str]:
-    """The etcd hosts whose last backup failed or is damaged; else the first one, if there is no current backup."""
+    """The etcd hosts whose last backup failed or is damaged, or else the first one if there is no current backup."""
     backups = status.backups
     if backups is None:
         return []
@@ -135,9 +135,9 @@ def _backups_due(cluster: Cluster, status: Status) -> list[str]:
 
 
 def _back_up(connection: Connection, emit: Sink) -> bool:
-    """Makes a backup on a host. Returns whether another one is running there instead."""
+    """Take a backup on a host. Return True if another backup is already running there."""
     try:
-        emit(Note(f"made the backup {program.make(connection, emit)}", connection.name))
+        emit(Note(f"created backup {program.make(connection, emit)}", connection.name))
     except Locked:
         return True
     except KbootstrapError as error:  # the host has recorded the cause, and the next status reports it

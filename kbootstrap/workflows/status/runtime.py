@@ -1,6 +1,6 @@
-"""The closer look of `status`: crash loops, node daemons, the data path, DNS, drifted files and missing objects.
+"""The runtime checks of `status`: crash loops, node daemons, the data path, DNS, drifted files and missing objects.
 
-Commands that poll the cluster while they work on it, such as drills, leave it out.
+Commands that poll the cluster while they work on it, such as drills, skip these checks.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -34,15 +34,15 @@ _DRIFTED = DriftedFiles()
 
 @dataclass(frozen=True, slots=True)
 class HostRuntime:
-    """What the closer look found on one host. Units are the keys of `restarts` and `unhealthy`."""
+    """The results of the runtime checks on one host. `restarts` and `unhealthy` are keyed by unit."""
 
     restarts: Mapping[str, Restarts]
     unhealthy: Mapping[str, Answer]
-    """Running node daemons whose health endpoint fails. Those of the control plane are in `Status.parts`."""
+    """Running node daemons whose health endpoint fails. Control-plane daemons are in `Status.parts`."""
     disabled: tuple[str, ...]
     """Running units that would not start at boot."""
     faults: tuple[str, ...]
-    """Of the data path; `up` repairs each."""
+    """Faults in the data path, all of which `up` repairs."""
     dns: tuple[DnsResponse, ...]
     vrrp: VrrpStatus | None
     bad_credentials: tuple[str, ...]
@@ -52,17 +52,17 @@ class HostRuntime:
 
 @dataclass(frozen=True, slots=True)
 class Runtime:
-    """The closer look at all hosts that could be read."""
+    """The results of the runtime checks on all hosts that could be read."""
 
     hosts: Mapping[str, HostRuntime]
     missing_objects: tuple[str, ...]
-    """Of the objects that every cluster has."""
+    """Core objects that every cluster should have and this one lacks."""
     diverged: tuple[str, ...] | None
-    """The hosts that a CORRUPT alarm of etcd is about; None where no quorum has the same data."""
+    """The hosts that an etcd CORRUPT alarm applies to; None if no quorum of members has the same data."""
 
 
 def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
-    """What is read from a host, in addition to the other facts of `status`."""
+    """The facts to read from a host in addition to the basic facts of `status`."""
     yield _restarts(cluster, host)
     yield _DRIFTED
     yield from _health(cluster, host).values()
@@ -78,12 +78,12 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
 
 
 def without_drift(cluster: Cluster) -> Facts:
-    """The facts that follow from an empty plan of `up`, and need not be read."""
+    """The facts that an empty `up` plan implies, which therefore need not be read."""
     return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), HASH: None})
 
 
 def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> Runtime:
-    """Interprets the facts of the hosts that could be read."""
+    """Interpret the runtime facts of the hosts that could be read."""
     faults = data_path_faults(cluster, seen, api.nodes if api else None)
     hosts = {}
     for name, facts in seen.items():
@@ -94,7 +94,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
         certificates = facts[CertificateFiles()]
         hosts[name] = HostRuntime(
             restarts=facts[_restarts(cluster, host)],
-            unhealthy={unit: answer for unit, answer in health.items() if not answer.ok},
+            unhealthy={unit: response for unit, response in health.items() if not response.ok},
             disabled=tuple(u for u, state in states.items() if u in running and state.enabled not in STARTS_AT_BOOT),
             faults=tuple(fault.what for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
             dns=facts.get(_dns(cluster), ()),
@@ -113,7 +113,9 @@ def _restarts(cluster: Cluster, host: Host) -> RecentRestarts:
 
 def _health(cluster: Cluster, host: Host) -> dict[str, Health]:
     return {
-        one.unit: one.health for one in daemons(cluster, host) if one.health and one.unit not in CONTROL_PLANE_UNITS
+        daemon.unit: daemon.health
+        for daemon in daemons(cluster, host)
+        if daemon.health and daemon.unit not in CONTROL_PLANE_UNITS
     }
 
 
@@ -125,6 +127,6 @@ def _dns(cluster: Cluster) -> ClusterDns:
 def _diverged(members: Sequence[Host], seen: Mapping[str, Facts]) -> tuple[str, ...] | None:
     facts = {host.name: seen.get(host.name, Facts()) for host in members}
     return diverged_hosts(
-        {name: of_host.get(STATUS, None) for name, of_host in facts.items()},
-        {name: of_host.get(HASH, None) for name, of_host in facts.items()},
+        {name: host_facts.get(STATUS, None) for name, host_facts in facts.items()},
+        {name: host_facts.get(HASH, None) for name, host_facts in facts.items()},
     )

@@ -1,4 +1,4 @@
-"""`status`: how a cluster is, part by part. It works on a broken one: what cannot be known says why."""
+"""`status`: the state of each cluster component. Works on a broken cluster, and reports why a value is unknown."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -51,7 +51,7 @@ from kbootstrap.workflows.status.runtime import Runtime, runtime, runtime_facts
 from kbootstrap.workflows.status.trouble import RESTORE_FILES
 
 _JOURNAL = LastLines(HOST_JOURNAL, 100)
-"""The beginning and the end of each run: enough for two suites of drills."""
+"""The start and end entries of recent runs: enough for two suites of drills."""
 _LOCK = LockNote(NOTE)
 _NODES = KubeNodes()
 _ETCD_LIST = EtcdMembers(LOCAL_BIN / "etcdctl", own=True)
@@ -65,21 +65,21 @@ _LEASES = {"kube-controller-manager.service": "kube-controller-manager", "kube-s
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """The address of the API, as the hosts find it: which of them got an answer, and why others did not.
+    """The API endpoint as seen from the hosts: which got a response, and why the others did not.
 
-    Directors are in neither: what the holder of a VIP sends there never leaves it, or comes from the VIP itself.
+    Directors are excluded: a request from the VIP's holder to the VIP stays on that host, or has the VIP as its source.
     """
 
     address: str
     answered: tuple[str, ...]
     failed: Mapping[str, str]
     seconds: float | None
-    """The median of the answers' times."""
+    """The median response time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """A control-plane daemon on a host; `health` is None for a host that could not be asked."""
+    """A control-plane daemon on a host; `health` is None if the host could not be queried."""
 
     host: str
     unit: str
@@ -90,7 +90,7 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """A service of ours that does not run as it should."""
+    """A managed service that is not running."""
 
     host: str
     unit: str
@@ -99,7 +99,7 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """A cluster's condition; where a value is None, it could not be known."""
+    """The state of a cluster. A value of None means that it could not be determined."""
 
     cluster: str
     version: str
@@ -108,49 +108,49 @@ class Status:
     unreachable: Mapping[str, Unread]
     endpoint: Endpoint
     vip: str | None
-    """None in the modes that have none."""
+    """The virtual IP; None in endpoint modes without one."""
     vip_holders: tuple[str, ...]
     passed_over: tuple[PassedOver, ...]
     forwarding: tuple[Forwarding, ...]
-    """Of load balancers with LVS."""
+    """The IPVS entries of load balancers that use LVS."""
     members: Mapping[str, MemberStatus | None]
     astray: tuple[str, ...]
-    """Hosts whose etcd member counts on others than most do."""
+    """Hosts whose etcd member list differs from the majority's."""
     disks: Mapping[str, Space]
-    """Where etcd's data are, of each host that could be read."""
+    """Space on the etcd data disk of each host that could be read."""
     parts: tuple[Part, ...]
     stopped: tuple[Service, ...]
     api: ApiView | None
     missing_nodes: tuple[str, ...]
     certificates: Mapping[str, Expiry | None]
-    """Of each host, the one that expires first."""
+    """The first certificate to expire on each host."""
     backups: Overview | None
-    """As the etcd hosts know it, without a look at the targets; None where the inventory wants none."""
+    """The backups known to the etcd hosts, without querying the targets; None if backups are not enabled."""
     drills: Mapping[str, Mark]
-    """What drills have left on hosts: one that goes on, or was cut short."""
+    """The marker files that running or interrupted drills have left, by host."""
     drilled: tuple[PastRun, ...]
-    """The newest run of each drill, from whatever machine, oldest first."""
+    """The latest run of each drill, from any machine, oldest first."""
     last_run: PastRun | None
     unbooted: tuple[str, ...]
-    """The hosts that a `reboot` has marked and not booted yet."""
+    """The hosts that a `reboot` has marked and not rebooted yet."""
     lock: Owner | None
     addons: Mapping[str, Replicas | None] = field(default_factory=dict)
-    """The pods of each add-on of the inventory, or the nodes where its service runs; None where there are no pods, or
-    the API does not say."""
+    """For each add-on in the inventory, its pods or the nodes that run its service; None if it has no pods or the API
+    does not report them."""
     charts: Mapping[str, str] = field(default_factory=dict)
-    """What Helm says of each chart of the inventory, such as "deployed"; empty where there is no release."""
+    """The Helm status of each chart in the inventory, such as "deployed"; empty if it has no release."""
     due_certificates: Mapping[str, Expiry] = field(default_factory=dict)
-    """Of each host, the first to expire among those that are due for renewal."""
+    """For each host, the first certificate to expire among those due for renewal."""
     non_members: tuple[str, ...] = ()
     """etcd hosts that the leader does not list as members."""
     foreign_nodes: tuple[str, ...] = ()
-    """Nodes of the API that the inventory does not have, or not as nodes."""
+    """Nodes in the API that are not nodes in the inventory."""
     runtime: Runtime | None = None
-    """None where the closer look was left out."""
+    """The results of the runtime checks; None if they were skipped."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
-        """The hosts that told what they know."""
+        """The hosts whose facts could be read."""
         return tuple(host for host in self.hosts if host not in self.unreachable)
 
     def has_damaged_files(self, host: str) -> bool:
@@ -168,27 +168,27 @@ class Status:
         return restarts.looping or "auto-restart" in state
 
     def restart_advice(self, host: str, unit: str) -> str:
-        """The next step for a unit that runs and does not work. With damaged files a restart would end it."""
+        """The next step for a running but unhealthy unit. With damaged files, it would not survive a restart."""
         if self.has_damaged_files(host):
             return RESTORE_FILES
         return f"on the host: `systemctl restart {unit}`; the cause is in journalctl -u {unit}"
 
 
 def read_status(cluster: Cluster) -> Status:
-    """One round trip to every host that answers. Never raises because of the cluster's condition."""
-    answers = ask_all(cluster, lambda host: all_facts(cluster, host))
-    return full_condition(cluster, answers.seen, answers.unread, datetime.now(UTC))
+    """Read the status in one round trip per reachable host. Never raises because of the cluster's state."""
+    responses = ask_all(cluster, lambda host: all_facts(cluster, host))
+    return full_condition(cluster, responses.seen, responses.unread, datetime.now(UTC))
 
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `full_condition` needs of a host."""
+    """The facts that `full_condition` needs from a host."""
     return (*status_facts(cluster, host), *runtime_facts(cluster, host))
 
 
 def full_condition(
     cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, Unread], now: datetime
 ) -> Status:
-    """The cluster's condition with the closer look."""
+    """Build the cluster's status, including the runtime checks."""
     status = condition(cluster, seen, unreachable, now)
     return replace(status, runtime=runtime(cluster, seen, status.api))
 
@@ -199,19 +199,19 @@ def status_through(
     failures: Mapping[str, KbootstrapError] | None = None,
     at_once: int = MAX_PARALLEL,
 ) -> Status:
-    """The status without the closer look, through open connections; `failures` says why other hosts have none."""
-    answers = ask_through(cluster, connections, lambda host: status_facts(cluster, host), failures, at_once)
-    return condition(cluster, answers.seen, answers.unread, datetime.now(UTC))
+    """Read the status, without runtime checks, over open connections. `failures` explains the missing connections."""
+    responses = ask_through(cluster, connections, lambda host: status_facts(cluster, host), failures, at_once)
+    return condition(cluster, responses.seen, responses.unread, datetime.now(UTC))
 
 
 def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What is read from a host."""
+    """The basic facts to read from a host."""
     found: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, _CERTIFICATES]
     found += [] if is_director(cluster, host) else [_endpoint(cluster, host)]
     found += [UnitState(unit) for unit in units(cluster, host)]
     found += balancing_facts(cluster, host)
     if host.is_control_plane:
-        found += [*_healths(cluster, host).values(), _NODES]
+        found += [*_health_checks(cluster, host).values(), _NODES]
         found += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
         found += [RELEASES] if cluster.settings.charts else []
     if host.is_etcd:
@@ -224,12 +224,12 @@ def _endpoint(cluster: Cluster, host: Host) -> Health:
     return Health(f"https://{cluster.api_server_for(host)}/readyz", paths.CA_CERTIFICATE)
 
 
-def _healths(cluster: Cluster, host: Host) -> dict[str, Health]:
+def _health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
     return {one.unit: one.health for one in daemons(cluster, host) if one.health and one.unit in CONTROL_PLANE_UNITS}
 
 
 def condition(cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, Unread], now: datetime) -> Status:
-    """The cluster's condition, from what was read from those hosts that answered."""
+    """Build the cluster's status from the facts of the hosts that responded."""
     api = next((view for name in seen if (view := _api(cluster, name, seen)) is not None), None)
     vip = cluster.settings.endpoint.vip
     forwarding = forwarded(cluster, seen)
@@ -287,22 +287,22 @@ def _addon_pods(cluster: Cluster) -> WorkloadPods:
 
 def _addons(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, Replicas | None]:
     wanted = _addon_pods(cluster)
-    answers = (seen[host.name][wanted] for host in cluster.control_planes if host.name in seen)
-    pods = next(filter(None, answers), {}) if wanted.workloads else {}
+    responses = (seen[host.name][wanted] for host in cluster.control_planes if host.name in seen)
+    pods = next(filter(None, responses), {}) if wanted.workloads else {}
     found: dict[str, Replicas | None] = {}
     for name, addon, *_ in chosen(cluster.settings.addons):
         if addon.service is not None:
             found[name] = _nodes_with(cluster, addon.service, seen)
             continue
         counts = [pods.get(Workload(addon.namespace, workload)) for workload in addon.ready]
-        there = [count for count in counts if count is not None]
-        complete = len(there) == len(counts)
-        found[name] = Replicas(sum(c.wanted for c in there), sum(c.ready for c in there)) if complete else None
+        present = [count for count in counts if count is not None]
+        complete = len(present) == len(counts)
+        found[name] = Replicas(sum(c.wanted for c in present), sum(c.ready for c in present)) if complete else None
     return found
 
 
 def _nodes_with(cluster: Cluster, service: str, seen: Mapping[str, Facts]) -> Replicas:
-    """The nodes where a service should run, and where it does."""
+    """Count the nodes that should run a service, and those that do."""
     running = [node for node in cluster.nodes if node.name in seen and seen[node.name][UnitState(service)].running]
     return Replicas(len(cluster.nodes), len(running))
 
@@ -337,20 +337,20 @@ def _api(cluster: Cluster, name: str, seen: Mapping[str, Facts]) -> ApiView | No
 
 
 def _endpoint_state(cluster: Cluster, seen: Mapping[str, Facts]) -> Endpoint:
-    asked = (cluster.host(name) for name in seen)
-    answers = {h.name: seen[h.name][_endpoint(cluster, h)] for h in asked if not is_director(cluster, h)}
-    times = [answer.seconds for answer in answers.values() if answer.ok]
+    queried = (cluster.host(name) for name in seen)
+    responses = {h.name: seen[h.name][_endpoint(cluster, h)] for h in queried if not is_director(cluster, h)}
+    times = [answer.seconds for answer in responses.values() if answer.ok]
     return Endpoint(
         address=f"{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
-        answered=tuple(name for name, answer in answers.items() if answer.ok),
-        failed={name: said(answer) for name, answer in answers.items() if not answer.ok},
+        answered=tuple(name for name, answer in responses.items() if answer.ok),
+        failed={name: said(answer) for name, answer in responses.items() if not answer.ok},
         seconds=median(times) if times else None,
     )
 
 
 def said(answer: Answer) -> str:
-    """An answer in words."""
-    return "ok" if answer.ok else f"HTTP {answer.code}" if answer.code else answer.error or "no answer"
+    """Describe a health check response in a few words."""
+    return "ok" if answer.ok else f"HTTP {answer.code}" if answer.code else answer.error or "no response"
 
 
 def _parts(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> list[Part]:
@@ -368,7 +368,7 @@ def _parts(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> 
                     host=host.name,
                     unit=unit,
                     active=facts[UnitState(unit)].active,
-                    health=facts[_healths(cluster, host)[unit]],
+                    health=facts[_health_checks(cluster, host)[unit]],
                     leads=bool(holder) and holder == facts[Identity()].hostname,
                 )
             )
@@ -381,16 +381,16 @@ def _stopped(cluster: Cluster, seen: Mapping[str, Facts]) -> list[Service]:
         for unit in units(cluster, cluster.host(name)):
             state = facts[UnitState(unit)]
             if state.active != "active":
-                words = "not installed" if not state.loaded else f"{state.active} ({state.sub})"
-                found.append(Service(name, unit, words))
+                description = "not installed" if not state.loaded else f"{state.active} ({state.sub})"
+                found.append(Service(name, unit, description))
     return found
 
 
 def _missing_nodes(cluster: Cluster, api: ApiView | None) -> tuple[str, ...]:
     if api is None:
         return ()
-    there = {node.name for node in api.nodes}
-    return tuple(host.name for host in cluster.nodes if host.name not in there)
+    present = {node.name for node in api.nodes}
+    return tuple(host.name for host in cluster.nodes if host.name not in present)
 
 
 def _foreign_nodes(cluster: Cluster, api: ApiView | None) -> tuple[str, ...]:

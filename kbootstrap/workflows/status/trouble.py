@@ -7,7 +7,7 @@ RESTORE_FILES = "`kbootstrap up` restores its files"
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """What is wrong, where, and the next step. A command in `next` works in the state that `what` describes."""
+    """A problem, its location and the next step. Any command in `next` works in the state that `what` describes."""
 
     where: str
     what: str

@@ -1,1 +1,1 @@
-"""`upgrade` and `reboot`: host by host, behind the same gates."""
+"""`upgrade` and `reboot`: rolling operations that share the same guards."""

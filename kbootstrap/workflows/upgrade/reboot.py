@@ -1,4 +1,4 @@
-"""`reboot`: hosts booted anew one after another, behind the gates of an upgrade."""
+"""`reboot`: reboot hosts one at a time, with the same guards as an upgrade."""
 
 import shlex
 from collections.abc import Mapping
@@ -20,30 +20,30 @@ from kbootstrap.workflows.hosts.parallel import on_all
 
 @dataclass(frozen=True, slots=True)
 class Reboots:
-    """Which hosts to boot anew: all of `limit`, or those of them whose packages ask for it."""
+    """Which hosts to reboot: all of `limit`, or only those whose packages require a reboot."""
 
     limit: tuple[str, ...] = ()
     only_needed: bool = False
     allowed: Losses = NO_LOSSES
-    """What drains may delete for good."""
+    """What drains may delete permanently."""
 
 
 def reboot(cluster: Cluster, wanted: Reboots, emit: Sink) -> Plan:
-    """Boots them. A run that was cut short is gone on with: only the hosts that it has not booted yet."""
+    """Reboot the hosts. After an interrupted run, reboot only the hosts that it had not rebooted yet."""
 
     def mark(cluster: Cluster, connections: Mapping[str, Connection], owner: Owner) -> Cluster:
         due = RebootDue()
         seen = on_all(connections, lambda _name, host: read(host, (due,))[due])
         marked = [name for name, state in seen.items() if state.run]
         if marked:
-            emit(Note(f"going on with a run that was cut short: {', '.join(marked)}, and no others"))
+            emit(Note(f"resuming an interrupted run: only {', '.join(marked)}"))
         elif not wanted.only_needed:
             line = f"umask 022; mkdir -p {PurePosixPath(MARK).parent}; echo {shlex.quote(owner.run)} >{MARK}"
-            on_all(connections, lambda _name, host: host.run(line).require("could not mark the host"))
+            on_all(connections, lambda _name, host: host.run(line).require("could not write the reboot marker file"))
         return cluster
 
     def unmark(connections: Mapping[str, Connection], owner: Owner) -> None:
-        """A run that never began is not gone on with; one before it is."""
+        """Remove this run's marker files, so that a refused run is not resumed. Keep those of an earlier run."""
         on_all(connections, lambda _name, host: host.run(f"! grep -qsxF {shlex.quote(owner.run)} {MARK} || rm {MARK}"))
 
     return converge(

@@ -1,4 +1,4 @@
-"""`upgrade`: to another version of Kubernetes, a host at a time, proven request by request."""
+"""`upgrade`: move to another Kubernetes version one host at a time, while probes record every request."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -36,11 +36,11 @@ from kbootstrap.workflows.planning.survey import FirstLook, Survey, make_survey
 from kbootstrap.workflows.probing.paced import paced
 
 DRAINING = frozenset({DRAINED, "out-of-balancers"})
-"""The guards that `--no-drain` leaves out."""
+"""The guards that `--no-drain` skips."""
 
 UNDRAINED = (
-    "Kubernetes does not support another minor release of kubelet on a node with pods (version skew policy): without"
-    " --no-drain they move away first"
+    "Kubernetes does not support changing the kubelet's minor version on a node with pods (version skew policy):"
+    " omit --no-drain to evict them first"
 )
 
 _JOURNAL = LastLines(HOST_JOURNAL, 200)
@@ -48,24 +48,24 @@ _JOURNAL = LastLines(HOST_JOURNAL, 200)
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What is asked for. Without `target`: the inventory's version, or with `back` the one before the present."""
+    """Upgrade options. `target` defaults to the inventory's version, or with `back` to the previous version."""
 
     target: Version | None = None
     back: bool = False
     drain: bool = True
     probes: bool = True
-    """Watch what clients see of it."""
+    """Whether to measure the impact on clients."""
     rate: float | None = None
-    """Requests per second of each probe; None: as many as the hosts bear."""
+    """Requests per second of each probe; None for as many as the hosts can sustain."""
     allowed: Losses = NO_LOSSES
-    """What drains may delete for good."""
+    """What drains may delete permanently."""
     removed_apis: bool = False
-    """Go on although somebody asks for API versions that the target no longer has."""
+    """Whether to continue even if clients use API versions that the target version removes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rollout:
-    """What an upgrade does: its way, its plan, and what the versions are after each batch of hosts."""
+    """An upgrade's route and plan, and the versions after each batch of hosts."""
 
     route: Route
     plan: Plan
@@ -74,7 +74,7 @@ class Rollout:
 
 @dataclass(frozen=True, slots=True)
 class Upgraded:
-    """How an upgrade went: what clients saw of it (None: it was not watched), and what stopped it, if anything."""
+    """The result of an upgrade: what the probes observed (None without probes), and the failure, if any."""
 
     run: str
     rollout: Rollout
@@ -83,25 +83,25 @@ class Upgraded:
 
 
 def plan_upgrade(cluster: Cluster, order: Order, emit: Sink) -> Rollout:
-    """What an upgrade would do now. Reads the hosts and changes nothing. Raises what forbids it.
+    """Plan an upgrade without changing the hosts. Raises an error if the upgrade is not allowed.
 
-    Pods that could not leave their nodes are told as warnings: until the upgrade they may be others.
+    Pods that would block a drain are only warnings, because they may change before the upgrade.
     """
     with connected(cluster) as connections:
-        rollout = _prepared(cluster, connections, order, emit)[0]
+        rollout = _prepare(cluster, connections, order, emit)[0]
         foretell(cluster, connections, _drains(rollout, order), emit)
         return rollout
 
 
 def upgrade(cluster: Cluster, order: Order, emit: Sink) -> Upgraded:
-    """Does it. A failure of the rollout is in the result, with what clients felt until then.
+    """Run the upgrade. A rollout failure is returned in the result, with what the probes observed until then.
 
-    Raises what forbids it: then nothing was changed. Running it again goes on from where it stopped.
+    Raises an error, before changing anything, if the upgrade is not allowed. Running it again resumes it.
     """
     owner = new_owner("upgrade")
     with connected(cluster) as connections, exclusive(cluster, connections, owner, emit) as held:
         sink = held.emit
-        rollout, survey, target = _prepared(cluster, connections, order, sink)
+        rollout, survey, target = _prepare(cluster, connections, order, sink)
         require_drains(cluster, connections, _drains(rollout, order), sink)
         owner = replace(owner, command=rollout.route.command)
         without = frozenset() if order.drain else DRAINING
@@ -122,7 +122,7 @@ def _drains(rollout: Rollout, order: Order) -> Drains:
     return Drains(drained_nodes(rollout.plan) if order.drain else (), order.allowed)
 
 
-def _prepared(
+def _prepare(
     cluster: Cluster, connections: Mapping[str, Connection], order: Order, emit: Sink
 ) -> tuple[Rollout, Survey, Cluster]:
     looks = look_around(cluster, connections, connections, emit)
@@ -130,17 +130,17 @@ def _prepared(
     require_settled(cluster, seen)
     require_moved(cluster, seen)
     require_no_move(cluster, seen)
-    there = installed(seen)
+    versions = installed(seen)
     known = [Version.parse(release.newest) for release in load_catalogue().releases.values()]
     wanted = _target(cluster, connections, order, looks)
-    way = route(there, wanted, known)
-    _require_fitting_addons(cluster, way.target)
-    _require_no_removed_apis(cluster, connections, way, order, emit)
-    if not order.drain and way.origin.series != way.target.series:
+    path = route(versions, wanted, known)
+    _require_compatible_addons(cluster, path.target)
+    _require_no_removed_apis(cluster, connections, path, order, emit)
+    if not order.drain and path.origin.series != path.target.series:
         emit(Note(UNDRAINED, level="warning"))
-    target = replace(cluster, kubernetes=way.target, inventory=text_with_version(cluster.inventory, way.target))
-    survey = make_survey(target, connections, looks, builtin(way.playbook), Path(), emit)
-    rollout = Rollout(way, survey.plan, _stages(there, survey.plan, way.target))
+    target = replace(cluster, kubernetes=path.target, inventory=text_with_version(cluster.inventory, path.target))
+    survey = make_survey(target, connections, looks, builtin(path.playbook), Path(), emit)
+    rollout = Rollout(path, survey.plan, _stages(versions, survey.plan, path.target))
     _require_skew(rollout)
     return rollout, survey, target
 
@@ -148,35 +148,35 @@ def _prepared(
 def _target(
     cluster: Cluster, connections: Mapping[str, Connection], order: Order, looks: Mapping[str, FirstLook]
 ) -> Version:
-    there = installed({name: look.facts for name, look in looks.items()})
+    versions = installed({name: look.facts for name, look in looks.items()})
     if not order.back:
-        newest = skew.newest(there)
+        newest = skew.newest(versions)
         if order.target is None and newest is not None and cluster.kubernetes < newest:
             raise InvalidInput(
-                f"the inventory says Kubernetes {cluster.kubernetes}, and hosts use {newest} already",
-                hint=f"`upgrade --to {cluster.kubernetes}` or `--back` goes back",
+                f"the inventory specifies Kubernetes {cluster.kubernetes}, but hosts already run {newest}",
+                hint=f"to roll back, use `upgrade --to {cluster.kubernetes}` or `--back`",
             )
         return order.target or cluster.kubernetes
     journals = on_all(connections, lambda _name, connection: read(connection, (_JOURNAL,))[_JOURNAL])
     entries = [entry for text in journals.values() for entry in parse_entries(text)]
-    return before(there, entries)
+    return before(versions, entries)
 
 
-def _require_fitting_addons(cluster: Cluster, target: Version) -> None:
-    """Raises PreflightFailed, which names the add-ons that do not run on the target."""
+def _require_compatible_addons(cluster: Cluster, target: Version) -> None:
+    """Raise PreflightFailed, listing the add-ons that do not support the target version."""
     problems = [
-        Problem(f"{name} needs Kubernetes {fit}", hint="take it out of `addons`, and run `kbootstrap up`")
-        for name, fit in misfits(cluster.settings.addons, target)
+        Problem(f"{name} needs Kubernetes {supported}", hint="remove it from `addons`, and run `kbootstrap up`")
+        for name, supported in misfits(cluster.settings.addons, target)
     ]
     if problems:
         raise PreflightFailed(f"add-ons do not run on Kubernetes {target}; nothing was changed", problems)
 
 
 def _require_no_removed_apis(
-    cluster: Cluster, connections: Mapping[str, Connection], way: Route, order: Order, emit: Sink
+    cluster: Cluster, connections: Mapping[str, Connection], path: Route, order: Order, emit: Sink
 ) -> None:
-    """Every apiserver counts requests for what will be removed. Raises PreflightFailed, which names them."""
-    if way.is_back:
+    """Raise PreflightFailed if an API server has counted requests for API versions that the target removes."""
+    if path.is_back:
         return
     facts = {
         host.name: DeprecatedRequests(kubectl(f"--server=https://{host.address}:{cluster.settings.endpoint.port}"))
@@ -186,35 +186,41 @@ def _require_no_removed_apis(
     seen = on_all(
         {name: connections[name] for name in facts}, lambda name, host: read(host, (facts[name],))[facts[name]]
     )
-    gone = {request for found in seen.values() for request in found if _is_gone(request.removed, way.target)}
-    if not gone:
+    removed_in_use = {
+        request for found in seen.values() for request in found if _is_removed(request.removed, path.target)
+    }
+    if not removed_in_use:
         return
     if order.removed_apis:
-        emit(Note(f"in use, and gone in {way.target}: {', '.join(map(str, sorted(gone)))}", level="warning"))
+        emit(
+            Note(
+                f"in use, but removed in {path.target}: {', '.join(map(str, sorted(removed_in_use)))}", level="warning"
+            )
+        )
         return
     raise PreflightFailed(
-        f"API versions that Kubernetes {way.target} no longer has are in use; nothing was changed",
-        [Problem(str(request)) for request in sorted(gone)],
-        hint="the audit log names who asks for them; --accept-removed-apis goes on all the same",
+        f"API versions that Kubernetes {path.target} no longer has are in use; nothing was changed",
+        [Problem(str(request)) for request in sorted(removed_in_use)],
+        hint="the audit log shows which clients use them; --accept-removed-apis continues anyway",
     )
 
 
-def _is_gone(removed: str, target: Version) -> bool:
+def _is_removed(removed: str, target: Version) -> bool:
     major, _, minor = removed.partition(".")
     return (int(major), int(minor)) <= (target.major, target.minor)
 
 
-def _stages(there: Mapping[str, Mapping[str, Version]], plan: Plan, target: Version) -> tuple[Stage, ...]:
+def _stages(versions: Mapping[str, Mapping[str, Version]], plan: Plan, target: Version) -> tuple[Stage, ...]:
     order = (
         tuple(batch)
         for phase in plan.playbook.phases
         for batch in batches(phase, [task for task in plan.tasks if task.phase == phase.phase])
     )
-    return tuple(stages(there, order, target))
+    return tuple(stages(versions, order, target))
 
 
 def _require_skew(rollout: Rollout) -> None:
-    """The version skew policy holds after every batch. Raises PreflightFailed."""
+    """Raise PreflightFailed unless the version skew policy holds after every batch."""
     problems = [
         Problem(f"after {stage.phase} on {', '.join(stage.hosts)}: {violation}")
         for stage in rollout.stages
@@ -222,5 +228,5 @@ def _require_skew(rollout: Rollout) -> None:
     ]
     if problems:
         raise PreflightFailed(
-            f"the way to {rollout.route.target} would break the version skew policy; nothing was changed", problems
+            f"moving to {rollout.route.target} would violate the version skew policy; nothing was changed", problems
         )
