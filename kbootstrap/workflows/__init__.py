@@ -1,1 +1,1 @@
-"""What a user asks for: which playbook, with which guards."""
+"""The workflows behind the commands: which playbook runs, and with which guards."""

@@ -1,4 +1,4 @@
-"""`history` and `unlock`: what was done to a cluster, and ending the hold of a run that is stuck."""
+"""`history` and `unlock`: list a cluster's past runs, and release the lock of a stuck run."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -16,21 +16,21 @@ from kbootstrap.workflows.hosts.answers import ask_each
 from kbootstrap.workflows.hosts.parallel import on_all
 
 LINES_READ = 2_000
-"""Of each host's journal, the newest: two for each run."""
+"""The number of lines read from the end of each host's journal. A run writes two."""
 
 Outcome = Literal["ok", "failed", "interrupted", "cut short"]
 
 DRILL = "drill run "
-"""How the command of a drill begins; its name follows."""
+"""The prefix of a drill's command; the drill's name follows."""
 
 STARTED = "started"
 CUT_SHORT: Outcome = "cut short"
-"""A run whose end was never noted: it was killed, or it is still under way."""
+"""The outcome of a run with no recorded end: it was killed or is still in progress."""
 
 
 @dataclass(frozen=True, slots=True)
 class PastRun:
-    """One run: when it began (ISO 8601, UTC), whose it was, and how it ended."""
+    """A past run: its start time (ISO 8601, UTC), user and outcome."""
 
     run: str
     at: str
@@ -43,7 +43,7 @@ class PastRun:
 
     @property
     def drill(self) -> str:
-        """The drill that it was; empty for other runs."""
+        """The name of the drill; empty if the run was not a drill."""
         return self.command.removeprefix(DRILL) if self.command.startswith(DRILL) else ""
 
 
@@ -56,8 +56,8 @@ class History:
 
 
 def read_history(cluster: Cluster) -> History:
-    """The journals of all hosts that can be reached, merged."""
-    lines: dict[str, None] = {}  # each once: most are the same on all hosts
+    """Read and merge the journals of all reachable hosts."""
+    lines: dict[str, None] = {}  # deduplicated: most lines are the same on all hosts
     journal = LastLines(HOST_JOURNAL, LINES_READ)
     outcomes = ask_each(cluster, lambda host: lines.update(dict.fromkeys(read(host, [journal])[journal].splitlines())))
     unread = {name: error for name, error in outcomes.items() if error is not None}
@@ -65,7 +65,7 @@ def read_history(cluster: Cluster) -> History:
 
 
 def merge(entries: Iterable[Entry]) -> tuple[PastRun, ...]:
-    """One line for each run, whichever hosts know of it. An end counts more than a beginning."""
+    """Merge journal entries into one record per run. An end entry takes precedence over a start entry."""
     began: dict[str, Entry] = {}
     ended: dict[str, Entry] = {}
     for entry in entries:
@@ -75,7 +75,7 @@ def merge(entries: Iterable[Entry]) -> tuple[PastRun, ...]:
 
 
 def newest_drills(runs: Iterable[PastRun]) -> tuple[PastRun, ...]:
-    """Of runs, oldest first, the newest of each drill."""
+    """Return the latest run of each drill. `runs` must be sorted oldest first."""
     newest = {run.drill: run for run in runs if run.drill}
     return tuple(sorted(newest.values(), key=lambda run: run.at))
 
@@ -83,7 +83,7 @@ def newest_drills(runs: Iterable[PastRun]) -> tuple[PastRun, ...]:
 def _past_run(began: Entry | None, ended: Entry | None) -> PastRun:
     known = ended or began
     if known is None:
-        raise ValueError("a run has a beginning or an end")
+        raise ValueError("a run must have a start entry or an end entry")
     return PastRun(
         run=known.run,
         at=(began or known).at,
@@ -97,17 +97,17 @@ def _past_run(began: Entry | None, ended: Entry | None) -> PastRun:
 
 
 def lock_owners(connections: Mapping[str, Connection]) -> dict[str, Owner]:
-    """Who holds the lock on which host, as the notes beside the locks say."""
+    """Return the lock owner on each host, read from the note file next to the lock."""
     notes = on_all(connections, lambda _, connection: connection.run(f"cat {NOTE} 2>/dev/null || true").text)
     return {name: parsed[1] for name, note in notes.items() if (parsed := parse_note(note)) is not None}
 
 
 def release(connections: Mapping[str, Connection]) -> dict[str, str]:
-    """Ends every hold, and says what each host answered: `not locked`, or `released` with the owner's note."""
+    """Release the lock on every host. Return each host's output: `not locked`, or `released` with the owner's note."""
     return on_all(connections, lambda _, connection: connection.run_script(UNLOCK).require().text)
 
 
 def age_text(owner: Owner) -> str:
-    """How long a lock has been held, for people."""
+    """Format how long a lock has been held."""
     seconds = int(owner.age(datetime.now(UTC)).total_seconds())
     return f"{seconds} s" if seconds < 120 else f"{seconds // 60} min" if seconds < 7200 else f"{seconds // 3600} h"

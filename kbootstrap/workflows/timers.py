@@ -1,4 +1,4 @@
-"""Commands of kbootstrap's that run by themselves: systemd timers, on this machine or on a host over SSH."""
+"""Scheduled kbootstrap commands: systemd timers on this machine, or on a host over SSH."""
 
 import os
 import shlex
@@ -16,16 +16,16 @@ from kbootstrap.transport.connection import Connection
 
 SECONDS = 30.0
 SYSTEM_UNITS = PurePosixPath("/etc/systemd/system")
-_PASSED_ON = ("PATH", "HOME", "TMPDIR", "XDG_CACHE_HOME", "XDG_STATE_HOME", "KBOOTSTRAP_AGE_IDENTITY")
-"""Where artifacts, scratch places and keys are found: a timer has no login's environment."""
+_INHERITED_VARIABLES = ("PATH", "HOME", "TMPDIR", "XDG_CACHE_HOME", "XDG_STATE_HOME", "KBOOTSTRAP_AGE_IDENTITY")
+"""The variables that locate artifacts, temporary directories and keys. A timer has no login environment."""
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """A command line, and when it runs (systemd OnCalendar).
+    """A command line and its schedule (systemd OnCalendar).
 
-    `unit` is the units' name without suffix. With `catch_up` it runs later if the machine was off at its time.
-    `service` are further lines of the service. A failure is in the system's log, and starts `on_failure`.
+    `unit` is the unit name without suffix. With `catch_up`, a run missed while the machine was off starts later.
+    `service` holds extra lines for the service unit. A failure is written to the system log and starts `on_failure`.
     """
 
     unit: str
@@ -39,7 +39,7 @@ class Job:
 
     @property
     def failed_unit(self) -> str:
-        """The unit that says in the log that it failed."""
+        """The name of the unit that logs the job's failure."""
         return f"{self.unit}-failed.service"
 
 
@@ -67,28 +67,28 @@ class _Failed:
 
 
 class Systemd(Protocol):
-    """The systemd of a machine, and its folder of units."""
+    """A machine's systemd and its unit directory."""
 
     def run(self, *words: str) -> str:
-        """What a command says, such as `systemctl daemon-reload`. Raises CommandFailed."""
+        """Run a command such as `systemctl daemon-reload` and return its output. Raises CommandFailed."""
         ...
 
     def write(self, name: str, content: bytes) -> None:
-        """A unit file."""
+        """Write a unit file."""
         ...
 
     def remove(self, name: str) -> None:
-        """No unit file of that name."""
+        """Remove a unit file if it exists."""
         ...
 
     def has(self, name: str) -> bool:
-        """Whether there is a unit file of that name."""
+        """Whether the unit file exists."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class LocalSystemd:
-    """This machine's: the system's for root, else the user's own."""
+    """The systemd of this machine: the system instance for root, otherwise the user instance."""
 
     folder: Path = field(default_factory=lambda: units_folder(root=os.geteuid() == 0))
     scope: tuple[str, ...] = field(default_factory=lambda: () if os.geteuid() == 0 else ("--user",))
@@ -116,7 +116,7 @@ class LocalSystemd:
 
 @dataclass(frozen=True, slots=True)
 class RemoteSystemd:
-    """The system's on a host."""
+    """The system instance of systemd on a remote host."""
 
     connection: Connection
     folder: PurePosixPath = SYSTEM_UNITS
@@ -135,7 +135,7 @@ class RemoteSystemd:
 
 
 def units_folder(*, root: bool) -> Path:
-    """Where this machine's units lie."""
+    """Return this machine's unit directory."""
     if root:
         return Path(SYSTEM_UNITS)
     base = os.environ.get("XDG_CONFIG_HOME")
@@ -143,32 +143,34 @@ def units_folder(*, root: bool) -> Path:
 
 
 def passed_on() -> dict[str, str]:
-    """What of this environment a command of ours needs."""
-    return {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+    """Return the current environment variables that a scheduled command needs."""
+    return {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
 
 
 def units(job: Job) -> dict[str, bytes]:
-    """The unit files by name."""
+    """Render the job's unit files, keyed by name."""
     service = _Service(
-        title=_line(job.title),
-        command=tuple(_word(word, "$$") for word in job.command),
-        environment=tuple(_word(f"{name}={value}", "$") for name, value in job.environment.items()),
+        title=_escape_line(job.title),
+        command=tuple(_quote_word(word, "$$") for word in job.command),
+        environment=tuple(_quote_word(f"{name}={value}", "$") for name, value in job.environment.items()),
         service=job.service,
         on_failure=(job.failed_unit, *job.on_failure),
     )
     log = f"journalctl -u {job.unit}"
-    failed = _Failed(job.unit, _line(job.title), _word(f"{job.title} failed: {log} says why", "$$"))
+    failed = _Failed(job.unit, _escape_line(job.title), _quote_word(f"{job.title} failed: {log} says why", "$$"))
     return {
         f"{job.unit}.service": render("schedule/job.service.j2", service),
         job.failed_unit: render("schedule/failed.service.j2", failed),
-        f"{job.unit}.timer": render("schedule/job.timer.j2", _Timer(_line(job.title), job.calendar, job.catch_up)),
+        f"{job.unit}.timer": render(
+            "schedule/job.timer.j2", _Timer(_escape_line(job.title), job.calendar, job.catch_up)
+        ),
     }
 
 
 def install(job: Job, systemd: Systemd) -> str:
-    """Sets the timer, and answers what is in force now, for people.
+    """Install the timer and return its next run time for display.
 
-    Raises InvalidInput for a time that systemd does not understand.
+    Raises InvalidInput if systemd rejects the calendar expression.
     """
     _require_calendar(job.calendar, systemd)
     for name, content in units(job).items():
@@ -176,18 +178,18 @@ def install(job: Job, systemd: Systemd) -> str:
     timer = f"{job.unit}.timer"
     systemd.run("systemctl", "daemon-reload")
     systemd.run("systemctl", "enable", timer)
-    systemd.run("systemctl", "restart", timer)  # one that runs already takes its new time only so
+    systemd.run("systemctl", "restart", timer)  # a running timer needs a restart to pick up its new schedule
     return next_time(job.unit, systemd)
 
 
 def next_time(unit: str, systemd: Systemd) -> str:
-    """When it runs next, as systemd says it; empty where there is no such timer."""
+    """Return the next run time as systemd prints it; empty if the timer does not exist."""
     timer = f"{unit}.timer"
     return systemd.run("systemctl", "list-timers", "--no-pager", "--no-legend", timer) if systemd.has(timer) else ""
 
 
 def remove(unit: str, systemd: Systemd) -> None:
-    """No timer of that name, whether there is one or not."""
+    """Remove the timer and its services if they exist."""
     timer = f"{unit}.timer"
     if systemd.has(timer):
         systemd.run("systemctl", "disable", "--now", timer)
@@ -197,7 +199,7 @@ def remove(unit: str, systemd: Systemd) -> None:
 
 
 def event(text: str) -> str:
-    """A time that a person wrote, as systemd's or as cron's, for OnCalendar. Raises InvalidInput."""
+    """Convert a schedule in systemd or cron syntax to an OnCalendar expression. Raises InvalidInput."""
     try:
         return calendar(text)
     except Refused as error:
@@ -208,15 +210,15 @@ def _require_calendar(calendar: str, systemd: Systemd) -> None:
     try:
         systemd.run("systemd-analyze", "calendar", calendar)
     except CommandFailed as error:
-        raise InvalidInput(f"{calendar!r} is no time that systemd understands", hint="e.g. 'Sun 04:00'") from error
+        raise InvalidInput(f"{calendar!r} is not a systemd calendar expression", hint="e.g. 'Sun 04:00'") from error
 
 
-def _word(text: str, dollar: str) -> str:
-    """One word of a unit file's line; systemd expands `%` everywhere and `$` in commands."""
+def _quote_word(text: str, dollar: str) -> str:
+    """Quote one word for a unit file. systemd expands `%` everywhere and `$` in commands."""
     for special, plain in (("\\", "\\\\"), ('"', '\\"'), ("%", "%%"), ("$", dollar)):
         text = text.replace(special, plain)
     return f'"{text}"'
 
 
-def _line(text: str) -> str:
+def _escape_line(text: str) -> str:
     return text.replace("%", "%%")

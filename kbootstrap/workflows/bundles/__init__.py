@@ -1,1 +1,1 @@
-"""Bundles for a cluster: made where there is a network, used where there is none."""
+"""Air-gap bundles: created with network access, used without it."""

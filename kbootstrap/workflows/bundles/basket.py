@@ -1,4 +1,4 @@
-"""What goes into a bundle, collected."""
+"""Collect the contents of a bundle."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,9 +12,9 @@ from kbootstrap.artifacts.cache import Stored, sha256_of
 
 @dataclass(slots=True)
 class Basket:
-    """Files, and what the bundle says of them, by their places in it.
+    """The files of a bundle and their metadata, keyed by path in the bundle.
 
-    `cached` is what the cache says of its files, by their digests.
+    `cached` holds the cache's entries, keyed by digest.
     """
 
     cached: Mapping[str, Sequence[Stored]]
@@ -22,7 +22,7 @@ class Basket:
     files: dict[str, Path] = field(default_factory=dict)
 
     def add(self, path: str, artifact: Artifact, licence: str | None = None) -> None:
-        """A file of the cache."""
+        """Add a file from the cache."""
         ref, known = artifact.ref, self.cached[artifact.sha256]
         self._put(
             Item(
@@ -41,7 +41,7 @@ class Basket:
         )
 
     def add_wheel(self, file: Path) -> None:
-        """A Python package."""
+        """Add a Python wheel."""
         name, number, *_ = file.name.split("-")
         item = Item(
             path=f"wheels/{file.name}",
@@ -55,7 +55,7 @@ class Basket:
         self._put(item, file)
 
     def add_document(self, path: str, content: bytes, work: Path) -> None:
-        """Something that is written for this bundle; `work` keeps it until then."""
+        """Add a generated file, stored in the directory `work` until the bundle is written."""
         file = work / path.replace("/", "~")
         file.write_bytes(content)
         item = Item(path=path, kind="document", name=path, sha256=sha256_of(file), size=len(content))

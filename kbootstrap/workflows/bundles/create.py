@@ -1,4 +1,4 @@
-"""Makes a bundle with everything that an inventory needs."""
+"""Create a bundle with everything that an inventory needs."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -36,9 +36,9 @@ from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
 from kbootstrap.workflows.planning.supplies import cluster_way_out, obtained, release_of, supplied, wanted_artifacts
 
 ARCH = "amd64"
-"""Of all hosts: preflight refuses others."""
+"""The architecture of all hosts. Preflight rejects any other."""
 CONTROL_MACHINE = ("python3-venv", "openssh-client")
-"""What kbootstrap itself needs of the operating system."""
+"""The OS packages that kbootstrap itself needs."""
 PYTHON, OLDEST_PYTHON = "python3", (3, 11)
 INSTALLER = "install.sh"
 BILL = "bill.cdx.json"
@@ -46,16 +46,16 @@ _NO_IMAGES = (
     "the images that your manifests and charts use are not in the bundle, as the inventory has no `registry` for them"
 )
 LOCK_SECONDS = 600.0
-"""For another process that makes a bundle."""
+"""How long to wait for another process that is creating a bundle."""
 
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What a bundle is for.
+    """The options for creating a bundle.
 
-    `kubernetes` are the versions of an upgrade path, the inventory's among them; `releases` those of the distribution
-    that hosts and the control machine have (`bookworm`). Without them they are this machine's. Files that `since` has
-    are left out; `key` signs.
+    `kubernetes` lists the versions of an upgrade path, including the inventory's. `releases` lists the distribution
+    releases of the hosts and the control machine (`bookworm`); the default is this machine's. Files contained in
+    `since` are omitted. `key` is the signing key.
     """
 
     kubernetes: tuple[Version, ...] = ()
@@ -65,32 +65,32 @@ class Order:
 
 
 def create(cluster: Cluster, order: Order, target: Path, emit: Sink) -> Contents:
-    """Writes a bundle to `target`; what was fetched before an interruption is not fetched again.
+    """Write a bundle to `target`. Downloads completed before an interruption are reused.
 
     Raises ArtifactError, CommandFailed.
     """
     cache = default_cache()
-    own = distribution()
-    releases = order.releases or (own.get("VERSION_CODENAME", ""),)
+    os_release = distribution()
+    releases = order.releases or (os_release.get("VERSION_CODENAME", ""),)
     versions = tuple(sorted({cluster.kubernetes, *order.kubernetes}))
     clusters = [replace(cluster, kubernetes=version) for version in versions]
     found = [artifact for one in clusters for artifact in _artifacts(one, cache, emit)]
-    brought = {release: _packages(cluster, release, cache, emit) for release in releases}
+    debs_by_release = {release: _packages(cluster, release, cache, emit) for release in releases}
     with cache.workplace("bundle", LOCK_SECONDS, lambda: emit(Progress(target.name, 0, None, "steps"))) as work:
         cached: dict[str, list[Stored]] = {}
         for stored in cache.contents():
             cached.setdefault(stored.artifact.sha256, []).append(stored)
         basket = Basket(cached)
         for artifact in found:
-            basket.add(_place(artifact), artifact, _licence(artifact))
-        for release, debs in brought.items():
+            basket.add(_bundle_path(artifact), artifact, _licence(artifact))
+        for release, debs in debs_by_release.items():
             emit(Progress(f"packages for {release}", 0, None, "steps"))
             for deb in debs:
                 basket.add(f"packages/{release}/{file_name(deb)}", deb, of_package(deb.path))
             basket.add_document(f"packages/{release}/{PACKAGES}", listed(debs).encode(), work)
             emit(Progress(f"packages for {release}", 1, 1, "steps"))
         emit(Progress(NAME, 0, None, "steps"))
-        for wheel in wheels(_pythons(brought), ARCH, work):
+        for wheel in wheels(_pythons(debs_by_release), ARCH, work):
             basket.add_wheel(wheel)
         emit(Progress(NAME, 1, 1, "steps"))
         basket.add_document(INSTALLER, files(bundles).joinpath(INSTALLER).read_bytes(), work)
@@ -103,23 +103,23 @@ def create(cluster: Cluster, order: Order, target: Path, emit: Sink) -> Contents
             since=order.since.digest if order.since else None,
             items=tuple(basket.items.values()),
         )
-        basket.add_document(BILL, bill(contents, _modules(), own.get("ID", "")), work)
+        basket.add_document(BILL, bill(contents, _modules(), os_release.get("ID", "")), work)
         contents = contents.model_copy(update={"items": _in_order(basket.items.values())})
-        return write(target, contents, _left(basket, order.since), work, emit, order.key)
+        return write(target, contents, _new_files(basket, order.since), work, emit, order.key)
 
 
 def _artifacts(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]:
-    """Programs, images and charts, whoever would fetch them otherwise."""
+    """Fetch all binaries, images and charts, including those that hosts would otherwise download."""
     cluster = supplied(cluster, images="depot")
     release = release_of(cluster)
     of_addons = addon_files.charts(cluster, release)
     charts = [*of_addons.values(), *cluster.settings.charts.values()]
     more = [*(["helm"] if charts else []), *(["crane"] if cluster.settings.registry.on else [])]
     found = {ref.name: artifact for ref, artifact in obtained(cluster, wanted_artifacts(cluster, *more), emit).items()}
-    way = cluster_way_out(cluster)
+    proxy = cluster_way_out(cluster)
     planning = None
     if charts:
-        helm = Helm(found["helm"].path, way.environment if way else {})
+        helm = Helm(found["helm"].path, proxy.environment if proxy else {})
         yield from (fetched(chart, cluster, helm, cache) for chart in charts if chart.is_remote)
         planning = Planning(cluster, (), None, helm, cache=cache, of_addons=of_addons)
         found |= addon_images(cluster, helm, cache, emit)
@@ -139,21 +139,21 @@ def _artifacts(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]
 
 
 def _packages(cluster: Cluster, release: str, cache: Cache, emit: Sink) -> tuple[Artifact, ...]:
-    """All that hosts and the control machine may need, down to the C library: nobody knows what they have."""
-    way = cluster_way_out(cluster)
-    environment = way.environment if way else None
+    """Fetch all packages that hosts and the control machine may need, down to libc: what they have is unknown."""
+    proxy = cluster_way_out(cluster)
+    environment = proxy.environment if proxy else None
     wanted = (*ALL, *CONTROL_MACHINE)
     return packages(
         wanted, release=release, arch=ARCH, installed={}, cache=cache, emit=emit, environment=environment
     ).debs
 
 
-def _place(artifact: Artifact) -> str:
+def _bundle_path(artifact: Artifact) -> str:
     name = f"{artifact.ref.name}-{artifact.ref.version}".replace(":", "-")  # a digest, or a registry's port
     match artifact.ref.kind:
         case ArtifactKind.IMAGE:
             return f"images/{name}.tar.gz"
-        case ArtifactKind.CHART:  # two repositories may have different ones of the same name
+        case ArtifactKind.CHART:  # two repositories may have different charts with the same name
             return f"charts/{artifact.sha256[:8]}/{name}.tgz"
         case ArtifactKind.MANIFEST:
             return f"manifests/{artifact.sha256}.yaml"
@@ -168,34 +168,37 @@ def _licence(artifact: Artifact) -> str | None:
 
 
 def _modules() -> dict[str, str]:
-    """The Go modules of programs, by name."""
+    """Return the Go module of each binary, keyed by binary name."""
     recipes = [project.go for project in load_catalogue().projects.values() if project.go]
     return {command: recipe.module for recipe in recipes for command in recipe.commands}
 
 
-def _pythons(brought: Mapping[str, Sequence[Artifact]]) -> set[str]:
-    """The versions of Python that the releases have, e.g. `3.11`, as far as kbootstrap runs on them.
+def _pythons(debs_by_release: Mapping[str, Sequence[Artifact]]) -> set[str]:
+    """Return the releases' Python versions that kbootstrap supports, e.g. `3.11`.
 
     Raises ArtifactError.
     """
     found = {
-        ".".join(deb.ref.version.split(".")[:2]) for debs in brought.values() for deb in debs if deb.ref.name == PYTHON
+        ".".join(deb.ref.version.split(".")[:2])
+        for debs in debs_by_release.values()
+        for deb in debs
+        if deb.ref.name == PYTHON
     }
     usable = {version for version in found if tuple(map(int, version.split("."))) >= OLDEST_PYTHON}
     if not usable:
         raise ArtifactError(
-            f"kbootstrap does not run on the Python of {', '.join(brought)}",
-            hint="name the release of the machine that will run it, too: --release",
+            f"kbootstrap does not support the Python version of {', '.join(debs_by_release)}",
+            hint="also pass --release for the machine that will run kbootstrap",
         )
     return usable
 
 
 def _in_order(items: Iterable[Item]) -> tuple[Item, ...]:
-    """What installs comes first: reading a bundle from a slow disk takes a while."""
+    """Sort the installer's files first, because reading a bundle from a slow disk takes a while."""
     return tuple(sorted(items, key=lambda item: (item.kind != "document", item.kind != "wheel", item.path)))
 
 
-def _left(basket: Basket, since: Bundle | None) -> Mapping[str, Path]:
-    """The files without those that an earlier bundle has brought into a cache."""
+def _new_files(basket: Basket, since: Bundle | None) -> Mapping[str, Path]:
+    """Return the files, except those that an earlier bundle has already loaded into the cache."""
     known = {item.sha256 for item in since.contents.items if item.keys} if since else set()
     return {path: file for path, file in basket.files.items() if basket.items[path].sha256 not in known}

@@ -1,4 +1,4 @@
-"""Takes everything that a cluster needs from a bundle, and nothing from any network."""
+"""Provide all artifacts for a cluster from a bundle, without network access."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -17,7 +17,7 @@ from kbootstrap.workflows.planning.supplies import obtained, supplied, wanted_ar
 
 
 def judged(path: Path, trusted: Sequence[str], emit: Sink) -> Bundle:
-    """A bundle whose signature was checked, if it has one: it must, where `trusted` names public keys.
+    """Open a bundle and verify its signature, if any. A signature is required if `trusted` lists public keys.
 
     Raises InvalidInput, ArtifactError.
     """
@@ -35,13 +35,13 @@ def judged(path: Path, trusted: Sequence[str], emit: Sink) -> Bundle:
 
 
 def supplied_by(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink) -> Cluster:
-    """The cluster, with everything for it from a bundle, which is loaded into the cache.
+    """Load a bundle into the cache and return the cluster configured to use only its artifacts.
 
-    Raises InvalidInput and ArtifactError, also for what the bundle lacks.
+    Raises InvalidInput and ArtifactError, also if the bundle lacks an artifact.
     """
     bundle = judged(path, trusted, emit)
     if bundle.contents.arch != ARCH:
-        raise InvalidInput(f"{path} is for hosts with {bundle.contents.arch}, and this cluster's have {ARCH}")
+        raise InvalidInput(f"{path} is for {bundle.contents.arch} hosts, but this cluster's hosts are {ARCH}")
     bundle.load(default_cache(), emit)
     versions = _other_versions(cluster, bundle, emit) | dict(cluster.settings.artifacts.versions.items())
     cluster = supplied(cluster, source="cache", images="depot", packages="depot", versions=versions)
@@ -49,14 +49,14 @@ def supplied_by(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink
         obtained(cluster, wanted_artifacts(cluster), emit)
     except ArtifactError as error:
         raise ArtifactError(
-            f"{path} was made for another inventory: {error.message}",
-            hint="make it again with this one: `kbootstrap bundle create -i INVENTORY`",
+            f"{path} was created for a different inventory: {error.message}",
+            hint="recreate it with this one: `kbootstrap bundle create -i INVENTORY`",
         ) from error
     return cluster
 
 
 def _other_versions(cluster: Cluster, bundle: Bundle, emit: Sink) -> dict[str, Version]:
-    """By project, the versions that a bundle of another release of kbootstrap has in place of today's defaults."""
+    """Return, by project, the versions in a bundle from another kbootstrap release that differ from the defaults."""
     catalogue = load_catalogue()
     carried = grouped(bundle.contents.items, lambda item: (item.kind, item.name))
     pinned, found = {"kubernetes", *cluster.settings.artifacts.versions}, {}
@@ -66,5 +66,5 @@ def _other_versions(cluster: Cluster, bundle: Bundle, emit: Sink) -> dict[str, V
             found[project] = max(map(Version.parse, versions))
     if found:
         listed = ", ".join(f"{project} {version}" for project, version in found.items())
-        emit(Note(f"the bundle has other versions than the defaults, and they are used: {listed}", level="warning"))
+        emit(Note(f"using the bundle's versions instead of the defaults: {listed}", level="warning"))
     return found

@@ -1,1 +1,1 @@
-"""`plan`, `up` and `playbook run`: what differs from the inventory, and making it so."""
+"""`plan`, `up` and `playbook run`: compare the hosts with the inventory and apply the differences."""

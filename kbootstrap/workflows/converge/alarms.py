@@ -45,20 +45,20 @@ def corrupt_members(
     """
     if not has_corrupt_alarm(cluster, seen):
         return ()
-    responding, there = _statuses(cluster, seen), members(cluster, seen)
-    statuses = {member.host: responding.get(member.host) for member in there}
+    responding, current = _statuses(cluster, seen), members(cluster, seen)
+    statuses = {member.host: responding.get(member.host) for member in current}
     hosts = {name: connections[name] for name, status in statuses.items() if status}
-    found = diverged_hosts(statuses, on_all(hosts, lambda _name, host: read(host, (HASH,))[HASH])) if there else None
+    found = diverged_hosts(statuses, on_all(hosts, lambda _name, host: read(host, (HASH,))[HASH])) if current else None
     if found is None:
         return None
     alarms = (alarm for status in responding.values() for alarm in status.active_alarms)
     named = {alarm.member for alarm in alarms if alarm.kind is AlarmKind.CORRUPT}
-    # One that was restarted fails etcd's initial corruption check, and has no hash to compare.
-    return (*found, *(member.host for member in there if member.id in named and member.host not in responding))
+    # A restarted member fails etcd's initial corruption check, so it has no hash to compare.
+    return (*found, *(member.host for member in current if member.id in named and member.host not in responding))
 
 
 def diverged(hosts: Collection[str]) -> Problem:
-    """The problem of members whose data differs from the majority's, and its repair."""
+    """Describe members whose data differs from the majority's, and how to repair them."""
     return Problem(
         f"{', '.join(hosts)}: etcd's data differs from the other members' (CORRUPT alarm)",
         hint=f"`kbootstrap node replace {' '.join(hosts)} --force` replaces the member and disarms the alarm",

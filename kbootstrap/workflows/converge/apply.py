@@ -1,4 +1,4 @@
-"""Carries out a plan on hosts that are connected and locked, and keeps the record of it."""
+"""Execute a plan on connected, locked hosts and record the run."""
 
 import threading
 import time
@@ -28,7 +28,7 @@ from kbootstrap.workflows.planning.survey import Survey
 
 @dataclass(slots=True)
 class Run:
-    """One run that changes hosts: who, what, and the switch that stops it between two tasks."""
+    """A run that changes hosts: its owner, its options, and the event that stops it between tasks."""
 
     owner: Owner
     emit: Sink
@@ -36,22 +36,22 @@ class Run:
     without: frozenset[str] = frozenset()
     """Guards that the user has turned off."""
     allowed: Losses = NO_LOSSES
-    """What drains may delete for good."""
+    """The data that drains may delete permanently."""
     confirm: Confirm = decline
-    """Decides on the changes that lose data."""
+    """The callback that confirms changes that lose data."""
 
 
 @contextmanager
 def exclusive(cluster: Cluster, connections: Mapping[str, Connection], owner: Owner, emit: Sink) -> Iterator[Run]:
-    """A run that nobody else's disturbs, and whose events are on record here. Raises Locked."""
+    """Lock the hosts for a run and record its events on this machine. Raises Locked."""
     with locked(connections, owner), recorded(state_folder(cluster.name), owner.run, emit) as sink:
         yield Run(owner, sink)
 
 
 def execute(cluster: Cluster, connections: Mapping[str, Connection], survey: Survey, run: Run) -> Plan:
-    """Makes the changes of the survey's plan and waits for its checks. Returns the plan as it was executed.
+    """Apply the survey's plan and wait for its checks. Return the plan as executed.
 
-    Changes that lose data are left out unless they are confirmed. Raises PreflightFailed if the rest depends on them.
+    Changes that lose data are skipped unless confirmed. Raises PreflightFailed if other changes depend on them.
     """
     survey = replace(survey, plan=confirm_losses(survey.plan, run.confirm))
     addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
@@ -73,7 +73,7 @@ def execute(cluster: Cluster, connections: Mapping[str, Connection], survey: Sur
             stop=run.stop,
         ).run()
     for loss in survey.plan.withheld:
-        run.emit(Note(f"not done without `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
+        run.emit(Note(f"skipped, requires `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
     return survey.plan
 
 
@@ -83,9 +83,9 @@ def _checks(scope: Scope, plan: Plan, task: Task) -> Sequence[Check]:
 
 
 def gates(plan: Plan, task: Task) -> list[str]:
-    """The gates of the task's phase, but those of a phase with a part on this host that did not run.
+    """Return the gates of the task's phase, except those shared with a phase whose component is down on this host.
 
-    A run may be killed between two phases with the same gate: that of the first would wait for what the second starts.
+    A run may be killed between two phases with the same gate. The first would then wait for what the second starts.
     """
     off = {gate for other in plan.tasks_on(task.host) if not other.serving for gate in _gates(plan, other)}
     return [gate for gate in _gates(plan, task) if gate not in off]
@@ -104,9 +104,9 @@ def _guards(
 
 @contextmanager
 def journalled(connections: Mapping[str, Connection], plan: Plan, run: Run) -> Iterator[None]:
-    """Notes on every host that a run began, and how it ended.
+    """Record the start and the outcome of a run in every host's journal.
 
-    One that changes nothing is noted only after one that did not end well, which is over then.
+    A run without changes is recorded only after an unsuccessful run, to mark the recovery.
     """
     began = time.monotonic()
     entry = Entry(run.owner.run, now(), run.owner.who, run.owner.command, "started", plan.changes)
@@ -122,7 +122,7 @@ def journalled(connections: Mapping[str, Connection], plan: Plan, run: Run) -> I
     except KbootstrapError as failure:
         outcome, error = "failed", str(failure)
         raise
-    except Exception as fault:  # only its kind: its text may hold a secret
+    except Exception as fault:  # record only the type: the message may contain a secret
         outcome, error = "failed", f"kbootstrap ended with {type(fault).__name__}"
         raise
     finally:

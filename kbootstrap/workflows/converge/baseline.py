@@ -20,7 +20,7 @@ from kbootstrap.workflows.planning.survey import Survey
 
 @contextmanager
 def baselined(connections: Mapping[str, Connection], survey: Survey) -> Iterator[None]:
-    """Around a run: what it writes is not drift. Only `up` knows all files, so only its success records a baseline."""
+    """Keep a run's own writes from counting as drift. Only `up` knows all files, so only it records a new baseline."""
     plan = survey.plan
     written = {
         name: {path for task in plan.tasks_on(name) for change in task.changes for path in change.paths}
@@ -45,7 +45,7 @@ def managed_paths(steps: Iterable[Step]) -> set[PurePosixPath]:
 
 
 def _run(connections: Mapping[str, Connection], scripts: Mapping[str, str]) -> None:
-    """A host that cannot keep its baseline, as with a full disk, does not stop a run."""
+    """Run the baseline scripts. A failure, such as a full disk, does not stop the run."""
 
     def run(name: str, connection: Connection) -> None:
         with suppress(KbootstrapError):

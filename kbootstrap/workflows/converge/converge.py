@@ -1,4 +1,4 @@
-"""What differs between the hosts and what they should be by a playbook and the inventory, and making it so."""
+"""Compare the hosts with the desired state from a playbook and the inventory, and apply the differences."""
 
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -49,7 +49,7 @@ class PlanOutdated(KbootstrapError):
 
 @dataclass(frozen=True, slots=True)
 class SavedPlan:
-    """What `plan --out` keeps: which changes, and a fingerprint of the states they lead to. No secrets."""
+    """The file that `plan --out` writes: the changes and a fingerprint of the resulting state. Contains no secrets."""
 
     cluster: str
     made: str
@@ -70,29 +70,29 @@ class SavedPlan:
 
 
 def change_lines(plan: Plan) -> tuple[str, ...]:
-    """Every change as `host: phase: title`."""
+    """Format every change as `host: phase: title`."""
     return tuple(f"{task.host}: {task.phase}: {change.title}" for task in plan.tasks for change in task.changes)
 
 
 def saved(cluster: Cluster, plan: Plan) -> SavedPlan:
-    """The plan in the form that is kept."""
+    """Convert a plan to its saved form."""
     return SavedPlan(cluster.name, now(), plan.fingerprint, change_lines(plan))
 
 
 def load_saved(path: Path) -> SavedPlan:
-    """Reads a saved plan. Raises InvalidInput when it is none."""
+    """Read a saved plan. Raises InvalidInput if the file is not one."""
     try:
         value = json.loads(path.read_text(encoding="utf-8"))
         if value["kind"] != "kbootstrap-plan/v1":
             raise ValueError(f"its kind is {value['kind']!r}")
         return SavedPlan(value["cluster"], value["made"], value["fingerprint"], tuple(value["changes"]))
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise InvalidInput(f"{path} is not a saved plan: {error}", hint="make one with `plan --out`") from error
+        raise InvalidInput(f"{path} is not a saved plan: {error}", hint="create one with `plan --out`") from error
 
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What to do: a playbook, where a user's own has its files, and the hosts (names and roles; empty: all)."""
+    """What to run: a playbook, the directory of its files, and the target hosts (names and roles; empty means all)."""
 
     playbook: Playbook
     folder: Path = Path()
@@ -100,7 +100,7 @@ class Goal:
 
 
 def plan(cluster: Cluster, goal: Goal, emit: Sink) -> Plan:
-    """What running the playbook would change now. Reads the hosts and changes nothing."""
+    """Return the changes that the playbook would make now. Only reads from the hosts."""
     with connected(cluster, goal.limit) as connections:
         found = checked_survey(cluster, connections, goal, emit).plan
         foretell(cluster, connections, Drains(drained_nodes(found)), emit)
@@ -108,14 +108,13 @@ def plan(cluster: Cluster, goal: Goal, emit: Sink) -> Plan:
 
 
 Before = Callable[[Cluster, Mapping[str, Connection], Owner], Cluster]
-"""What is done to the hosts of the goal when they are locked, and nothing has been read yet; and what the
-cluster is to be then."""
+"""A hook that runs on the target hosts after locking and before any facts are read. Returns the cluster to apply."""
 
 Around = Callable[[Cluster, Mapping[str, Connection], Survey, Sink], AbstractContextManager[None]]
-"""What surrounds the execution of the plan, while the hosts are locked."""
+"""A context manager around the execution of the plan, while the hosts are locked."""
 
 Refused = Callable[[Mapping[str, Connection], Owner], None]
-"""What is done to these hosts when the run is refused before its first change."""
+"""A hook that runs on the target hosts if the run is refused before its first change."""
 
 
 def converge(
@@ -131,11 +130,11 @@ def converge(
     allowed: Losses = NO_LOSSES,
     confirm: Confirm = decline,
 ) -> Plan:
-    """Brings the hosts to what the playbook and the inventory say, and passes the playbook's checks.
+    """Apply the playbook and the inventory to the hosts, and wait for the playbook's checks.
 
-    `command` is what the journal and the lock will say. With `only`, executes exactly that plan or refuses. Drains
-    delete for good only what is `allowed`, and changes that lose data are made only if `confirm` agrees. Raises Locked
-    while somebody else changes the cluster, and PreflightFailed before anything is changed.
+    `command` is recorded in the journal and the lock. With `only`, execute exactly that plan or refuse. Drains delete
+    only the data in `allowed`, and changes that lose data are made only if `confirm` agrees. Raises Locked if another
+    run is changing the cluster, and PreflightFailed before anything is changed.
     """
     owner = new_owner(command)
     with connected(cluster, goal.limit) as connections, exclusive(cluster, connections, owner, emit) as run:
@@ -157,14 +156,14 @@ def converge(
 
 @contextmanager
 def connected(cluster: Cluster, limit: Sequence[str] = ()) -> Iterator[dict[str, Connection]]:
-    """Connections to the hosts wished for, and to what can be reached of the control plane, which has the keys, of
-    etcd, which knows its members, and of the load balancers, which must be told when an apiserver goes.
+    """Connect to the target hosts, and to the reachable control-plane hosts (for the keys), etcd hosts (for the
+    member list) and load balancers (which must be updated when an apiserver stops).
     """
     wanted = {host.name for host in limited(cluster, limit)}
-    asked = [host for host in cluster.hosts if host.name in wanted or not host.is_only_worker]
-    with reached(cluster, asked) as (connections, failures):
+    candidates = [host for host in cluster.hosts if host.name in wanted or not host.is_only_worker]
+    with reached(cluster, candidates) as (connections, failures):
         missing = {name: failure for name, failure in failures.items() if name in wanted}
-        require_all(missing, "mend the access to them; `plan` and `up` leave a host out with --limit '!HOST'")
+        require_all(missing, "fix access to them; `plan` and `up` can skip a host with --limit '!HOST'")
         yield connections
 
 
@@ -175,9 +174,9 @@ def look_around(
     emit: Sink,
     more: Callable[[Host], Sequence[Fact[Any]]] = lambda _host: (),
 ) -> dict[str, FirstLook]:
-    """The first look at all hosts that are connected; `more` are further facts that the caller wants of a host.
+    """Gather the initial facts from all connected hosts. `more` returns extra facts to read from a host.
 
-    Raises PreflightFailed when one of `wanted` is not fit, or etcd could not go where it is wanted.
+    Raises PreflightFailed if a host in `wanted` fails preflight, or etcd cannot move to the requested version.
     """
     hosts = {name: cluster.host(name) for name in connections}
     facts = {
@@ -191,7 +190,7 @@ def look_around(
 
 
 def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal: Goal, emit: Sink) -> Survey:
-    """All that a run reads, and its plan. Raises PreflightFailed when it must not begin."""
+    """Gather all facts for a run and build its plan. Raises PreflightFailed if the run must not start."""
     wanted = {host.name for host in limited(cluster, goal.limit)}
     looks = look_around(cluster, connections, wanted, emit, partial(_further_facts, cluster))
     seen = {name: look.facts for name, look in looks.items()}
@@ -224,21 +223,21 @@ def checked_survey(cluster: Cluster, connections: Mapping[str, Connection], goal
 
 
 def _further_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `checked_survey` reads beyond the first look."""
+    """Return the facts that `checked_survey` needs in addition to the initial ones."""
     nodes = (NODES,) if host.is_control_plane else ()
     return (*nodes, *data_path_facts(cluster, host), *ingress_facts(cluster, host))
 
 
-def _require_same(kept: SavedPlan, current: SavedPlan) -> None:
-    if kept.cluster != current.cluster:
-        raise InvalidInput(f"the plan is for the cluster {kept.cluster!r}, not for {current.cluster!r}")
-    if kept.fingerprint == current.fingerprint:
+def _require_same(approved: SavedPlan, current: SavedPlan) -> None:
+    if approved.cluster != current.cluster:
+        raise InvalidInput(f"the plan is for the cluster {approved.cluster!r}, not for {current.cluster!r}")
+    if approved.fingerprint == current.fingerprint:
         return
-    gone = [f"- {line}" for line in kept.changes if line not in current.changes]
-    new = [f"+ {line}" for line in current.changes if line not in kept.changes]
+    gone = [f"- {line}" for line in approved.changes if line not in current.changes]
+    new = [f"+ {line}" for line in current.changes if line not in approved.changes]
     raise PlanOutdated(
-        f"the hosts or the inventory have changed since the plan was made ({kept.made}); nothing was done",
+        f"the hosts or the inventory have changed since the plan was created ({approved.made}); nothing was done",
         # Only the end of a long output is shown, and what the user has approved matters most.
-        output="\n".join(new + gone) or "the same changes, with other content",
-        hint="make a new plan and read it",
+        output="\n".join(new + gone) or "the same changes, with different content",
+        hint="create a new plan and review it",
     )

@@ -27,27 +27,27 @@ SERVERS_FLAG = "etcd-servers"
 
 
 def leaving_members(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[str]) -> Leaving:
-    """The hosts without the etcd role that have a member, or remains of one; `wanted` are the hosts of the run.
+    """Return the hosts without the etcd role that still have a member or its remains. `wanted` are the target hosts.
 
     Raises CheckFailed without a quorum, and PreflightFailed if the run has only some of the hosts that a move needs.
     """
     installed = {host.name for host in former_hosts(cluster, seen)}
     others = {host.name for host in cluster.hosts if not host.is_etcd}
     needs_list = any(seen[name][HAS_DATA] for name in installed)
-    listed = [one for one in (require_members if needs_list else members)(cluster, seen) if one.host in others]
+    listed = [member for member in (require_members if needs_list else members)(cluster, seen) if member.host in others]
     names = {member.host for member in listed}
     needed = names | {host.name for host in (*cluster.control_planes, *cluster.etcd_members)}
     if names and needed & {*wanted} and (missing := sorted(needed - {*wanted})):
         raise PreflightFailed(
             f"moving etcd off {', '.join(sorted(names))} also needs {', '.join(missing)}; nothing was changed",
-            hint="run without --limit; in place of a dead host, provide a bare machine at its address",
+            hint="run without --limit; for a dead host, provide a freshly installed machine at its address",
         )
     healthy = frozenset(member.host for member in listed if member.serves)
     return Leaving(healthy, frozenset(installed | names) - healthy)
 
 
 def require_no_move(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
-    """Raise PreflightFailed if etcd is not where the inventory has it, for runs that do not move it."""
+    """Raise PreflightFailed if etcd is not on the inventory's etcd hosts. For runs that do not move etcd."""
     old = [host.name for host in former_hosts(cluster, seen) if seen[host.name][HAS_DATA]]
     new = [host.name for host in cluster.etcd_members if host.name in seen and not seen[host.name][HAS_DATA]]
     if (old or new) and any(facts[IN_USE] for facts in seen.values()):
@@ -62,7 +62,7 @@ def require_no_move(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
 
 
 def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
-    """Raise PreflightFailed if the run could point the apiservers at another etcd cluster than the one they use."""
+    """Raise PreflightFailed if the run could point the apiservers at a different etcd cluster."""
     ids = {name: status.cluster for name, facts in etcd_facts(cluster, seen).items() if (status := facts[STATUS])}
     clusters = grouped(ids, ids.__getitem__)
     if len(clusters) > 1:
@@ -85,7 +85,7 @@ def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
 
 
 def _servers_in_use(cluster: Cluster, seen: Mapping[str, Facts]) -> set[str]:
-    """The addresses of the members that the apiservers' units name."""
+    """Return the etcd addresses configured in the apiservers' units."""
     return {
         str(host.address) if (address := urlsplit(url).hostname) == str(etcd.LOOPBACK) else str(address)
         for host in cluster.control_planes

@@ -1,4 +1,4 @@
-"""What a running cluster keeps beside its new values until nobody uses it, and when that can go."""
+"""Former network settings that a cluster keeps during a migration, and when they can be removed."""
 
 from collections.abc import Iterator, Mapping
 
@@ -10,19 +10,19 @@ from kbootstrap.workflows.converge.pod_ranges import nodes_of
 
 
 def tell_former(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
-    """Says for each former value what it means for users, and what comes next."""
-    for key, text in (*_beside(cluster), *_moving(cluster, seen)):
-        emit(Note(f"{text} take `{key}` out of the inventory"))
+    """Report the effect of each former setting and the next migration step."""
+    for key, text in (*_manual_migrations(cluster), *_node_migrations(cluster, seen)):
+        emit(Note(f"{text} remove `{key}` from the inventory"))
 
 
-def _beside(cluster: Cluster) -> Iterator[tuple[str, str]]:
-    """What people let go of themselves."""
+def _manual_migrations(cluster: Cluster) -> Iterator[tuple[str, str]]:
+    """Yield the former settings that users migrate away from themselves."""
     endpoint, network = cluster.settings.endpoint, cluster.settings.network
     if endpoint.former_vips:
         yield (
             "cluster.endpoint.former_vips",
-            f"the API goes on to answer at {_listed(endpoint.former_vips)}:"
-            " replace kubeconfigs that name it (`kbootstrap kubeconfig`), then",
+            f"the API is still served at {_listed(endpoint.former_vips)}:"
+            " replace kubeconfigs that use it (`kbootstrap kubeconfig`), then",
         )
     if network.former_domains:
         yield (
@@ -34,16 +34,19 @@ def _beside(cluster: Cluster) -> Iterator[tuple[str, str]]:
         yield (
             "network.former_services",
             f"Services keep their addresses in {_listed(network.former_services)}:"
-            " restart the pods, make the Services anew, then",
+            " restart the pods, recreate the Services, then",
         )
 
 
-def _moving(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[tuple[str, str]]:
-    """What `up` moves pods out of, one node after another."""
+def _node_migrations(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[tuple[str, str]]:
+    """Yield the former settings that `up` migrates pods away from, node by node."""
     network, nodes = cluster.settings.network, nodes_of(cluster, seen)
-    looks = [seen[host.name] for host in cluster.nodes if host.name in seen]
-    if network.former_cni and len(looks) == len(cluster.nodes):
-        yield "network.former_cni", _progress("flannel", sum(look[IN_FLANNEL] for look in looks), len(looks))
+    node_facts = [seen[host.name] for host in cluster.nodes if host.name in seen]
+    if network.former_cni and len(node_facts) == len(cluster.nodes):
+        yield (
+            "network.former_cni",
+            _progress("flannel", sum(facts[IN_FLANNEL] for facts in node_facts), len(node_facts)),
+        )
     if network.former_pods and nodes:
         inside = sum(not (node.range and node.range.subnet_of(network.pods)) for node in nodes)
         yield "network.former_pods", _progress(_listed(network.former_pods), inside, len(nodes))
@@ -52,7 +55,7 @@ def _moving(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[tuple[str, 
 def _progress(former: str, inside: int, count: int) -> str:
     if not inside:
         return f"every node has left {former}:"
-    return f"`up` moves the pods out of {former}, node by node; {inside} of {count} are still in there. After that,"
+    return f"`up` moves the pods out of {former}, node by node; {inside} of {count} remain. After that,"
 
 
 def _listed(values: tuple[object, ...]) -> str:

@@ -33,12 +33,12 @@ class _Route(NamedTuple):
 
 
 def ingress_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `warn_of_ingresses` needs of a host."""
+    """Return the facts that `warn_of_ingresses` needs from a host."""
     return (Ingresses(),) if host == cluster.control_planes[0] and settings_of(cluster.settings.addons, ADDON) else ()
 
 
 def warn_of_ingresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
-    """Name the Ingresses without a class, and the Exact paths that a Prefix hides."""
+    """Warn about Ingresses without a class, and about Exact paths that a Prefix path shadows."""
     ingresses = [item for facts in seen.values() for item in facts.get(Ingresses(), ())]
     addons = cluster.settings.addons
     classless = [_name(item) for item in ingresses if not _class(item)]

@@ -12,12 +12,12 @@ Confirm = Callable[[Sequence[str]], bool]
 
 
 def decline(_losses: Sequence[str]) -> bool:
-    """The answer where nobody can be asked."""
+    """Decline all losses. Used when the user cannot be prompted."""
     return False
 
 
 def confirm_losses(plan: Plan, confirm: Confirm) -> Plan:
-    """Returns the plan to execute: all of it if its losses are confirmed, otherwise the changes that lose nothing.
+    """Return the plan to execute: all of it if its losses are confirmed, otherwise the changes that lose nothing.
 
     Raises PreflightFailed if the rest of the plan depends on a loss that is not confirmed.
     """

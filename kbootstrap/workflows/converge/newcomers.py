@@ -1,4 +1,4 @@
-"""Whether a host's etcd member begins a cluster with the others, or joins one that is there."""
+"""Decide whether a host's etcd member bootstraps a new cluster or joins an existing one."""
 
 from collections.abc import Collection, Mapping
 from typing import Any
@@ -20,7 +20,7 @@ from kbootstrap.workflows.hosts.etcd import LOOK as MEMBERS
 from kbootstrap.workflows.hosts.parallel import on_all
 
 WAS_MEMBER = Guard(f"[ -e {etcd.MEMBER_MARKER} ]")
-"""Its member has been part of a quorum, so that there is a cluster."""
+"""Whether the host's member has been part of a quorum, which proves that a cluster exists."""
 IS_JOINING = Guard(joining.UNDER_WAY)
 IN_USE = ClusterRemains(
     (str(etcd.MEMBER_MARKER), f"{etcd.DATA}/*/member", str(STAMPS / kube_apiserver.UNIT), f"{paths.PKI}/kubelet*.crt")
@@ -35,47 +35,47 @@ NAMED_HOSTS = 5
 
 
 def newcomers(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[str]) -> frozenset[str]:
-    """Those of the `wanted` hosts whose members join others that are there; `seen` has LOOK of every connected host.
+    """Return the `wanted` hosts whose members join an existing cluster. `seen` has LOOK for every connected host.
 
-    None in a new cluster, which begins with all members at once. Raises PreflightFailed where that would replace a
-    cluster, and where a member has lost its data: with an empty log under its old identity it could help to elect a
+    Empty for a new cluster, which bootstraps all members at once. Raises PreflightFailed if that would replace a
+    cluster, or if a member has lost its data: with an empty log under its old identity it could help to elect a
     leader that lacks acknowledged writes.
     """
     hosts = [host.name for host in cluster.etcd_members if host.name in seen and host.name in wanted]
-    on_their_way = {name for name in hosts if seen[name][IS_JOINING]}
-    bare = {name for name in hosts if not seen[name][HAS_DATA]}
-    _require_listed(members(cluster, seen), {*hosts} - bare)
-    if not bare:
-        return frozenset(on_their_way)
-    told = etcd_facts(cluster, seen)
-    if not any(facts[HAS_DATA] and (facts[WAS_MEMBER] or facts[LISTED]) for facts in told.values()):
-        _require_no_cluster(cluster, seen, bare)
-        return frozenset(on_their_way)
+    in_progress = {name for name in hosts if seen[name][IS_JOINING]}
+    empty = {name for name in hosts if not seen[name][HAS_DATA]}
+    _require_listed(members(cluster, seen), {*hosts} - empty)
+    if not empty:
+        return frozenset(in_progress)
+    etcd_seen = etcd_facts(cluster, seen)
+    if not any(facts[HAS_DATA] and (facts[WAS_MEMBER] or facts[LISTED]) for facts in etcd_seen.values()):
+        _require_no_cluster(cluster, seen, empty)
+        return frozenset(in_progress)
     members_now = require_members(cluster, seen)
-    # Failed members on hosts without the etcd role are removed before anybody joins.
+    # Failed members on hosts without the etcd role are removed before any member joins.
     former = {host.name for host in cluster.hosts if not host.is_etcd}
-    there = [member for member in members_now if member.serves or member.host not in former]
-    lost = [member.host for member in there if member.condition is Condition.LOST]
+    current = [member for member in members_now if member.serves or member.host not in former]
+    lost = [member.host for member in current if member.condition is Condition.LOST]
     if lost:
-        raise _lost(lost)
+        raise _data_lost_error(lost)
     # A founding member that has never started can only bootstrap with the list of members that the others had.
     is_founding = {member.host for member in members_now} == {host.name for host in cluster.etcd_members}
-    new = bare - {member.host for member in there if not member.learner and is_founding}
+    new = empty - {member.host for member in current if not member.learner and is_founding}
     if new:
-        versions = [Version.parse(status.version) for facts in told.values() if (status := facts[STATUS])]
+        versions = [Version.parse(status.version) for facts in etcd_seen.values() if (status := facts[STATUS])]
         change = next_change(
-            there, {member.host for member in there} | new, all_answer=any(map(all_must_answer, versions))
+            current, {member.host for member in current} | new, all_answer=any(map(all_must_answer, versions))
         )
         if isinstance(change, Refusal):
-            raise _no_room(new, change, strangers(cluster, there))
-    return frozenset(on_their_way | new)
+            raise _cannot_join_error(new, change, strangers(cluster, current))
+    return frozenset(in_progress | new)
 
 
-def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], bare: Collection[str]) -> None:
+def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], empty: Collection[str]) -> None:
     """Raise PreflightFailed unless the hosts show that no cluster exists which an empty etcd would replace."""
     unread = [host for host in cluster.hosts if host.name not in seen]
     workers = [host for host in unread if host.is_only_worker]
-    with reached(cluster, workers) as (connections, _):  # left out by --limit; they may have had other roles
+    with reached(cluster, workers) as (connections, _):  # excluded by --limit; they may have had other roles
         seen = {**seen, **on_all(connections, lambda _name, host: read(host, (HAS_DATA, IN_USE)))}
     problems = [
         Problem(f"{host.name}: is unreachable and may have etcd's data", hint="make it reachable, then try again")
@@ -88,7 +88,7 @@ def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], bare: Colle
             problems.append(Problem(f"{name}: has been part of a cluster ({', '.join(found)})"))
     if problems:
         raise PreflightFailed(
-            f"{', '.join(sorted(bare))} would start a new, empty etcd, but a cluster may exist; nothing was changed",
+            f"{', '.join(sorted(empty))} would start a new, empty etcd, but a cluster may exist; nothing was changed",
             problems[:NAMED_HOSTS],
             hint="if etcd's data is on other hosts, keep them in the inventory under their old addresses and run"
             f" without --limit (to give up such hosts: {way_back('HOSTS')}); if a disk is not mounted at {etcd.DATA},"
@@ -96,10 +96,10 @@ def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], bare: Colle
         )
 
 
-def _require_listed(there: Collection[Member], with_data: set[str]) -> None:
+def _require_listed(current: Collection[Member], with_data: set[str]) -> None:
     """Raise PreflightFailed for hosts whose data belongs to a removed member or to another cluster."""
-    unlisted = sorted(with_data - {member.host for member in there})
-    if there and unlisted:
+    unlisted = sorted(with_data - {member.host for member in current})
+    if current and unlisted:
         raise PreflightFailed(
             "etcd hosts have data but are not members of the cluster; nothing was changed",
             [Problem(f"{name}: {etcd.DATA}/member is from a removed member or another cluster") for name in unlisted],
@@ -108,21 +108,21 @@ def _require_listed(there: Collection[Member], with_data: set[str]) -> None:
         )
 
 
-def _lost(names: Collection[str]) -> PreflightFailed:
-    """Hosts that etcd still counts, and that have no data any more."""
+def _data_lost_error(names: Collection[str]) -> PreflightFailed:
+    """Build the error for hosts that are still etcd members but have no data."""
     return PreflightFailed(
         "etcd members have lost their data; nothing was changed",
         [
-            Problem(f"{name}: etcd counts it as a member, and it has no data: reinstalled, or is a disk not mounted?")
+            Problem(f"{name}: is an etcd member but has no data: was it reinstalled, or is a disk not mounted?")
             for name in names
         ],
-        hint=f"`kbootstrap node replace {' '.join(names)}` takes the lost member out, and the host in again",
+        hint=f"`kbootstrap node replace {' '.join(names)}` removes the lost member and adds the host again",
     )
 
 
-def _no_room(new: Collection[str], refusal: Refusal, others: list[Problem]) -> PreflightFailed:
-    """etcd would take nobody."""
-    hint = "`kbootstrap status` says what is wrong with it; dead for good: `kbootstrap node replace`"
+def _cannot_join_error(new: Collection[str], refusal: Refusal, others: list[Problem]) -> PreflightFailed:
+    """Build the error for an etcd cluster that cannot accept new members."""
+    hint = "`kbootstrap status` shows what is wrong with it; if it is permanently down: `kbootstrap node replace`"
     return PreflightFailed(
         f"{', '.join(sorted(new))} cannot join etcd now; nothing was changed",
         [*others, Problem(refusal.reason, hint=hint)],

@@ -1,4 +1,4 @@
-"""Services that keep a port outside of the range that the inventory now has for them."""
+"""Warnings about Services whose node port is outside the inventory's range."""
 
 from collections.abc import Mapping
 
@@ -15,7 +15,7 @@ FLAG = "service-node-port-range"
 def warn_of_node_ports(
     cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts], emit: Sink
 ) -> None:
-    """Names them while an apiserver has the former range. They go on; the API refuses only to make them again."""
+    """Warn about such ports while an apiserver has the old range. They keep working but cannot be allocated again."""
     wanted = cluster.settings.network.node_ports
     former = [name for name, facts in seen.items() if facts.get(FLAGS, {}).get(FLAG, (wanted,)) != (wanted,)]
     if not former or FLAG in cluster.settings.kube_apiserver.extra_args:
@@ -25,4 +25,4 @@ def warn_of_node_ports(
     outside = [f"{service} {port}" for port, service in sorted(ports.items()) if not first <= port <= last]
     if outside:
         text = f"Services have ports outside of network.node_ports {wanted}: {', '.join(outside)}"
-        emit(Note(f"{text}. They keep them until they are made again: give them others before", level="warning"))
+        emit(Note(f"{text}. They keep them until they are recreated: change the ports first", level="warning"))

@@ -1,4 +1,4 @@
-"""What this machine does itself, told as phases like those of hosts."""
+"""Report work on this machine as phases, like work on hosts."""
 
 import time
 from collections.abc import Iterator
@@ -8,12 +8,12 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
 
 HERE = "here"
-"""What events call this machine."""
+"""The host name that events use for this machine."""
 
 
 @contextmanager
 def phase(emit: Sink, name: str, host: str = HERE) -> Iterator[None]:
-    """Tells when it began and how it ended."""
+    """Emit the start and the outcome of a phase."""
     began = time.monotonic()
     emit(PhaseStarted(name, host))
     error: str | None = None

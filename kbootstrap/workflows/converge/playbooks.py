@@ -1,4 +1,4 @@
-"""Playbooks from files: those that come with the package, and those of the user."""
+"""Load built-in and user playbooks."""
 
 from pathlib import Path
 
@@ -17,12 +17,12 @@ from kbootstrap.workflows.hosts.leaders import LEADERS
 
 
 def builtin(name: str) -> Playbook:
-    """A playbook that comes with the package, e.g. `up`."""
+    """Load a built-in playbook, e.g. `up`."""
     return load_playbook(folder("playbooks") / f"{name}.yml")
 
 
 def load_playbook(path: Path, cluster: Cluster | None = None) -> Playbook:
-    """Reads and checks a playbook, for a cluster if one is given. Raises InvalidInput with every problem."""
+    """Read and validate a playbook, against a cluster if one is given. Raises InvalidInput with every problem."""
     document = read_document(path)
     try:
         playbook = Playbook.model_validate(document.value)

@@ -1,4 +1,4 @@
-"""Which version of Kubernetes the hosts use, and which way leads to another. Decides; touches nothing."""
+"""The Kubernetes versions on the hosts and the upgrade path to another. Pure logic without side effects."""
 
 import re
 from collections.abc import Collection, Iterable, Mapping
@@ -15,29 +15,29 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 
 VERSIONS = VersionsInUse(str(OPT), skew.PARTS)
-"""What has to be read from every host."""
+"""The Kubernetes versions in use, read from every host."""
 
 ETCD = VersionsInUse(str(OPT), ("etcd",))
-"""What has to be read from every etcd host."""
+"""The etcd version in use, read from every etcd host."""
 
 _COMMAND = re.compile(r"upgrade (\d+\.\d+\.\d+) -> (\d+\.\d+\.\d+)")
 
 
 def installed(seen: Mapping[str, Facts]) -> skew.Installed:
-    """The versions that the hosts are set to use."""
+    """Return the versions that the hosts are configured to use."""
     return {host: {part: found.linked for part, found in facts[VERSIONS].items()} for host, facts in seen.items()}
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """From which version to which. Of a cluster between two versions, `origin` is the one to get away from."""
+    """An upgrade or downgrade. In a cluster with mixed versions, `origin` is the version being replaced."""
 
     origin: Version
     target: Version
 
     @property
     def command(self) -> str:
-        """For the journal, from which `--back` reads it again."""
+        """The command recorded in the journal, which `--back` parses."""
         return f"upgrade {self.origin} -> {self.target}"
 
     @property
@@ -46,16 +46,16 @@ class Route:
 
     @property
     def playbook(self) -> str:
-        """The built-in playbook that goes this way."""
+        """The name of the built-in playbook for this direction."""
         return "downgrade" if self.is_back else "upgrade"
 
 
 def route(there: skew.Installed, target: Version, known: Collection[Version]) -> Route:
-    """The way from what is there. Raises InvalidInput when there is none, or none in one step."""
+    """Return the route from the installed versions. Raises InvalidInput if the target is not one step away."""
     low, high = skew.oldest(there), skew.newest(there)
     if low is None or high is None:
-        raise InvalidInput("there is no Kubernetes on these hosts yet", hint="`kbootstrap up` installs it")
-    # A minor goes back as a whole, whichever patches are there: nothing may be newer than an apiserver.
+        raise InvalidInput("Kubernetes is not installed on these hosts", hint="`kbootstrap up` installs it")
+    # A minor version is rolled back as a whole, whatever its patches: no component may be newer than an apiserver.
     origin = high if target <= low or target.minor < high.minor else low
     for end in (low, high):
         reason = skew.refusal(end, target, known)
@@ -63,16 +63,16 @@ def route(there: skew.Installed, target: Version, known: Collection[Version]) ->
             raise InvalidInput(f"the cluster cannot go to {target}: {reason}")
     if not low <= target <= high and low.series != high.series:
         raise InvalidInput(
-            f"an upgrade is under way: parts of the cluster run {low}, others {high}",
-            hint=f"first finish it with `upgrade --to {high}`, or go back with `upgrade --to {low}`",
+            f"an upgrade is in progress: some components run {low}, others {high}",
+            hint=f"first finish it with `upgrade --to {high}`, or roll back with `upgrade --to {low}`",
         )
     return Route(origin, target)
 
 
 def before(there: skew.Installed, entries: Iterable[Entry]) -> Version:
-    """The earlier version that the hosts' journals say came before. Raises InvalidInput when they say none.
+    """Find the version before the last upgrade in the hosts' journals. Raises InvalidInput if there is none.
 
-    What went back, or only finished what was cut short, says nothing of it.
+    Rollbacks and runs that only finished an interrupted upgrade are ignored.
     """
     current = skew.newest(there)
     for entry in sorted(entries, key=lambda entry: entry.at, reverse=True):
@@ -80,13 +80,13 @@ def before(there: skew.Installed, entries: Iterable[Entry]) -> Version:
         if match is not None and Version.parse(match[1]) < Version.parse(match[2]) == current:
             return Version.parse(match[1])
     raise InvalidInput(
-        f"no run in the hosts' journals came to {current} from an earlier version",
-        hint="name the version: `upgrade --to`",
+        f"the hosts' journals record no upgrade to {current} from an earlier version",
+        hint="specify the version: `upgrade --to`",
     )
 
 
 def require_installed_version(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
-    """`up` does not change the version of a cluster that is there. Raises PreflightFailed."""
+    """Raise PreflightFailed if the installed version differs from the inventory's: `up` does not upgrade."""
     there = installed(seen)
     others = sorted({version for parts in there.values() for version in parts.values()} - {cluster.kubernetes})
     if not others:
@@ -98,15 +98,15 @@ def require_installed_version(cluster: Cluster, seen: Mapping[str, Facts]) -> No
         if version != cluster.kubernetes
     )
     raise PreflightFailed(
-        f"the inventory says Kubernetes {cluster.kubernetes}, and hosts use {', '.join(map(str, others))} ({where});"
+        f"the inventory says Kubernetes {cluster.kubernetes}, but hosts use {', '.join(map(str, others))} ({where});"
         " nothing was changed",
-        hint=f"`kbootstrap upgrade --to {cluster.kubernetes}` changes a cluster's version; to stay with the hosts',"
+        hint=f"`kbootstrap upgrade --to {cluster.kubernetes}` changes the version; to keep the installed one,"
         " correct `kubernetes` in the inventory",
     )
 
 
 def require_way_for_etcd(wanted: Version, seen: Mapping[str, Facts]) -> None:
-    """etcd goes by one minor at a time, on or back. Patches may be skipped. Raises PreflightFailed.
+    """Raise PreflightFailed if etcd would move up or down by more than one minor version. Patches may be skipped.
 
     Source: etcd's documentation, "Upgrading" and "Downgrading".
     """
@@ -120,13 +120,13 @@ def require_way_for_etcd(wanted: Version, seen: Mapping[str, Facts]) -> None:
         where = ", ".join(f"{host} {version}" for host, version in wrong.items())
         raise PreflightFailed(
             f"etcd cannot go to {wanted} in one step ({where}); nothing was changed",
-            hint="etcd goes on and back minor by minor: name the next one in `artifacts.versions` first",
+            hint="etcd moves one minor version at a time: set the next one in `artifacts.versions` first",
         )
 
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """One step of a rollout: which hosts get which parts in which phase, and what the skew then is."""
+    """One step of a rollout: its phase, hosts and components, and the resulting version skew."""
 
     phase: str
     hosts: tuple[str, ...]
@@ -136,7 +136,7 @@ class Stage:
 
 
 def stages(there: skew.Installed, batches: Iterable[tuple[Task, ...]], target: Version) -> list[Stage]:
-    """What the versions are after every batch of a plan, in order."""
+    """Compute the versions after each batch of a plan, in order."""
     found = []
     for batch in batches:
         moves = {task.host: parts for task in batch if (parts := _moved(task))}
@@ -150,6 +150,6 @@ def stages(there: skew.Installed, batches: Iterable[tuple[Task, ...]], target: V
 
 
 def _moved(task: Task) -> tuple[str, ...]:
-    """The parts whose `current` link a task changes."""
+    """Return the components whose `current` link the task changes."""
     paths = {path for change in task.changes for path in change.paths}
     return tuple(part for part in skew.PARTS if OPT / part / "current" in paths)

@@ -1,4 +1,4 @@
-"""Services whose range of addresses changes: what the cluster has, and what would break them."""
+"""Checks for a change of the Service CIDR: what the cluster uses, and what would break Services."""
 
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network
@@ -15,40 +15,40 @@ RANGE = "service-cluster-ip-range"
 SERVICES = KnownServiceRanges()
 
 SHOWN = 10
-"""Of the Services that are in the way."""
+"""The maximum number of blocking Services that a message lists."""
 
-_ANEW = (
-    "put it back until they have others. An address cannot change, the Service is made anew:"
+_RECREATE_HINT = (
+    "restore it until they have new addresses. A cluster IP is immutable, so recreate the Service:"
     " `kubectl get service -n NAMESPACE NAME -o yaml | sed '/^  clusterIP/,/^  - /d' | kubectl replace --force -f -`"
 )
 
 
 def ranges_of(facts: Facts) -> Iterator[str]:
-    """The range that the host's apiserver was told, and the one that apiservers have written down."""
+    """Yield the Service CIDR in the host's apiserver flags, and the default one recorded in the API."""
     yield from facts.get(APISERVER, {}).get(RANGE, ())
     known = facts.get(SERVICES, None)
-    yield from (one.range for one in (known.ranges if known else ()) if one.name == DEFAULT and not one.leaving)
+    yield from (cidr.range for cidr in (known.ranges if known else ()) if cidr.name == DEFAULT and not cidr.leaving)
 
 
 def left_behind(cluster: Cluster, facts: Facts) -> Iterator[Problem]:
-    """Services with an address in a former range that the inventory no longer has."""
+    """Report Services with an address in a former CIDR that is no longer in the inventory."""
     known = facts.get(SERVICES, None)
     for left in known.ranges if known else ():
         if known and left.leaving and (left.ours or left.name == DEFAULT):
-            inside = [IPv4Network(one) for one in left.range.split(",") if ":" not in one]
-            found = [address for address in known.owners if any(address in one for one in inside)]
-            outside = [address for address in found if not any(address in one for one in cluster.service_ranges)]
+            inside = [IPv4Network(cidr) for cidr in left.range.split(",") if ":" not in cidr]
+            found = [address for address in known.owners if any(address in cidr for cidr in inside)]
+            outside = [address for address in found if not any(address in cidr for cidr in cluster.service_ranges)]
             if outside:
                 names = ", ".join(sorted(known.owners[address] for address in outside)[:SHOWN])
                 more = f" and {len(outside) - SHOWN} more" if len(outside) > SHOWN else ""
-                yield Problem(f"network.former_services: {left.range} has Services: {names}{more}", hint=_ANEW)
+                yield Problem(f"network.former_services: {left.range} has Services: {names}{more}", hint=_RECREATE_HINT)
 
 
 def require_moved(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
-    """Raises PreflightFailed while DNS has no address in the new range, of which kubelets would tell pods."""
+    """Raise PreflightFailed until DNS has an address in the new CIDR, which kubelets would pass to pods."""
     known = [facts.get(SERVICES, None) for facts in seen.values()]
-    if cluster.settings.network.former_services and not all(is_beside(cluster, one) for one in known if one):
+    if cluster.settings.network.former_services and not all(is_beside(cluster, cidr) for cidr in known if cidr):
         raise PreflightFailed(
             f"DNS has no address in {cluster.settings.network.services} yet; nothing was done",
-            hint="`kbootstrap up` gives it one; while a worker is down: `kbootstrap up --limit control-plane`",
+            hint="`kbootstrap up` assigns one; while a worker is down: `kbootstrap up --limit control-plane`",
         )

@@ -1,4 +1,4 @@
-"""What a running cluster was made with, and does not simply become something else: refused before anything changes."""
+"""Settings that cannot be changed in place on a running cluster. Such changes are refused up front."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -20,20 +20,20 @@ from kbootstrap.workflows.converge.services import APISERVER, RANGE, SERVICES, l
 
 FLANNEL = UnitFlags(unit_path(flannel.UNIT))
 
-_ANEW = "the way to another one is a new cluster, to which the applications move"
-_CNI = "install your own, then add `former_cni: flannel` under `network`: `up` moves the pods of one node after another"
-_FLANNEL = f"write `cni: none` again; {_ANEW}"
+_NEW_CLUSTER_HINT = "to change it, create a new cluster and move the applications there"
+_CNI = "install your own, then add `former_cni: flannel` under `network`: `up` moves the pods node by node"
+_FLANNEL = f"restore `cni: none`; {_NEW_CLUSTER_HINT}"
 _SERVICES = "add `former_services: [{was}]` under `network`: Services keep their addresses there"
-_DOMAIN = "add `former_domains: [{was}]` under `network`: its names and tokens work until you take it out again"
+_DOMAIN = "add `former_domains: [{was}]` under `network`: its names and tokens work until you remove it"
 _VIP = (
-    "add `former_vips: [{was}]` under `cluster.endpoint`: the API answers there, too, until you take it out again;"
-    " replace kubeconfigs that name it meanwhile (`kbootstrap kubeconfig`)"
+    "add `former_vips: [{was}]` under `cluster.endpoint`: the API is also served there until you remove it;"
+    " meanwhile, replace kubeconfigs that use it (`kbootstrap kubeconfig`)"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Settled:
-    """A key of the inventory: what it `was` when a host was set up, what it `is` now, and what to do `instead`."""
+    """An inventory key: its value at installation (`was`), its value `now`, and what to do `instead`."""
 
     key: str
     was: str
@@ -42,42 +42,44 @@ class Settled:
 
 
 def settled_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What tells how a host was set up, where the inventory could want something else."""
+    """Return the facts that show the immutable settings with which a host was installed."""
     network = (IN_OTHER,) if cluster.settings.network.cni == "flannel" else (FLANNEL, IN_FLANNEL, HAS_OTHER)
     control_plane = (APISERVER, kube_controller_manager.FLAGS, NODES, SERVICES) if host.is_control_plane else ()
     return (ENDPOINT_VIP, *control_plane, *(network if host.is_node else ()))
 
 
 def require_settled(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
-    """Raises PreflightFailed with every key for which the running cluster has another value."""
-    found = dict.fromkeys(one for facts in seen.values() for one in _settled(cluster, facts) if one.was != one.now)
+    """Raise PreflightFailed with every immutable key whose value differs in the running cluster."""
+    found = dict.fromkeys(
+        item for facts in seen.values() for item in _immutable_settings(cluster, facts) if item.was != item.now
+    )
     problems = [
         *range_problems(cluster, seen),
         *(
             Problem(
-                f"{one.key}: {one.now} in the inventory, {one.was} in the cluster",
-                hint=one.instead.format(was=one.was),
+                f"{item.key}: {item.now} in the inventory, {item.was} in the cluster",
+                hint=item.instead.format(was=item.was),
             )
-            for one in found
+            for item in found
         ),
-        *dict.fromkeys(one for facts in seen.values() for one in left_behind(cluster, facts)),
+        *dict.fromkeys(item for facts in seen.values() for item in left_behind(cluster, facts)),
     ]
     if problems:
-        raise PreflightFailed("a running cluster does not simply change these values; nothing was done", problems)
+        raise PreflightFailed("a running cluster cannot change these values directly; nothing was done", problems)
 
 
-def _settled(cluster: Cluster, facts: Facts) -> Iterator[Settled]:
+def _immutable_settings(cluster: Cluster, facts: Facts) -> Iterator[Settled]:
     settings = cluster.settings
     port = facts.get(APISERVER, {}).get("secure-port")
     if port:
         wanted = settings.kube_apiserver.extra_args.get("secure-port", str(settings.endpoint.port))
-        yield Settled("cluster.endpoint.port", port[0], wanted, f"kubeconfigs name it; {_ANEW}")
+        yield Settled("cluster.endpoint.port", port[0], wanted, f"kubeconfigs contain it; {_NEW_CLUSTER_HINT}")
     yield from _pod_network(settings.network, facts)
     yield from _replaced(cluster, facts)
 
 
 def _pod_network(network: Network, facts: Facts) -> Iterator[Settled]:
-    """Pods leave flannel only for another network that is there, and do not come back."""
+    """Yield CNI conflicts. Pods can only move from flannel to an installed CNI, and cannot move back."""
     in_flannel, has_other = facts.get(IN_FLANNEL, False), facts.get(HAS_OTHER, False)
     if facts.get(FLANNEL, {}) and in_flannel and not (network.has_flannel and has_other):
         yield Settled("network.cni", "flannel", network.cni, _CNI)
@@ -86,7 +88,7 @@ def _pod_network(network: Network, facts: Facts) -> Iterator[Settled]:
 
 
 def _replaced(cluster: Cluster, facts: Facts) -> Iterator[Settled]:
-    """What may be there beside its successor."""
+    """Yield the settings whose old value can coexist with the new one."""
     own = kube_apiserver.ISSUER in cluster.settings.kube_apiserver.extra_args
     signing = facts.get(APISERVER, {}).get(kube_apiserver.ISSUER)
     if signing and not own and signing[0] not in kube_apiserver.issuers(cluster):
@@ -94,8 +96,10 @@ def _replaced(cluster: Cluster, facts: Facts) -> Iterator[Settled]:
         yield Settled("network.domain", was, cluster.settings.network.domain, _DOMAIN)
     for was in ranges_of(facts):
         if was not in map(str, cluster.settings.network.former_services):
-            said = cluster.settings.kube_apiserver.extra_args
-            yield Settled("network.services", was, said.get(RANGE, str(cluster.settings.network.services)), _SERVICES)
+            extra_args = cluster.settings.kube_apiserver.extra_args
+            yield Settled(
+                "network.services", was, extra_args.get(RANGE, str(cluster.settings.network.services)), _SERVICES
+            )
     vip = facts[ENDPOINT_VIP]
     if vip is not None and vip not in cluster.vips:
         yield Settled("cluster.endpoint.vip", str(vip), str(cluster.settings.endpoint.vip or "none"), _VIP)

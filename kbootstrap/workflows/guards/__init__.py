@@ -1,1 +1,1 @@
-"""What is held around the work on a host that serves, so that its clients do not notice."""
+"""Guards: context managers around work on a serving host that keep its clients unaffected."""

@@ -1,4 +1,4 @@
-"""A host's virtual IPs on another one: handed over, which clients hardly notice, and not lost."""
+"""Hand a host's virtual IPs over to another host before work on it, so that clients barely notice."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -15,28 +15,28 @@ from kbootstrap.workflows.guards.scene import Scene
 from kbootstrap.workflows.hosts.parallel import on_all
 
 TAKEN_SECONDS = 10.0
-"""How long the others may take to have all virtual IPs. VRRP's hand-over takes 0.1 to 0.65 s (measured)."""
+"""The timeout for other hosts to take over all virtual IPs. A VRRP handover takes 0.1 to 0.65 s (measured)."""
 
 PAUSE_SECONDS = 0.5
 
 ACTIVE = f"systemctl is-active --quiet {KEEPALIVED}"
 FIT = f"{ACTIVE} && {ALIVE_SCRIPT} && {USEFUL_SCRIPT}"
-"""Whether a host would take a virtual IP."""
+"""A command that succeeds if the host is able to take over a virtual IP."""
 
 SHOW = "ip -4 -oneline address"
 
 
 def anybody_fit(others: Mapping[str, Connection]) -> bool:
-    """Whether any of these hosts would take a virtual IP now."""
+    """Whether any of these hosts is able to take over a virtual IP now."""
     return any(on_all(others, lambda _name, host: host.run(FIT).ok).values())
 
 
 @contextmanager
 def vips_elsewhere(scene: Scene) -> Iterator[None]:
-    """The host holds no virtual IP. After a failure it takes none until it is worked on again, or booted.
+    """Move all virtual IPs off the host. After a failure it takes none until the next run on it, or a reboot.
 
-    The only host that may hold them has nobody to hand over to. Raises CheckFailed, before anything is done, when none
-    of the others would take them.
+    Does nothing if no other host may hold them. Raises CheckFailed, before any change, if none of the other hosts
+    is able to take them over.
     """
     holders = scene.cluster.vip_hosts
     if scene.host not in holders or len(holders) == 1 or not scene.own.run(ACTIVE).ok:
@@ -46,36 +46,36 @@ def vips_elsewhere(scene: Scene) -> Iterator[None]:
     del others[scene.host.name]
     if not anybody_fit(others):
         raise CheckFailed(
-            "no other host would take its virtual IPs",
+            "no other host can take over its virtual IPs",
             host=scene.host.name,
-            hint="`kbootstrap status` says what is wrong with the others; this one goes on as before",
+            hint="`kbootstrap status` shows what is wrong with the others; this host keeps serving",
         )
-    held = _shown(scene.cluster.vips, scene.own)
+    held = _held_vips(scene.cluster.vips, scene.own)
     if held and not scene.own.run(turn_away(held)).ok:
-        scene.note("nft is not to be had: requests that are under way when the virtual IP moves will fail")
+        scene.note("nft is not available: requests in flight when the virtual IP moves will fail")
     scene.own.run(f"systemctl stop {KEEPALIVED}").require("could not stop keepalived")
-    if not _taken(scene, others):
+    if not _wait_for_takeover(scene, others):
         scene.own.run(f"systemctl start {KEEPALIVED}").require("could not start keepalived again")
         raise CheckFailed(
-            f"no other host has taken all virtual IPs within {TAKEN_SECONDS * scene.scale:.0f} s",
+            f"the other hosts did not take over all virtual IPs within {TAKEN_SECONDS * scene.scale:.0f} s",
             host=scene.host.name,
-            hint=f"on them: journalctl -u {KEEPALIVED} -n 50; this one goes on as before",
+            hint=f"on those hosts: journalctl -u {KEEPALIVED} -n 50; this host keeps serving",
         )
     yield
     scene.own.run(f"systemctl start {KEEPALIVED}").require("could not start keepalived again")
 
 
-def _shown(vips: tuple[IPv4Address, ...], host: Connection) -> frozenset[IPv4Address]:
-    """The virtual IPs that a host has."""
-    shown = host.run(SHOW).require("no addresses").text
-    return frozenset(vip for vip in vips if f" {vip}/32 " in shown)
+def _held_vips(vips: tuple[IPv4Address, ...], host: Connection) -> frozenset[IPv4Address]:
+    """Return the virtual IPs that a host holds."""
+    output = host.run(SHOW).require("no addresses").text
+    return frozenset(vip for vip in vips if f" {vip}/32 " in output)
 
 
-def _taken(scene: Scene, others: dict[str, Connection]) -> bool:
-    """Whether each virtual IP is on one of the others, by the deadline."""
+def _wait_for_takeover(scene: Scene, others: dict[str, Connection]) -> bool:
+    """Wait until every virtual IP is on one of the other hosts. Return False on timeout."""
 
-    def look() -> bool:
-        seen = on_all(others, lambda _name, host: _shown(scene.cluster.vips, host))
+    def moved() -> bool:
+        seen = on_all(others, lambda _name, host: _held_vips(scene.cluster.vips, host))
         return frozenset(scene.cluster.vips) <= frozenset().union(*seen.values())
 
     return Retrying(
@@ -83,4 +83,4 @@ def _taken(scene: Scene, others: dict[str, Connection]) -> bool:
         stop=stop_after_delay(TAKEN_SECONDS * scene.scale),
         wait=wait_fixed(PAUSE_SECONDS),
         retry_error_callback=lambda _state: False,
-    )(look)
+    )(moved)

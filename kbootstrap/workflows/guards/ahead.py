@@ -1,4 +1,4 @@
-"""Before a run evicts its first pod: whether all its drains can succeed."""
+"""Check that all drains of a run can succeed, before it evicts the first pod."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
@@ -25,7 +25,7 @@ DRAINED = "drained"
 
 
 def drained_nodes(plan: Plan) -> list[frozenset[str]]:
-    """The nodes that a plan drains, those together that it drains at the same time."""
+    """Return the nodes that a plan drains, grouped by batch."""
     found = []
     for phase in plan.playbook.phases:
         if DRAINED in phase.around:
@@ -36,26 +36,26 @@ def drained_nodes(plan: Plan) -> list[frozenset[str]]:
 
 @dataclass(frozen=True, slots=True)
 class Drains:
-    """The drains of a run: batches of nodes, and what they may delete for good."""
+    """The drains of a run: batches of nodes, and the data that they may delete permanently."""
 
     nodes: Sequence[Collection[str]]
     allowed: Losses = NO_LOSSES
 
     @property
     def names(self) -> list[str]:
-        """Of all the nodes."""
+        """The sorted names of all nodes."""
         return sorted({node for batch in self.nodes for node in batch})
 
 
 def in_the_way(cluster: Cluster, connections: Mapping[str, Connection], wanted: Drains, emit: Sink) -> list[Problem]:
-    """Everything that would stop the drains.
+    """Return everything that would block the drains.
 
-    An API that does not answer is no reason to stop: the run may be what mends it. Each drain looks again.
+    An unreachable API does not block them, because the run may repair it. Each drain checks again.
     """
     if not wanted.names:
         return []
 
-    def look() -> tuple[list[Problem], list[Problem]]:
+    def check() -> tuple[list[Problem], list[Problem]]:
         workload = _workload(cluster, connections)
         if not workload.leaving(wanted.names):
             return [], []
@@ -63,32 +63,32 @@ def in_the_way(cluster: Cluster, connections: Mapping[str, Connection], wanted: 
         return certain, hindrances(workload, wanted.nodes)
 
     try:
-        return settled(look, cluster.settings.timeouts.scale)
+        return settled(check, cluster.settings.timeouts.scale)
     except CheckFailed as error:
-        emit(Note(f"{error}; it is asked again before each node is drained", level="warning"))
+        emit(Note(f"{error}; the check is repeated before each node is drained", level="warning"))
         return []
 
 
 def foretell(cluster: Cluster, connections: Mapping[str, Connection], wanted: Drains, emit: Sink) -> None:
-    """Tells as warnings what would stop the drains now: until the run it may be something else."""
+    """Warn about what would block the drains now. This may change before the run."""
     for problem in in_the_way(cluster, connections, wanted, emit):
-        emit(Note(f"would stop it: {problem.message}; {problem.hint}", level="warning"))
+        emit(Note(f"would block the run: {problem.message}; {problem.hint}", level="warning"))
 
 
 def require_drains(cluster: Cluster, connections: Mapping[str, Connection], wanted: Drains, emit: Sink) -> None:
-    """Raises PreflightFailed, which names everything that is in the way."""
+    """Raise PreflightFailed with everything that blocks the drains."""
     problems = in_the_way(cluster, connections, wanted, emit)
     if problems:
         raise PreflightFailed(
-            f"the pods of {', '.join(wanted.names)} cannot all leave without harm; nothing was changed",
+            f"{', '.join(wanted.names)} cannot be drained safely; nothing was changed",
             problems,
-            hint="mend what is named above, or allow it with the flags, then run the same command again",
+            hint="fix the problems above or allow them with the flags, then run the same command again",
         )
 
 
 def _workload(cluster: Cluster, connections: Mapping[str, Connection]) -> Workload:
-    """From the first control-plane host that can tell."""
-    failure = CheckFailed("no control-plane host is connected, so the API cannot be asked")
+    """Read the workload from the first control-plane host that can query the API."""
+    failure = CheckFailed("no control-plane host is connected, so the API cannot be queried")
     for host in cluster.control_planes:
         if host.name in connections:
             try:

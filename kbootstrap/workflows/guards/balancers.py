@@ -1,4 +1,4 @@
-"""An apiserver out of every proxy's list, so that nobody is sent to it while it is stopped."""
+"""Remove an apiserver from every proxy's backends, so that it gets no requests while it is stopped."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -15,59 +15,59 @@ from kbootstrap.workflows.guards.scene import Scene
 from kbootstrap.workflows.hosts.parallel import on_all
 
 LONGEST_OUT = 900
-"""Seconds after which proxies forget that an apiserver was taken out: a killed run leaves no damage."""
+"""Seconds after which proxies restore a removed apiserver, so that a killed run leaves no damage."""
 
 BACK_SECONDS = 120
-"""How long an apiserver may take from its start to three good answers in a row and a place in every list."""
+"""The timeout for a started apiserver to pass three health checks in a row and be back in every proxy."""
 
 AFTER_FAILURE_SECONDS = 2
-"""How long a failed run waits for the same."""
+"""How long a failed run waits for the apiserver to be back in every proxy."""
 
 OTHERS_SECONDS = 30.0
-"""How long the other apiservers may take to be ready, before this one goes."""
+"""The timeout for the other apiservers to be ready before this one is removed."""
 
 PAUSE_SECONDS = 1.0
-"""Between two tries: proxies ask for health about once a second."""
+"""The pause between attempts. Proxies run a health check about once a second."""
 
 READY_SECONDS = 5
-"""For an answer of an apiserver that is busy."""
+"""The timeout for a response from a busy apiserver."""
 
 
 @contextmanager
 def out_of_balancers(scene: Scene) -> Iterator[None]:
-    """The host's apiserver is in no proxy's list. After a failure it stays out until it is ready again.
+    """Remove the host's apiserver from all proxies. After a failure it stays out until it is ready again.
 
-    Where it serves nobody as it is, or is the only one, there is nothing to protect.
+    Does nothing if the apiserver is not serving or is the only one.
     """
     if not scene.host.is_control_plane or len(scene.cluster.control_planes) == 1 or not _serves(scene):
         yield
         return
-    patiently = Retrying(
+    retrying = Retrying(
         retry=retry_if_exception_type(KbootstrapError),
         stop=stop_after_delay(OTHERS_SECONDS * scene.scale),
         wait=wait_fixed(PAUSE_SECONDS),
         reraise=True,
     )
     try:
-        patiently(_tell, scene, "out", LONGEST_OUT, "could not take the apiserver out of the proxy's list")
+        retrying(_update_proxies, scene, "out", LONGEST_OUT, "could not remove the apiserver from the proxy")
     except KbootstrapError:
-        with suppress(KbootstrapError):  # from the lists that it is out of: nothing will be done to it
-            _tell(scene, "in", BACK_SECONDS, "could not put the apiserver back into the proxy's list")
+        with suppress(KbootstrapError):  # undo the partial removal: the apiserver will not be touched
+            _update_proxies(scene, "in", BACK_SECONDS, "could not add the apiserver back to the proxy")
         raise
     try:
         yield
     except KbootstrapError:
-        with suppress(KbootstrapError):  # removes the mark at once; the proxies then go by its readiness
-            _tell(scene, "in", AFTER_FAILURE_SECONDS, "the apiserver is not ready")
+        with suppress(KbootstrapError):  # removes the marker at once; the proxies then follow its readiness
+            _update_proxies(scene, "in", AFTER_FAILURE_SECONDS, "the apiserver is not ready")
         raise
-    _tell(scene, "in", BACK_SECONDS, "the apiserver did not come back into the proxy's list")
+    _update_proxies(scene, "in", BACK_SECONDS, "the apiserver did not return to the proxy's backends")
 
 
 @contextmanager
 def apiserver_away(scene: Scene) -> Iterator[None]:
-    """The host's apiserver is stopped, after its clients have gone elsewhere: it asks its own host's etcd alone.
+    """Stop the host's apiserver after moving its clients away, because it uses only the local etcd member.
 
-    One that does not run (none is there yet, or it does not start) stays as it is.
+    An apiserver that is not running (not installed yet, or failing to start) is left alone.
     """
     is_beside_etcd = scene.host.is_control_plane and scene.host.is_etcd
     if not (is_beside_etcd and scene.own.run(f"systemctl is-active --quiet {APISERVER}").ok):
@@ -89,12 +89,12 @@ def apiserver_away(scene: Scene) -> Iterator[None]:
 def _serves(scene: Scene) -> bool:
     """Whether the host's apiserver is ready."""
     url = f"https://{scene.host.address}:{scene.cluster.settings.endpoint.port}/readyz"
-    ask = f"{CURL} --fail --output /dev/null --max-time {READY_SECONDS} --cacert {paths.CA_CERTIFICATE} {url}"
-    return scene.own.run(ask, timeout=READY_SECONDS * 3).ok
+    probe = f"{CURL} --fail --output /dev/null --max-time {READY_SECONDS} --cacert {paths.CA_CERTIFICATE} {url}"
+    return scene.own.run(probe, timeout=READY_SECONDS * 3).ok
 
 
-def _tell(scene: Scene, command: str, seconds: int, failure: str) -> None:
+def _update_proxies(scene: Scene, command: str, seconds: int, failure: str) -> None:
     bound = round(seconds * scene.scale)
-    # A proxy that an earlier version of this tool has made has no such program yet.
+    # A proxy installed by an earlier kbootstrap version does not have this script yet.
     line = f"[ ! -x {ENDPOINT_PROGRAM} ] || {ENDPOINT_PROGRAM} {command} {scene.host.address} {bound}"
     on_all(scene.proxies, lambda _name, proxy: proxy.run(line, timeout=bound + 30).require(failure))

@@ -1,4 +1,4 @@
-"""The guards by the names that playbooks use."""
+"""The guards, keyed by the names that playbooks use."""
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager

@@ -1,4 +1,4 @@
-"""A node without pods: cordoned, its pods evicted as their disruption budgets allow, uncordoned afterwards."""
+"""Drain a node: cordon it, evict its pods within their disruption budgets, and uncordon it afterward."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -12,17 +12,17 @@ from kbootstrap.workflows.guards.obstacles import losses, read_workload, settled
 from kbootstrap.workflows.guards.scene import Scene
 
 UNCORDON_SECONDS = 60.0
-"""How long a webhook that is asked about nodes may take to answer again: its pods may just have moved."""
+"""The timeout for an admission webhook for nodes to respond again. Its pods may have just moved."""
 
 PAUSE_SECONDS = 2.0
 
 
 @contextmanager
 def drained(scene: Scene) -> Iterator[None]:
-    """The host's node has no pods but those of DaemonSets, and gets no new ones.
+    """Cordon the host's node and evict all pods except those of DaemonSets.
 
-    A drain that fails leaves the node as it was found; work that fails leaves it cordoned. A node that somebody
-    else has cordoned stays so. Raises CheckFailed, which names what forbids an eviction.
+    A failed drain leaves the node as it was; failed work leaves it cordoned. A node that someone else cordoned
+    stays cordoned. Raises CheckFailed with what blocks an eviction.
     """
     ours = _cordon(scene)
     try:
@@ -38,36 +38,36 @@ def drained(scene: Scene) -> Iterator[None]:
 
 
 def _cordon(scene: Scene) -> bool:
-    """Whether the node is cordoned by us; false when it was cordoned already, by somebody else."""
-    marks = r'{.spec.unschedulable}{"\t"}{.metadata.annotations.kbootstrap\.io/cordoned}'
-    said = scene.api.run(kubectl(f"get node {scene.host.name} --output=jsonpath='{marks}'"))
-    unschedulable, _, by = said.require("the node cannot be read").text.partition("\t")
+    """Cordon the node. Return False if someone else has already cordoned it."""
+    jsonpath = r'{.spec.unschedulable}{"\t"}{.metadata.annotations.kbootstrap\.io/cordoned}'
+    result = scene.api.run(kubectl(f"get node {scene.host.name} --output=jsonpath='{jsonpath}'"))
+    unschedulable, _, by = result.require("the node cannot be read").text.partition("\t")
     if unschedulable == "true" and not by:
-        scene.note("is cordoned already, and stays so")
+        scene.note("is already cordoned and stays cordoned")
         return False
     _change(scene, cordon(scene.host.name, scene.run))
     return True
 
 
 def _uncordon(scene: Scene) -> None:
-    patiently = Retrying(
+    retrying = Retrying(
         retry=retry_if_exception_type(CommandFailed),
         stop=stop_after_delay(UNCORDON_SECONDS * scene.scale),
         wait=wait_fixed(PAUSE_SECONDS),
         reraise=True,
     )
-    patiently(_change, scene, uncordon(scene.host.name))
+    retrying(_change, scene, uncordon(scene.host.name))
 
 
 def _change(scene: Scene, command: str) -> None:
     scene.api.run(command).require(
-        "the node cannot be changed", hint="once the API takes changes of nodes, `kbootstrap up` uncordons this one"
+        "the node cannot be changed", hint="once the API accepts node updates, `kbootstrap up` uncordons this node"
     )
 
 
 def _evict(scene: Scene) -> None:
-    """What may be lost is decided here, when the node gets no new pods; kubectl knows no exceptions."""
-    _require_no_harm(scene)
+    """Evict the pods. Data loss is checked here, after cordoning, because kubectl's flags allow no exceptions."""
+    _require_safe_eviction(scene)
     seconds = scene.cluster.settings.upgrades.drain_seconds
     options = f"--ignore-daemonsets --delete-emptydir-data --force --timeout={seconds}s"
     command = kubectl(f"drain {scene.host.name} {options}", timeout=60)
@@ -79,35 +79,35 @@ def _evict(scene: Scene) -> None:
         f"could not be drained within {seconds} s" if done.seconds >= seconds else "could not be drained",
         host=scene.host.name,
         output="\n".join([*(f"PodDisruptionBudget {budget}" for budget in budgets), done.errors]),
-        hint="it serves as before; "
+        hint="the node keeps serving; "
         + (
-            "give the budget room (more replicas, or more that may be missing), then run the same command again"
+            "relax the budget (more replicas, or allow more to be unavailable), then run the same command again"
             if budgets
-            else "mend what is named above, then run the same command again"
+            else "fix the problems above, then run the same command again"
         ),
     )
 
 
-def _require_no_harm(scene: Scene) -> None:
-    """Others may have put pods on the node since the run began, or the run itself, from nodes before it."""
+def _require_safe_eviction(scene: Scene) -> None:
+    """Check the node again: since the run began, users or earlier drains may have put pods on it."""
     node = {scene.host.name}
 
-    def look() -> tuple[list[Problem], list[Problem]]:
+    def check() -> tuple[list[Problem], list[Problem]]:
         workload = read_workload(scene.api)
         return losses(workload, node, scene.allowed), webhooks(workload, node)
 
-    problems = settled(look, scene.scale)
+    problems = settled(check, scene.scale)
     if problems:
         raise CheckFailed(
-            "its pods cannot leave it without harm, so none was evicted",
+            "its pods cannot be evicted safely, so none was evicted",
             host=scene.host.name,
             output="\n".join(f"{problem.message}\n  {problem.hint}" for problem in problems),
-            hint="it serves as before; mend what is named above, then run the same command again",
+            hint="the node keeps serving; fix the problems above, then run the same command again",
         )
 
 
 def _blocking(scene: Scene) -> list[str]:
-    """The budgets that let no further pod of this node go, as far as the API tells."""
+    """Return the budgets that block further evictions from this node; empty if the API cannot be read."""
     try:
         workload = read_workload(scene.api)
     except KbootstrapError:

@@ -1,4 +1,4 @@
-"""Removal of a host's member from etcd's membership, before the host's etcd is stopped for good."""
+"""Remove a host's member from the etcd cluster before its etcd is stopped permanently."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,4 +1,4 @@
-"""A control-plane host's proxy that LVS gives no new connections, before the host goes."""
+"""Stop LVS from sending new connections to a control-plane host's proxy before the host goes down."""
 
 import time
 from collections.abc import Iterator
@@ -10,26 +10,26 @@ from kbootstrap.workflows.guards.scene import Scene
 from kbootstrap.workflows.hosts.parallel import on_all
 
 END_SECONDS = 5.0
-"""How long connections under way have to end by themselves: requests do; watches are made anew elsewhere."""
+"""How long open connections get to finish. Requests do; watches reconnect to another host."""
 
 
 @contextmanager
 def out_of_lvs(scene: Scene) -> Iterator[None]:
-    """The host has weight 0 on every director. After a failure it keeps it, until `up` finds it so.
+    """Set the host's weight to 0 on every director. After a failure it stays 0 until the next `up`.
 
-    Where keepalived has taken it out of the table there is nothing to do; nor with a single control-plane host.
+    Does nothing if keepalived has removed the host from the table, or if it is the only control-plane host.
     """
     lvs = scene.cluster.lvs
     if lvs is None or not scene.host.is_control_plane or len(scene.cluster.control_planes) == 1:
         yield
         return
-    _weigh(scene, 0)
+    _set_weight(scene, 0)
     time.sleep(END_SECONDS)
     yield
-    _weigh(scene, FULL_WEIGHT)
+    _set_weight(scene, FULL_WEIGHT)
 
 
-def _weigh(scene: Scene, weight: int) -> None:
+def _set_weight(scene: Scene, weight: int) -> None:
     lvs = scene.cluster.lvs
     if lvs is None:
         return

@@ -1,4 +1,4 @@
-"""What stops a drain, or leaves nothing to go back to: all of it, known before the first pod is evicted."""
+"""Find everything that blocks a drain or makes it irreversible, before the first pod is evicted."""
 
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -20,21 +20,21 @@ _WEBHOOKS = Webhooks()
 _API = KubeNodes()
 
 UNDRAINED_KINDS = ("DaemonSet", "Node")
-"""Whose pods stay: a DaemonSet puts them back at once, and mirror pods (owned by their Node) are files."""
+"""Owner kinds whose pods are not evicted: a DaemonSet recreates them at once; mirror pods (Node) come from files."""
 
 SYSTEM = "kube-system"
-"""The namespace of Kubernetes' own parts. They keep nothing in an emptyDir that they do not make again."""
+"""The namespace of Kubernetes components. They can recreate anything that they keep in an emptyDir."""
 
 
 PATIENCE_SECONDS = 30.0
-"""For what passes by itself: a pod that has just moved is not ready yet, and its budget lets no other go."""
+"""The timeout for transient blockers: a pod that has just moved is not ready, so its budget blocks other evictions."""
 
 PAUSE_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True)
 class Losses:
-    """What a drain may delete for good, by the names of kubectl's flags."""
+    """What a drain may delete permanently. The fields are named after kubectl's flags."""
 
     force: bool = False
     """Pods without a controller."""
@@ -46,7 +46,7 @@ NO_LOSSES = Losses()
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """What runs in a cluster, and what decides whether it can move."""
+    """The pods of a cluster, and the objects that determine whether they can move."""
 
     pods: tuple[PodState, ...]
     budgets: tuple[Budget, ...]
@@ -54,7 +54,7 @@ class Workload:
     dead_services: tuple[ApiService, ...]
 
     def leaving(self, nodes: Collection[str]) -> list[PodState]:
-        """The pods that a drain of these nodes evicts; those that have ended are nobody's loss."""
+        """Return the pods that a drain of these nodes evicts, excluding terminating and finished pods."""
         return [
             pod
             for pod in self.pods
@@ -65,46 +65,46 @@ class Workload:
 
 
 def read_workload(api: Connection) -> Workload:
-    """Asks the API from a control-plane host. Raises CheckFailed when it does not tell everything."""
+    """Query the API from a control-plane host. Raises CheckFailed if the response is incomplete."""
     seen = read(api, (_PODS, _BUDGETS, _WEBHOOKS, _API))
     pods, webhooks, view = seen[_PODS], seen[_WEBHOOKS], seen[_API]
     if pods is None or webhooks is None or view is None:
         raise CheckFailed(
-            "the API does not say which pods run, so nobody knows whether they can move",
+            "cannot list pods from the API, so it is unknown whether they can be evicted",
             host=api.name,
-            hint="`kbootstrap status` says what is wrong with the API; nothing was evicted",
+            hint="`kbootstrap status` shows what is wrong with the API; nothing was evicted",
         )
     return Workload(pods, seen[_BUDGETS], webhooks, view.dead_services)
 
 
 Look = Callable[[], tuple[Sequence[Problem], Sequence[Problem]]]
-"""Tells what is in the way for certain, and what may pass by itself."""
+"""A check that returns the permanent blockers and the possibly transient ones."""
 
 
 def settled(look: Look, scale: float) -> list[Problem]:
-    """What is still in the way when it had time to pass. Nobody waits where something else stays for certain."""
+    """Wait for transient blockers to clear and return what remains. Returns at once if a blocker is permanent."""
     deadline = time.monotonic() + PATIENCE_SECONDS * scale
     while True:
-        certain, passing = look()
-        if certain or not passing or time.monotonic() >= deadline:
-            return [*certain, *passing]
+        permanent, transient = look()
+        if permanent or not transient or time.monotonic() >= deadline:
+            return [*permanent, *transient]
         time.sleep(PAUSE_SECONDS)
 
 
 def losses(workload: Workload, nodes: Collection[str], allowed: Losses) -> list[Problem]:
-    """What draining these nodes would delete for good, and is not allowed to."""
+    """Report what draining these nodes would delete permanently without permission."""
     return [*_losses(workload.leaving(nodes), allowed)]
 
 
 def refusals(workload: Workload, nodes: Collection[str]) -> list[Problem]:
-    """The budgets that never let these nodes' pods go."""
+    """Report the budgets that can never allow the eviction of these nodes' pods."""
     pods = workload.leaving(nodes)
     never = (budget for budget in workload.budgets if not budget.may_change)
-    return [*_budgets(never, pods), *_doubles(workload.budgets, pods)]
+    return [*_budgets(never, pods), *_overlapping_budgets(workload.budgets, pods)]
 
 
 def hindrances(workload: Workload, batches: Sequence[Collection[str]]) -> list[Problem]:
-    """What is in the way of draining nodes now, those of a batch at the same time."""
+    """Report what currently blocks the drains, given that the nodes of a batch are drained together."""
     pods = workload.leaving({node for batch in batches for node in batch})
     return [
         *_budgets((budget for budget in workload.budgets if budget.may_change), pods),
@@ -114,20 +114,20 @@ def hindrances(workload: Workload, batches: Sequence[Collection[str]]) -> list[P
 
 
 def _losses(pods: Iterable[PodState], allowed: Losses) -> Iterator[Problem]:
-    """kbootstrap's own pods are made anew by who needs them."""
+    """Report pods whose eviction loses data. kbootstrap's own pods are exempt: they are recreated on demand."""
     for pod in pods:
         if pod.label_values.get(MANAGED_BY) == FIELD_MANAGER:
             continue
         where = f"{pod.namespace}/{pod.name} on {pod.node}"
         if not (pod.has_controller or allowed.force):
             yield Problem(
-                f"{where} has no controller: nothing makes it again",
-                hint="--force deletes it; or make it a Deployment, or delete it yourself",
+                f"{where} has no controller and would not be recreated",
+                hint="--force deletes it; or convert it to a Deployment, or delete it yourself",
             )
         if pod.empty_dirs and pod.namespace != SYSTEM and not allowed.delete_emptydir_data:
             yield Problem(
-                f"{where} keeps data in an emptyDir ({pod.empty_dirs}), which go with it",
-                hint="--delete-emptydir-data deletes them; what must stay belongs in a PersistentVolume",
+                f"{where} has data in an emptyDir ({pod.empty_dirs}) that would be lost",
+                hint="--delete-emptydir-data deletes it; keep persistent data in a PersistentVolume",
             )
 
 
@@ -135,25 +135,25 @@ def _budgets(budgets: Iterable[Budget], pods: Sequence[PodState]) -> Iterator[Pr
     for budget in budgets:
         if any(budget.forbids(pod) for pod in pods):
             yield Problem(
-                f"PodDisruptionBudget {budget.said}: no pod of it may go",
-                hint="mend its pods that are not ready; or `unhealthyPodEvictionPolicy: AlwaysAllow` lets these go"
+                f"PodDisruptionBudget {budget.said}: it allows no evictions",
+                hint="fix its unready pods, or allow their eviction with `unhealthyPodEvictionPolicy: AlwaysAllow`"
                 if budget.may_change
-                else "give the budget room: more replicas, or `maxUnavailable` above 0",
+                else "relax the budget: more replicas, or `maxUnavailable` above 0",
             )
 
 
-def _doubles(budgets: Sequence[Budget], pods: Sequence[PodState]) -> Iterator[Problem]:
+def _overlapping_budgets(budgets: Sequence[Budget], pods: Sequence[PodState]) -> Iterator[Problem]:
     for pod in pods:
-        several = [f"{one.namespace}/{one.name}" for one in budgets if one.covers(pod)]
+        several = [f"{budget.namespace}/{budget.name}" for budget in budgets if budget.covers(pod)]
         if len(several) > 1 and pod.phase == "Running":
             yield Problem(
                 f"{pod.namespace}/{pod.name} on {pod.node} has several PodDisruptionBudgets: {', '.join(several)}",
-                hint="the API evicts no such pod: leave it one of them",
+                hint="the API cannot evict such a pod: keep only one of the budgets",
             )
 
 
 def webhooks(workload: Workload, nodes: Collection[str]) -> list[Problem]:
-    """Those that would keep pods from being made again: nobody answers any more, not even for their own pods."""
+    """Report the webhooks that would have no backend left and so block the creation of pods, even their own."""
     return [*_webhooks(workload, workload.leaving(nodes))]
 
 
@@ -162,22 +162,22 @@ def _webhooks(workload: Workload, leaving: Collection[PodState]) -> Iterator[Pro
         serving = [pod for pod in workload.pods if webhook.is_served_by(pod)]
         if any(pod not in leaving for pod in serving):
             continue
-        # Where some serve now, they come back elsewhere, unless they are asked about themselves.
+        # A webhook's running pods are recreated elsewhere, unless the webhook intercepts them too.
         if any(webhook.is_asked_about(pod) for pod in serving or leaving):
             service = "/".join(webhook.service)
             where = f"all its pods are on {', '.join(sorted({pod.node for pod in serving}))}"
             yield Problem(
-                f"{webhook.configuration}: without {webhook.name} no pod can be made again, and"
-                f" {where if serving else 'no pod answers for it'} (Service {service})",
-                hint=f"a second pod behind {service} on another node; or a namespaceSelector that leaves out"
-                f" {webhook.service[0]}; or `failurePolicy: Ignore`"
+                f"{webhook.configuration}: pods cannot be recreated without {webhook.name}, and"
+                f" {where if serving else 'no pod serves it'} (Service {service})",
+                hint=f"add a second pod behind {service} on another node, a namespaceSelector that excludes"
+                f" {webhook.service[0]}, or `failurePolicy: Ignore`"
                 if serving
-                else f"mend what serves {service}, or delete the configuration if nothing does any more",
+                else f"fix the backend of {service}, or delete the configuration if it no longer has one",
             )
 
 
 def _dead_service(service: ApiService) -> Problem:
     return Problem(
         f"APIService {service.name} is not available: {service.message}",
-        hint=f"mend what serves {service.service}; if nothing does any more: kubectl delete apiservice {service.name}",
+        hint=f"fix the backend of {service.service}; if it is gone: kubectl delete apiservice {service.name}",
     )

@@ -1,4 +1,4 @@
-"""Nobody's pods are worse off than before the work on a host."""
+"""Check that work on a host leaves no more pods unhealthy than before."""
 
 import time
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from kbootstrap.facts.pods import PodState, PodStates, newly_unwell
 from kbootstrap.workflows.guards.scene import Scene
 
 SETTLE_SECONDS = 180.0
-"""How long pods that moved may take until they are ready elsewhere: images are pulled, volumes attached."""
+"""The timeout for moved pods to become ready, which includes pulling images and attaching volumes."""
 
 POLL_SECONDS = 1.0
 
@@ -20,29 +20,29 @@ _PODS = PodStates(kubectl(""))
 
 @contextmanager
 def no_new_failures(scene: Scene) -> Iterator[None]:
-    """Waits after the work until no owner has more pods unwell than before. Raises CheckFailed, which names them.
+    """After the work, wait until no owner has more unhealthy pods than before. Raises CheckFailed with the pods.
 
-    Where the API does not say how the pods are before the work, there is nothing to compare with.
+    The check is skipped if the pods could not be listed before the work.
     """
     before = _pods(scene)
     yield
     if before is None:
-        scene.note("the API did not say how the pods were before, so nobody knows whether they are worse now")
+        scene.note("the pods could not be listed beforehand, so new pod failures cannot be detected")
         return
     deadline = time.monotonic() + SETTLE_SECONDS * scene.scale
     while (worse := _worse(before, _pods(scene))) != []:
         if time.monotonic() >= deadline:
             raise CheckFailed(
-                f"pods that were well before are not ready after {SETTLE_SECONDS * scene.scale:.0f} s",
+                f"previously healthy pods are not ready after {SETTLE_SECONDS * scene.scale:.0f} s",
                 host=scene.host.name,
-                output="\n".join(pod.why for pod in worse) if worse else "the API does not say how the pods are",
-                hint="kubectl describe pod says why; `kbootstrap status` says how to go on once they are ready",
+                output="\n".join(pod.why for pod in worse) if worse else "cannot list pods from the API",
+                hint="kubectl describe pod shows why; `kbootstrap status` shows how to continue once they are ready",
             )
         time.sleep(POLL_SECONDS)
 
 
 def _worse(before: tuple[PodState, ...], now: tuple[PodState, ...] | None) -> list[PodState] | None:
-    """None when the API does not answer."""
+    """Return the newly unhealthy pods; None if the API is unreachable."""
     return None if now is None else newly_unwell(before, now)
 
 

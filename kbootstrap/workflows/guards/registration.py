@@ -1,4 +1,4 @@
-"""A node that is made anew with a part of the present range of pods."""
+"""Re-register a node with a subnet of the current pod CIDR."""
 
 import json
 from collections.abc import Iterator
@@ -16,35 +16,35 @@ from kbootstrap.transport.connection import COMMAND_TIMEOUT
 from kbootstrap.workflows.guards.scene import Scene
 
 REGISTERED_ANEW = "registered-anew"
-"""What playbooks call this guard."""
+"""The name of this guard in playbooks."""
 
-_AGAIN = "`kbootstrap up` starts what is stopped on it, and goes on"
+_AGAIN = "`kbootstrap up` starts what is stopped on it and continues"
 
 
 @contextmanager
 def registered_anew(scene: Scene) -> Iterator[None]:
-    """The host's node has a part of the present range; its pods have ended, and begin when the work on it says so."""
-    said = scene.api.run(kubectl(f"get node {scene.host.name} --output=json"))
-    node = json.loads(said.require("the node cannot be read").stdout)
-    part = _free_part(scene)
-    ended = scene.own.run_script(leave_network(scene.cluster, part), timeout=COMMAND_TIMEOUT * scene.scale)
-    ended.require("its pods do not end", hint=_AGAIN)
+    """Stop the node's pods and re-register it with a subnet of the current CIDR. The guarded work restarts them."""
+    result = scene.api.run(kubectl(f"get node {scene.host.name} --output=json"))
+    node = json.loads(result.require("the node cannot be read").stdout)
+    subnet = _free_subnet(scene)
+    ended = scene.own.run_script(leave_network(scene.cluster, subnet), timeout=COMMAND_TIMEOUT * scene.scale)
+    ended.require("its pods did not stop", hint=_AGAIN)
     settings = scene.cluster.settings
     tunnelled = settings.network.cni == "flannel" and settings.flannel.backend == "vxlan"
-    made = scene.api.run_script(replaced(successor(node, part), keep_routes=tunnelled))
-    made.require(f"{scene.host.name} cannot be registered anew", hint=_AGAIN)
-    scene.note(f"its pods get addresses of {part}")
+    registered = scene.api.run_script(replaced(successor(node, subnet), keep_routes=tunnelled))
+    registered.require(f"{scene.host.name} cannot be re-registered", hint=_AGAIN)
+    scene.note(f"its pods get addresses from {subnet}")
     yield
 
 
-def _free_part(scene: Scene) -> IPv4Network:
+def _free_subnet(scene: Scene) -> IPv4Network:
     network, nodes = scene.cluster.settings.network, ClusterNodes()
     taken = [node.range for node in read(scene.api, (nodes,))[nodes].values() if node.range]
-    part = next(free_parts(network.pods, network.node_prefix, taken), None)
-    if part is None:
+    subnet = next(free_parts(network.pods, network.node_prefix, taken), None)
+    if subnet is None:
         raise CheckFailed(
-            f"{network.pods} has no free part of /{network.node_prefix} left",
+            f"{network.pods} has no free /{network.node_prefix} subnet left",
             host=scene.host.name,
-            hint="give network.pods a larger range; the node serves as before",
+            hint="set network.pods to a larger CIDR; the node keeps serving",
         )
-    return part
+    return subnet

@@ -1,4 +1,4 @@
-"""Where a guard stands: the host that is about to be worked on, and everybody else."""
+"""The context of a guard: the host that is about to be changed, and the rest of the cluster."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -21,11 +21,11 @@ class Scene:
     run: str
     emit: Sink
     allowed: Losses = NO_LOSSES
-    """What a drain may delete for good."""
+    """The data that a drain may delete permanently."""
 
     @property
     def scale(self) -> float:
-        """The factor for all deadlines."""
+        """The factor for all timeouts."""
         return self.cluster.settings.timeouts.scale
 
     @property
@@ -35,10 +35,10 @@ class Scene:
 
     @property
     def api(self) -> Connection:
-        """A control-plane host to ask the API from: another than the host itself where there is one."""
+        """The connection to a control-plane host for API queries, preferably not the host being changed."""
         names = [host.name for host in self.cluster.control_planes if host.name in self.connections]
         if not names:
-            raise CheckFailed("no control-plane host is connected, so the API cannot be asked", host=self.host.name)
+            raise CheckFailed("no control-plane host is connected, so the API cannot be queried", host=self.host.name)
         return self.connections[next((name for name in names if name != self.host.name), names[0])]
 
     @property
@@ -51,5 +51,5 @@ class Scene:
         }
 
     def note(self, text: str) -> None:
-        """Tells who watches."""
+        """Emit a note about the host."""
         self.emit(Note(text, host=self.host.name))

@@ -1,1 +1,1 @@
-"""Many hosts at once: connections to them, and what they say of themselves."""
+"""Connect to many hosts in parallel and gather their facts."""

@@ -14,7 +14,7 @@ from kbootstrap.workflows.hosts.passwords import sudo_passwords
 
 @contextmanager
 def opened(cluster: Cluster, hosts: Sequence[Host] | None = None) -> Iterator[dict[str, Connection]]:
-    """Connections to the hosts (all, unless told otherwise). Raises when any of them cannot be reached."""
+    """Connect to the hosts (default: all). Raises if any of them is unreachable."""
     with reached(cluster, hosts) as (connections, failures):
         require_all(failures)
         yield connections
@@ -24,11 +24,11 @@ def opened(cluster: Cluster, hosts: Sequence[Host] | None = None) -> Iterator[di
 def reached(
     cluster: Cluster, hosts: Sequence[Host] | None = None
 ) -> Iterator[tuple[dict[str, Connection], dict[str, KbootstrapError]]]:
-    """Connections to those hosts that can be reached, and why the others cannot."""
-    said = cluster.settings.timeouts
+    """Connect to the reachable hosts. Yields the connections, and the errors of the other hosts."""
+    settings = cluster.settings.timeouts
     opened_or_failed = connect_all(
         hosts if hosts is not None else cluster.hosts,
-        timeouts=Timeouts(connect=said.connect_seconds, scale=said.scale),
+        timeouts=Timeouts(connect=settings.connect_seconds, scale=settings.scale),
         sudo_password=sudo_passwords(),
         direct=direct(cluster),
     )
@@ -46,8 +46,8 @@ def reached(
             connection.close()
 
 
-def require_all(failures: Mapping[str, KbootstrapError], hint: str = "mend the access to them") -> None:
-    """Raises the failures, if there are any."""
+def require_all(failures: Mapping[str, KbootstrapError], hint: str = "fix access to them") -> None:
+    """Raise the connection failures, if there are any."""
     if len(failures) == 1:
         raise next(iter(failures.values()))
     if failures:

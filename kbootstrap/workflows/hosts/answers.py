@@ -1,4 +1,4 @@
-"""What hosts say of themselves, whatever the cluster's condition: of those that say nothing, why."""
+"""Gather facts from hosts in any cluster state, and record why some hosts could not be read."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -15,17 +15,17 @@ from kbootstrap.workflows.hosts.access import reached
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL, on_all
 
 CONNECT_SECONDS = 4.0
-"""For a TCP connection, before the inventory's scale: two lost packets."""
+"""The TCP connect timeout before the inventory's scale is applied. Allows for two lost packets."""
 MUCH_LONGER = 5
-"""Times what most hosts took: whoever takes longer than that, and than LEAST_SECONDS, is not waited for."""
+"""A host is abandoned if it takes this many times longer than most hosts, and longer than LEAST_SECONDS."""
 LEAST_SECONDS = 10.0
-"""Before the inventory's scale. A host that swaps takes a few."""
+"""The minimum wait before the inventory's scale is applied. A swapping host takes a few seconds."""
 LOG_IN_BY_HAND = "is it powered on, and does `ssh` to it work by hand?"
 
 T = TypeVar("T")
 
 Questions = Callable[[Host], Sequence[Fact[Any]]]
-"""What is read from a host."""
+"""A callback that returns the facts to read from a host."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,24 +38,27 @@ class Unread:
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """What was read, and why nothing was read from other hosts, both by host."""
+    """The facts of the hosts that were read, and the reasons for those that were not, both keyed by host."""
 
     seen: Mapping[str, Facts]
     unread: Mapping[str, Unread]
 
 
 def ask_all(cluster: Cluster, questions: Questions) -> Answers:
-    """One round trip to every host that answers. Never raises because of the cluster's condition."""
+    """Read facts in one round trip per reachable host. Never raises because of the cluster's state."""
     return _answers(ask_each(cluster, _reader(cluster, questions)))
 
 
 def ask_each(cluster: Cluster, ask: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
-    """What `ask` gets from each host, or why it gets nothing.
+    """Call `ask` for each host and return its result or error.
 
-    A host that hangs, as with a dead disk, does not hold up what the others say.
+    A host that hangs, for example on a dead disk, does not block the results of the others.
     """
-    with reached(_impatient(cluster)) as (connections, failures):
-        return {**failures, **_in_time(connections, ask, LEAST_SECONDS * cluster.settings.timeouts.of_daemons)}
+    with reached(_with_short_timeout(cluster)) as (connections, failures):
+        return {
+            **failures,
+            **_query_with_timeout(connections, ask, LEAST_SECONDS * cluster.settings.timeouts.of_daemons),
+        }
 
 
 def ask_through(
@@ -65,9 +68,9 @@ def ask_through(
     failures: Mapping[str, KbootstrapError] | None = None,
     at_once: int = MAX_PARALLEL,
 ) -> Answers:
-    """The same through connections that are there already; `failures` says why there is none to other hosts."""
+    """Read facts over existing connections. `failures` holds the connection errors of the other hosts."""
     ask = _reader(cluster, questions)
-    return _answers({**(failures or {}), **on_all(connections, lambda _name, host: _asked(host, ask), at_once)})
+    return _answers({**(failures or {}), **on_all(connections, lambda _name, host: _query(host, ask), at_once)})
 
 
 def _reader(cluster: Cluster, questions: Questions) -> Callable[[Connection], Facts]:
@@ -80,43 +83,44 @@ def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> Answers:
     return Answers(seen, {name: Unread(error.message, error.hint or LOG_IN_BY_HAND) for name, error in unread.items()})
 
 
-def _in_time(
+def _query_with_timeout(
     connections: Mapping[str, Connection], ask: Callable[[Connection], T], least: float
 ) -> Mapping[str, T | KbootstrapError]:
-    """What every host says, without those that take much longer than most."""
+    """Query every host, and give up on those that take much longer than most."""
     if not connections:
         return {}
     began = time.monotonic()
     with ThreadPoolExecutor(max_workers=min(MAX_PARALLEL, len(connections))) as pool:
-        asked = {name: pool.submit(_asked, host, ask) for name, host in connections.items()}
-        for _ in islice(as_completed(asked.values()), len(asked) // 2 + 1):
+        futures = {name: pool.submit(_query, host, ask) for name, host in connections.items()}
+        for _ in islice(as_completed(futures.values()), len(futures) // 2 + 1):
             took = time.monotonic() - began
-        patience = max(least, MUCH_LONGER * took)
-        late = wait(asked.values(), timeout=patience - took).not_done
-        for name in (name for name, future in asked.items() if future in late):
-            connections[name].close()  # which ends the question
+        timeout = max(least, MUCH_LONGER * took)
+        late = wait(futures.values(), timeout=timeout - took).not_done
+        for name in (name for name, future in futures.items() if future in late):
+            connections[name].close()  # aborts the query
     return {
-        name: _late(future.result(), patience) if future in late else future.result() for name, future in asked.items()
+        name: _timeout_error(future.result(), timeout) if future in late else future.result()
+        for name, future in futures.items()
     }
 
 
-def _late(outcome: object, patience: float) -> KbootstrapError:
+def _timeout_error(outcome: object, timeout: float) -> KbootstrapError:
     hint = outcome.hint if isinstance(outcome, KbootstrapError) else None
-    return KbootstrapError(f"gave no answer within {patience:.0f} s, though most hosts answered", hint=hint)
+    return KbootstrapError(f"did not respond within {timeout:.0f} s, although most hosts did", hint=hint)
 
 
-def _impatient(cluster: Cluster) -> Cluster:
-    """The same cluster; a host without power is given up earlier than by a run that must not miss one."""
+def _with_short_timeout(cluster: Cluster) -> Cluster:
+    """Return the cluster with a shorter connect timeout than that of a run that needs every host."""
     timeouts = cluster.settings.timeouts
     seconds = min(timeouts.connect_seconds, CONNECT_SECONDS * timeouts.scale)
-    hasty = timeouts.model_copy(update={"connect_seconds": seconds})
-    return replace(cluster, settings=cluster.settings.model_copy(update={"timeouts": hasty}))
+    shorter = timeouts.model_copy(update={"connect_seconds": seconds})
+    return replace(cluster, settings=cluster.settings.model_copy(update={"timeouts": shorter}))
 
 
-def _asked(connection: Connection, ask: Callable[[Connection], T]) -> T | KbootstrapError:
+def _query(connection: Connection, ask: Callable[[Connection], T]) -> T | KbootstrapError:
     try:
         return ask(connection)
     except KbootstrapError as error:
         return error
-    except (ValueError, LookupError) as error:  # a host so broken that its tools print something else
-        return KbootstrapError(f"gave an answer that makes no sense: {error}", host=connection.name)
+    except (ValueError, LookupError) as error:  # a badly broken host whose tools print unexpected output
+        return KbootstrapError(f"returned output that cannot be parsed: {error}", host=connection.name)

@@ -1,4 +1,4 @@
-"""etcd's members as its hosts see them, and how they are taken out."""
+"""Read etcd's members from its hosts, and remove members."""
 
 import time
 from collections.abc import Collection, Mapping
@@ -26,7 +26,7 @@ LOOK: tuple[Fact[Any], ...] = (STATUS, LISTED, HAS_DATA, INSTALLED)
 """The facts that give the state of a host's member. A host without the etcd role may still have one."""
 
 SETTLE_SECONDS = 120.0
-"""For all changes: etcd takes none within 5 s of a member's coming or going (HealthInterval)."""
+"""The timeout for all changes. etcd rejects one within 5 s of a member joining or leaving (HealthInterval)."""
 PAUSE_SECONDS = 1.0
 
 
@@ -42,13 +42,13 @@ def etcd_facts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, Facts]:
 
 
 def member_list(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[ListedMember, ...]:
-    """etcd's own list of members; empty without a quorum."""
+    """Return etcd's member list; empty without a quorum."""
     return next((facts[LISTED] for facts in etcd_facts(cluster, seen).values() if facts[LISTED]), ())
 
 
 def members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Member, ...]:
-    """The members by etcd's list, from what was read of its hosts; none where no quorum answers."""
-    return tuple(_member(cluster, one, seen) for one in member_list(cluster, seen))
+    """Return the members in etcd's list with their state from the hosts' facts; empty without a quorum."""
+    return tuple(_member(cluster, listed, seen) for listed in member_list(cluster, seen))
 
 
 def _member(cluster: Cluster, listed: ListedMember, seen: Mapping[str, Facts]) -> Member:
@@ -61,10 +61,10 @@ def _member(cluster: Cluster, listed: ListedMember, seen: Mapping[str, Facts]) -
 
 
 def _host_of(cluster: Cluster, listed: ListedMember) -> Host | None:
-    """The host at its address; else that of its name, which has moved to another address since."""
+    """Find a member's host by peer address, otherwise by name (the host has changed its address)."""
     hosts = cluster.hosts
-    there = next((host for host in hosts if etcd.peer_url(host) in listed.peer_urls), None)
-    return there or next((host for host in hosts if host.name == listed.name), None)
+    current = next((host for host in hosts if etcd.peer_url(host) in listed.peer_urls), None)
+    return current or next((host for host in hosts if host.name == listed.name), None)
 
 
 def _condition(host: Host | None, listed: ListedMember, facts: Facts | None) -> Condition:
@@ -73,13 +73,13 @@ def _condition(host: Host | None, listed: ListedMember, facts: Facts | None) -> 
     status = facts[STATUS]
     if status is not None and status.member == listed.id:
         return Condition.WELL if status.leader else Condition.SILENT
-    if not listed.client_urls:  # it tells them when it has started
+    if not listed.client_urls:  # a member publishes them once it has started
         return Condition.UNSTARTED
     return Condition.SILENT if facts[HAS_DATA] and etcd.peer_url(host) in listed.peer_urls else Condition.LOST
 
 
 def look_at_members(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[Member, ...]:
-    """The members as they are now. Raises CheckFailed when no quorum answers."""
+    """Read the current members. Raises CheckFailed if there is no quorum."""
     return require_members(cluster, read_members(cluster, connections))
 
 
@@ -95,54 +95,54 @@ def read_members(cluster: Cluster, connections: Mapping[str, Connection]) -> dic
 
 
 def require_members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Member, ...]:
-    """The same from what was read. Raises CheckFailed when no quorum answers."""
+    """Return the members from facts that were already read. Raises CheckFailed if there is no quorum."""
     found = members(cluster, seen)
     if not found:
         raise CheckFailed(
-            "no etcd member says who belongs to it: there is no quorum",
-            hint=f"start stopped members with `systemctl start {etcd.UNIT}`; `kbootstrap status` says what else is"
-            " wrong with them; lost for good: `kbootstrap restore`",
+            "no etcd member returned the member list: there is no quorum",
+            hint=f"start stopped members with `systemctl start {etcd.UNIT}`; `kbootstrap status` shows what else is"
+            " wrong with them; if they are permanently lost: `kbootstrap restore`",
         )
     return found
 
 
 def take_out(cluster: Cluster, connections: Mapping[str, Connection], leaving: Collection[str], emit: Sink) -> None:
-    """Removes the members that are lost, and those of the hosts that are `leaving`: one by one, after a new look each.
+    """Remove the lost members and those of the `leaving` hosts, one at a time, rereading the members each time.
 
-    Raises PreflightFailed when etcd would be left without a quorum, CheckFailed when it does not take the change.
+    Raises PreflightFailed if etcd would lose its quorum, and CheckFailed if etcd rejects the change.
     """
-    deadline, said = time.monotonic() + SETTLE_SECONDS * cluster.settings.timeouts.scale, ""
+    deadline, error = time.monotonic() + SETTLE_SECONDS * cluster.settings.timeouts.scale, ""
     while True:
-        there = look_at_members(cluster, connections)
-        change = next_change(there, {member.host for member in there} - {*leaving})
+        current = look_at_members(cluster, connections)
+        change = next_change(current, {member.host for member in current} - {*leaving})
         if isinstance(change, Refusal):
             raise PreflightFailed(f"no etcd member can be removed: {change.reason}")
         if change is None or change.act not in _COMMANDS:
             break
         if time.monotonic() > deadline:
-            raise CheckFailed(f"etcd does not {change.act} its member", host=change.host, output=said, hint=AGAIN)
-        said = _carry_out(change, there, connections)
-        if said:
+            raise CheckFailed(f"etcd does not {change.act} its member", host=change.host, output=error, hint=AGAIN)
+        error = _apply_change(change, current, connections)
+        if error:
             time.sleep(PAUSE_SECONDS)
         else:
             emit(Note(_COMMANDS[change.act][1], host=change.host))
-    if change is not None and any(member.host in leaving for member in there):
-        raise PreflightFailed(f"no etcd member can be removed while {change.host} is on its way in", hint=UP_FIRST)
+    if change is not None and any(member.host in leaving for member in current):
+        raise PreflightFailed(f"no etcd member can be removed while {change.host} is joining", hint=UP_FIRST)
 
 
-AGAIN = "`kbootstrap status` says how etcd is; run the same command again once it is well"
-UP_FIRST = "`kbootstrap up` goes on with it; then run the same command again"
+AGAIN = "`kbootstrap status` shows etcd's health; run the same command again once it is healthy"
+UP_FIRST = "`kbootstrap up` completes the join; then run the same command again"
 
 _COMMANDS: Mapping[Act, tuple[str, str]] = {
     Act.REMOVE: ("member remove", "its etcd member is removed"),
-    Act.HAND_OVER: ("move-leader", "its etcd member leads now"),
+    Act.HAND_OVER: ("move-leader", "its etcd member is now the leader"),
 }
 
 
-def _carry_out(change: Change, there: Collection[Member], connections: Mapping[str, Connection]) -> str:
-    """What etcd said against it; the leader is asked, who alone can hand over."""
-    well = [member for member in there if member.condition is Condition.WELL and not member.learner]
-    asked = max(well, key=lambda member: member.leads).host
+def _apply_change(change: Change, current: Collection[Member], connections: Mapping[str, Connection]) -> str:
+    """Apply a change on the leader, which alone can transfer leadership. Return etcd's error; empty on success."""
+    healthy = [member for member in current if member.condition is Condition.WELL and not member.learner]
+    leader = max(healthy, key=lambda member: member.leads).host
     command = f"{LOCAL_BIN / 'etcdctl'} --command-timeout=10s {_COMMANDS[change.act][0]} {change.member:x}"
-    done = connections[asked].run(command)
+    done = connections[leader].run(command)
     return "" if done.ok else done.errors or done.text or f"exit code {done.exit_code}"

@@ -1,7 +1,7 @@
-"""Who of the hosts goes last in a rolling phase: whoever leads the others, so that the lead moves once.
+"""Order a rolling phase so that the leader goes last and leadership moves only once.
 
-A virtual IP that comes back within a minute is more than a second move: a connection that a client has made meanwhile
-from a port that it had used before meets the old one in TIME_WAIT, which never answers it.
+A virtual IP that returns within a minute costs more than a second move: a client that has reused a source port in
+the meantime hits its old connection in TIME_WAIT, and never gets a response.
 """
 
 from collections.abc import Callable, Mapping
@@ -16,7 +16,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 
 ASK_SECONDS = 15.0
-"""For a question; who does not answer in time is taken for no leader."""
+"""The timeout for a leader query. A host that does not respond in time is not treated as the leader."""
 
 _LEADS_CONTROLLERS = (
     f"holder=$({LOCAL_BIN / 'kubectl'} --request-timeout=5s --namespace=kube-system get lease kube-controller-manager"
@@ -38,7 +38,7 @@ def leads_etcd(connection: Connection) -> bool:
 
 
 def leads_controllers(connection: Connection) -> bool:
-    """Whether the host's controller-manager is the leader: a holder's identity begins with its host's name."""
+    """Whether the host's controller-manager is the leader. A lease holder's identity starts with its hostname."""
     return connection.run(_LEADS_CONTROLLERS, timeout=ASK_SECONDS).ok
 
 
@@ -50,19 +50,19 @@ def holds_vip(connection: Connection) -> bool:
 LEADERS: Mapping[str, Callable[[Connection], bool]] = MappingProxyType(
     {"etcd-leader": leads_etcd, "controllers-leader": leads_controllers, "vip-holder": holds_vip}
 )
-"""By the names that playbooks use."""
+"""The leader checks, keyed by the names that playbooks use."""
 
 
 def _leading(leads: Callable[[Connection], bool], connections: Mapping[str, Connection]) -> list[str]:
-    asked = on_all(connections, lambda _name, connection: leads(connection))
-    return [host for host, yes in asked.items() if yes]
+    results = on_all(connections, lambda _name, connection: leads(connection))
+    return [host for host, yes in results.items() if yes]
 
 
 def leaders_last(plan: Plan, connections: Mapping[str, Connection]) -> Plan:
-    """The plan in the order that its playbook asks for. Asks only hosts of phases in which it matters."""
+    """Reorder the plan as its playbook specifies. Only queries hosts in phases where the order matters."""
     last = {}
     for phase in plan.playbook.phases:
-        felt = [task.host for task in plan.tasks if task.phase == phase.phase and task.disrupts]
-        if phase.last is not None and len(felt) > 1:
-            last[phase.phase] = _leading(LEADERS[phase.last], {host: connections[host] for host in felt})
+        disrupted = [task.host for task in plan.tasks if task.phase == phase.phase and task.disrupts]
+        if phase.last is not None and len(disrupted) > 1:
+            last[phase.phase] = _leading(LEADERS[phase.last], {host: connections[host] for host in disrupted})
     return reordered(plan, last)

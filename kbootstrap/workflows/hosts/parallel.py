@@ -1,4 +1,4 @@
-"""The same thing on many hosts at once."""
+"""Run the same work on many hosts in parallel."""
 
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -13,14 +13,14 @@ MAX_PARALLEL = 64
 
 
 def on_all(items: Mapping[str, T], work: Callable[[str, T], R], at_once: int = MAX_PARALLEL) -> dict[str, R]:
-    """`work(name, item)` for every item, so many side by side. Raises what failed, all of it when several did."""
+    """Call `work(name, item)` for every item, `at_once` in parallel. Raises the failure, or HostsFailed for several."""
     return as_they_come(items.items(), work, at_once)
 
 
 def as_they_come(
     items: Iterable[tuple[str, T]], work: Callable[[str, T], R], at_once: int = MAX_PARALLEL
 ) -> dict[str, R]:
-    """The same for items that take time to make: the work on each begins while the next is made."""
+    """Like `on_all`, for items that are slow to produce: work on each starts while the next is being produced."""
     with ThreadPoolExecutor(max_workers=max(1, at_once)) as pool:
         futures = {name: pool.submit(work, name, item) for name, item in items}
     failures = [error for future in futures.values() if isinstance(error := future.exception(), KbootstrapError)]

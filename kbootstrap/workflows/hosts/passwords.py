@@ -1,4 +1,4 @@
-"""Where sudo passwords come from: a prompt, the environment, a file. They are kept nowhere."""
+"""Read sudo passwords from a prompt, the environment or a file. They are never stored."""
 
 import getpass
 import os
@@ -11,8 +11,8 @@ from kbootstrap.transport.ssh import SudoPassword
 
 
 def sudo_passwords() -> SudoPassword:
-    """A provider for one run: each user is asked for once, whatever the number of hosts."""
-    answers: dict[str, str] = {}
+    """Return a password provider for one run. It prompts once per user, regardless of the number of hosts."""
+    entered: dict[str, str] = {}
 
     def password(host: Host) -> str:
         source = host.ssh.sudo_password or PasswordSource()
@@ -20,9 +20,9 @@ def sudo_passwords() -> SudoPassword:
             return _from_environment(source.name, host)
         if source.kind is PasswordKind.FILE:
             return _from_file(Path(source.name), host)
-        if host.ssh.user not in answers:
-            answers[host.ssh.user] = _asked(host)
-        return answers[host.ssh.user]
+        if host.ssh.user not in entered:
+            entered[host.ssh.user] = _prompt(host)
+        return entered[host.ssh.user]
 
     return password
 
@@ -40,10 +40,10 @@ def _from_file(path: Path, host: Host) -> str:
         raise InvalidInput(f"the sudo password of {host.name} cannot be read: {error}") from error
 
 
-def _asked(host: Host) -> str:
+def _prompt(host: Host) -> str:
     if not sys.stdin.isatty():
         raise InvalidInput(
-            f"{host.name} needs a sudo password, and there is no terminal to ask on",
+            f"{host.name} needs a sudo password, but there is no terminal to prompt on",
             hint="in the inventory: `sudo_password: {env: NAME}` or `{file: PATH}`",
         )
     return getpass.getpass(f"sudo password of {host.ssh.user}: ")

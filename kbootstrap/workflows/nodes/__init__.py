@@ -1,1 +1,1 @@
-"""Hosts that are replaced or taken out for good, with their etcd members and nodes, in the one safe order."""
+"""Replace or permanently remove hosts, with their etcd members and nodes, in a safe order."""

@@ -1,4 +1,4 @@
-"""A living host out of its cluster, so that nobody notices: its clients and pods go first, it is reset last."""
+"""Remove a running host from its cluster without disruption: move its clients and pods first, reset it last."""
 
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
@@ -22,15 +22,15 @@ from kbootstrap.workflows.reset.steps import Removal
 
 
 class _Gone(Exception):
-    """Ends the work on a host that does not come back: what its guards have done stays done."""
+    """Leaves the guards for a host that does not come back, so that their changes are not undone."""
 
 
 def depart(scene: Scene, connections: Mapping[str, Connection], *, gently: bool = True) -> None:
-    """Takes the host out: of proxies, virtual IPs and etcd, its pods off, and everything of kbootstrap's with them.
+    """Drain the host, remove it from proxies, virtual IPs and etcd, and uninstall everything that kbootstrap installed.
 
-    The scene has the hosts that serve. `connections` also has those that have lost their data: etcd counts its members.
-    Where a budget forbids to move a pod, the host stays as it is. It may be cut short anywhere and run again. If not
-    `gently`, nobody waits for its pods and clients.
+    The scene has the serving hosts. `connections` also has those that lost their data, as etcd counts their members.
+    If a disruption budget blocks an eviction, the host is left unchanged. Safe to interrupt and run again. Without
+    `gently`, the host's pods and clients are not waited for.
     """
     _require_keys_elsewhere(scene, connections)
     with suppress(_Gone), ExitStack() as held:
@@ -44,7 +44,7 @@ def depart(scene: Scene, connections: Mapping[str, Connection], *, gently: bool 
 
 
 def _require_keys_elsewhere(scene: Scene, connections: Mapping[str, Connection]) -> None:
-    """Raises PreflightFailed if resetting the host would delete the last copy of an encryption key."""
+    """Raise PreflightFailed if resetting the host would delete the last copy of an encryption key."""
     if not scene.host.is_control_plane:
         return
     file = PathState(paths.ENCRYPTION_CONFIG)
@@ -53,20 +53,20 @@ def _require_keys_elsewhere(scene: Scene, connections: Mapping[str, Connection])
     own = configs.pop(scene.host.name, None)
     if own and (keys := exclusive_keys(own, [*configs.values()])):
         raise PreflightFailed(
-            f"{scene.host.name} stays as it is: no other control-plane host has all its encryption keys",
+            f"{scene.host.name} was left unchanged: no other control-plane host has all its encryption keys",
             [Problem(f"only {scene.host.name} has {key}", file=str(file.path)) for key in keys],
             hint="`kbootstrap up` copies them to the other hosts in its first phase; then run this command again",
         )
 
 
 def _guards(scene: Scene) -> tuple[str, ...]:
-    """The pods first: where they cannot go, nothing else has changed."""
+    """Return the guards in order. The drain comes first, so that nothing else has changed if it fails."""
     away = "apiserver-away" if scene.host.is_etcd else "out-of-balancers"
-    return (*(("drained",) if _is_known(scene) else ()), "out-of-lvs", "vips-elsewhere", away)
+    return (*(("drained",) if _has_node(scene) else ()), "out-of-lvs", "vips-elsewhere", away)
 
 
-def _is_known(scene: Scene) -> bool:
-    """Whether there is a node of it; a run that was cut short may have deleted it."""
+def _has_node(scene: Scene) -> bool:
+    """Whether the host's Node exists. An interrupted run may have deleted it."""
     if not scene.host.is_node:
         return False
     named = scene.api.run(kubectl(f"get node {scene.host.name} --ignore-not-found --output=name"))

@@ -1,4 +1,4 @@
-"""Nodes that are taken out of the API, with their pods."""
+"""Delete nodes and their pods from the API."""
 
 import shlex
 from collections.abc import Collection, Mapping
@@ -15,17 +15,17 @@ _DELETE_PODS = (
 
 
 def forget_nodes(cluster: Cluster, connections: Mapping[str, Connection], names: Collection[str], emit: Sink) -> None:
-    """Deletes the nodes of hosts that are given up. Raises CommandFailed when the API does not answer.
+    """Delete the nodes of abandoned hosts. Raises CommandFailed if the API is unreachable.
 
-    Their pods would count as running for minutes, and new ones be put there. Controllers do the same, only later.
+    Controllers do the same, but later: for minutes, the pods would count as running and new ones be scheduled there.
     """
     if not names:
         return
-    asked = next(host.name for host in cluster.control_planes if host.name in connections and host.name not in names)
+    api_host = next(host.name for host in cluster.control_planes if host.name in connections and host.name not in names)
     forget = " && ".join(
         f"{kubectl(f'delete node --ignore-not-found {name}')} && {kubectl(f'{_DELETE_PODS}{name}')}"
         for name in map(shlex.quote, names)
     )
-    with phase(emit, "given-up", asked):
-        done = connections[asked].run(f"for try in 1 2 3 4 5; do {{ {forget}; }} && exit; sleep 1; done; exit 1")
-        done.require("the nodes of hosts that are given up cannot be deleted", hint="run the same command again")
+    with phase(emit, "given-up", api_host):
+        done = connections[api_host].run(f"for try in 1 2 3 4 5; do {{ {forget}; }} && exit; sleep 1; done; exit 1")
+        done.require("the nodes of the abandoned hosts cannot be deleted", hint="run the same command again")

@@ -1,4 +1,4 @@
-"""A cluster without hosts that are given up."""
+"""The cluster that remains after hosts are removed."""
 
 from collections.abc import Collection
 from dataclasses import replace
@@ -9,15 +9,15 @@ from kbootstrap.model.edit_hosts import text_without_hosts
 
 
 def remaining(cluster: Cluster, without: Collection[str]) -> Cluster:
-    """The cluster without these hosts, also in the inventory text that backups carry. Raises InvalidInput."""
+    """Remove hosts from the cluster and from the inventory text that backups contain. Raises InvalidInput."""
     names = {host.name for host in cluster.hosts}
     if unknown := sorted(set(without) - names):
-        raise InvalidInput(f"no host is called {', '.join(unknown)}", hint=f"hosts: {', '.join(sorted(names))}")
+        raise InvalidInput(f"no host is named {', '.join(unknown)}", hint=f"hosts: {', '.join(sorted(names))}")
     left = replace(cluster, hosts=tuple(host for host in cluster.hosts if host.name not in without))
     if not left.etcd_members or not left.control_planes:
         raise InvalidInput(
-            f"without {', '.join(without)} no control-plane host is left, or none for etcd",
-            hint="a cluster that is lost as a whole comes back from a backup: `kbootstrap restore`",
+            f"without {', '.join(without)}, no control-plane host or no etcd host is left",
+            hint="to recover a completely lost cluster from a backup: `kbootstrap restore`",
         )
     return replace(left, inventory=text_without_hosts(cluster.inventory, without))
 

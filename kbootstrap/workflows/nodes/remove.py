@@ -1,4 +1,4 @@
-"""`node remove`: a host out of the cluster for good, and the others told."""
+"""`node remove`: permanently remove hosts from the cluster and update the others."""
 
 from collections.abc import Mapping
 
@@ -20,10 +20,10 @@ from kbootstrap.workflows.nodes.volumes import recreate_claims
 
 
 def remove(cluster: Cluster, case: Case, emit: Sink) -> Plan:
-    """Takes the hosts out one after another; then `up` makes the others what they are without them.
+    """Remove the hosts one at a time, then run `up` to reconfigure the remaining hosts.
 
-    If they are all etcd hosts, etcd first moves to the control plane. Judges again when the hosts are locked, and
-    raises PreflightFailed before they are touched. Running it again goes on.
+    If all etcd hosts are removed, etcd first moves to the control plane. Validates again once the hosts are locked,
+    and raises PreflightFailed before changing them. Running it again resumes.
     """
     order = case.order
     rest = order.rest(cluster)

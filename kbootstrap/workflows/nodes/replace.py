@@ -1,4 +1,4 @@
-"""`node replace`: a bare machine becomes the host that was lost."""
+"""`node replace`: replace a lost host with a freshly installed machine."""
 
 from collections.abc import Mapping
 
@@ -19,13 +19,13 @@ from kbootstrap.workflows.nodes.volumes import recreate_claims
 
 
 def replace(cluster: Cluster, case: Case, emit: Sink) -> Plan:
-    """What was lost goes out of the cluster, and `up` takes the new machine in. Running it again goes on.
+    """Remove the lost host from the cluster, then run `up` to add the new machine. Running it again resumes.
 
-    Judges again when the hosts are locked, and raises PreflightFailed before anything is touched.
+    Validates again once the hosts are locked, and raises PreflightFailed before anything is changed.
     """
     order = case.order
 
-    def make_way(cluster: Cluster, connections: Mapping[str, Connection], owner: Owner) -> Cluster:
+    def remove_old(cluster: Cluster, connections: Mapping[str, Connection], owner: Owner) -> Cluster:
         now = writable_case(cluster, connections, {}, order, emit)
         serving = now.serving(connections)
         for name in now.alive:
@@ -38,5 +38,5 @@ def replace(cluster: Cluster, case: Case, emit: Sink) -> Plan:
         return cluster
 
     return converge(
-        cluster, Goal(builtin("up"), limit=case.limit(cluster)), emit, command=order.command, before=make_way
+        cluster, Goal(builtin("up"), limit=case.limit(cluster)), emit, command=order.command, before=remove_old
     )

@@ -16,23 +16,23 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.phases import phase
 
 DELETION_SECONDS = 120
-"""A claim goes when no pod on a node uses it; a new controller-manager may have to take the lead first."""
+"""The timeout to delete a claim. No scheduled pod may use it, and a new controller-manager may need to be elected."""
 
 
 @dataclass(frozen=True, slots=True)
 class LostClaim:
-    """A claim whose data are gone. That of an add-on is recreated, empty; any other is left to its owner."""
+    """A claim whose data is lost. An add-on's claim is recreated empty; any other is left to its owner."""
 
     volume: LocalVolume
     of_addon: bool
 
     def __str__(self) -> str:
         volume = self.volume
-        lost = f"the data of the claim {volume.namespace}/{volume.claim} were on {', '.join(sorted(volume.nodes))}"
+        lost = f"the data of the claim {volume.namespace}/{volume.claim} was on {', '.join(sorted(volume.nodes))}"
         if self.of_addon:
             return f"{lost}: its add-on gets a new, empty volume"
         return (
-            f"{lost}: its pod cannot work until you restore them, or delete the claim"
+            f"{lost}: its pod cannot work until you restore the data, or delete the claim"
             f" (`kubectl -n {volume.namespace} delete pvc {volume.claim} --wait=false`) and then the pod"
         )
 
@@ -40,7 +40,7 @@ class LostClaim:
 def lost_claims(
     cluster: Cluster, volumes: Sequence[LocalVolume], gone: Collection[str], replacements: Mapping[str, Connection]
 ) -> tuple[LostClaim, ...]:
-    """The claims with a volume only on hosts that are `gone`, or whose replacements do not have its data."""
+    """Return the claims with a volume only on hosts that are `gone`, or whose replacements do not have its data."""
     return tuple(
         LostClaim(volume, _is_of_addon(cluster, volume))
         for volume in volumes
@@ -50,7 +50,7 @@ def lost_claims(
 
 
 def _has_data(host: Connection, volume: LocalVolume) -> bool:
-    """A reinstalled machine may have kept its data disk. A volume that names no path is taken to have survived."""
+    """Whether the volume's data survived, as on a kept data disk. A volume without a path is assumed to have."""
     path = shlex.quote(volume.path)
     is_empty = Guard(f'[ ! -e {path} ] || {{ [ -d {path} ] && files=$(ls -A {path}) && [ -z "$files" ]; }}')
     return not volume.path or not read(host, (is_empty,))[is_empty]
@@ -60,33 +60,33 @@ def _is_of_addon(cluster: Cluster, volume: LocalVolume) -> bool:
     """Whether a StatefulSet of an add-on has created the claim, from its template `data`."""
     owner, _, ordinal = volume.claim.removeprefix("data-").rpartition("-")
     return (volume.claim.startswith("data-") and ordinal.isdigit()) and any(
-        one.addon.namespace == volume.namespace and f"statefulsets/{owner}" in one.addon.ready
-        for one in chosen(cluster.settings.addons)
+        item.addon.namespace == volume.namespace and f"statefulsets/{owner}" in item.addon.ready
+        for item in chosen(cluster.settings.addons)
     )
 
 
 def recreate_claims(
     cluster: Cluster, connections: Mapping[str, Connection], lost: Sequence[LostClaim], emit: Sink
 ) -> None:
-    """Names the lost claims, and deletes those of add-ons: their StatefulSets create them again.
+    """Warn about the lost claims, and delete those of add-ons so that their StatefulSets recreate them.
 
     The nodes must have been deleted, with their pods. Raises CommandFailed.
     """
-    for one in lost:
-        emit(Note(str(one), level="warning"))
-    own = [one.volume for one in lost if one.of_addon]
+    for item in lost:
+        emit(Note(str(item), level="warning"))
+    own = [item.volume for item in lost if item.of_addon]
     if not own:
         return
-    asked = next(host.name for host in cluster.control_planes if host.name in connections)
-    api = connections[asked]
+    api_host = next(host.name for host in cluster.control_planes if host.name in connections)
+    api = connections[api_host]
     script = "\n".join((at_scale(api.scale), *(patiently(command) for volume in own for command in _deletion(volume))))
-    with phase(emit, "lost-volumes", asked):
+    with phase(emit, "lost-volumes", api_host):
         done = api.run_script(script, timeout=len(own) * 2 * DELETION_SECONDS * api.scale)
         done.require("the add-ons' lost claims cannot be deleted", hint="run the same command again")
 
 
 def _deletion(volume: LocalVolume) -> list[str]:
-    """The pod goes last: it waits for the lost volume, and its successor comes with a new claim."""
+    """Return the deletion commands. The pod goes last: it waits for the lost volume; its successor gets a new claim."""
     delete = f"--namespace={volume.namespace} delete --ignore-not-found"
     return [
         kubectl(f"{delete} pvc {volume.claim} --timeout={scaled(DELETION_SECONDS)}s", timeout=DELETION_SECONDS),

@@ -1,1 +1,1 @@
-"""From hosts as they are to a plan: who they are, whose keys they hold, what they lack."""
+"""Build a plan from the state of the hosts: their identity, their keys and what they lack."""

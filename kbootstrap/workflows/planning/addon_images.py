@@ -16,9 +16,9 @@ from kbootstrap.workflows.planning.supplies import release_of, source_settings
 
 
 def addon_images(cluster: Cluster, helm: Helm, cache: Cache, emit: Sink) -> dict[str, Artifact]:
-    """The images to send to the nodes, by artifact name.
+    """Return the images to send to the nodes, keyed by artifact name.
 
-    As for the catalogue's images, `artifacts.images` decides: all (`depot`), those in the cache (`auto`), or none.
+    As for the catalog's images, `artifacts.images` selects all (`depot`), those in the cache (`auto`), or none.
     Raises ArtifactError, CommandFailed and InvalidInput.
     """
     settings = source_settings(cluster)
@@ -30,7 +30,7 @@ def addon_images(cluster: Cluster, helm: Helm, cache: Cache, emit: Sink) -> dict
     found = {name: cached_image(name, settings.arch, cache) for name in names}
     missing = [name for name, image in found.items() if image is None]
     if missing and settings.images == "depot" and settings.origin is Origin.CACHE:
-        # Not an error: the bundles of earlier releases lack them, and work where nodes have a registry mirror.
+        # Not an error: bundles from earlier releases lack them, and still work if the nodes have a registry mirror.
         text = f"images of add-ons are not in the cache, so the nodes must pull them: {', '.join(map(str, missing))}"
         emit(Note(f"{text}; a new bundle has them: `kbootstrap bundle create -i INVENTORY`", level="warning"))
     elif missing and settings.images == "depot":

@@ -1,4 +1,4 @@
-"""What is due with the inventory's charts, and what it would change in the cluster."""
+"""Plan the Helm releases for the inventory's charts, and the changes they would make in the cluster."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -35,17 +35,17 @@ from kbootstrap.workflows.planning.remote_charts import fetched
 
 
 def needs_helm(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
-    """Whether there are charts, or releases of charts that have left the inventory."""
-    of_addons = any(one.addon.chart for one in chosen(cluster.settings.addons))
-    return bool(cluster.settings.charts) or of_addons or any(one.entry for one in known_releases(seen))
+    """Whether there are charts, or releases whose chart was removed from the inventory."""
+    of_addons = any(item.addon.chart for item in chosen(cluster.settings.addons))
+    return bool(cluster.settings.charts) or of_addons or any(item.entry for item in known_releases(seen))
 
 
 @dataclass(frozen=True)
 class Planning:
-    """One look at all charts.
+    """The planner for all charts of a cluster.
 
-    `connection` is to a host that can ask the API, where there is one. With `is_new_version`, Kubernetes becomes
-    another one, and charts that are installed have to fit it, too. `of_addons` are the charts that add-ons bring.
+    `connection` is to a host that can query the API, if any. `is_new_version` means that the Kubernetes version
+    changes, so installed charts must support the new one too. `of_addons` are the charts of add-ons.
     """
 
     cluster: Cluster
@@ -57,16 +57,16 @@ class Planning:
     of_addons: Mapping[str, Chart] = field(default_factory=dict)
 
     def steps(self) -> tuple[Step, ...]:
-        """What is due: first what leaves, as others may need its names. Raises InvalidInput with all that is wrong."""
+        """Return the pending steps, uninstalls first to free their names. Raises InvalidInput with all problems."""
         charts = {**self.of_addons, **self.cluster.settings.charts}
         wanted = {ReleaseKey(chart.namespace, name): chart for name, chart in charts.items()}
         releases: list[Release] = []
         problems: list[Problem] = []
         left: dict[ReleaseKey, Objects | None] = {}
-        for key in (*wanted, *(key for key, one in self._newest.items() if one.entry and key not in wanted)):
+        for key in (*wanted, *(key for key, item in self._newest.items() if item.entry and key not in wanted)):
             try:
                 if key in wanted:
-                    releases += self._due(key, wanted[key])
+                    releases += self._pending_release(key, wanted[key])
                 else:
                     left[key] = self._objects(self._newest[key]) if self.connection else None
             except InvalidInput as error:
@@ -79,39 +79,39 @@ class Planning:
         return (*(Departure(key, before, tuple(releases)) for key, before in left.items()), *releases)
 
     def images(self) -> Iterator[ImageName]:
-        """Those of all charts, also of what Helm runs before and after an installation.
+        """Yield the images of all charts, including those of Helm hooks.
 
         Raises InvalidInput, CommandFailed.
         """
         for name, chart in {**self.of_addons, **self.cluster.settings.charts}.items():
             packed = self._packed(ReleaseKey(chart.namespace, name), chart)
-            yield from images_in(rendered_objects(self._made(packed, crds=False, hooks=True), _source(packed.key)))
+            yield from images_in(rendered_objects(self._render(packed, crds=False, hooks=True), _source(packed.key)))
 
-    def _due(self, key: ReleaseKey, chart: Chart) -> Iterator[Release]:
-        """Raises InvalidInput, CommandFailed."""
-        there = self._newest.get(key)
-        if there and there.is_there and not there.entry:
-            take = f"kubectl -n {key.namespace} label secret -l owner=helm,name={key.name} {OWNER}={key.name}"
-            raise CommandFailed(f"somebody else has installed {key}", hint=f"`{take}` takes it over")
+    def _pending_release(self, key: ReleaseKey, chart: Chart) -> Iterator[Release]:
+        """Yield the release if it needs an install or upgrade. Raises InvalidInput, CommandFailed."""
+        current = self._newest.get(key)
+        if current and current.is_there and not current.entry:
+            adopt = f"kubectl -n {key.namespace} label secret -l owner=helm,name={key.name} {OWNER}={key.name}"
+            raise CommandFailed(f"{key} was not installed by kbootstrap", hint=f"`{adopt}` adopts it")
         packed = self._packed(key, chart)
-        if not packed.is_installed(there):
-            yield self._release(packed, there)
+        if not packed.is_installed(current):
+            yield self._release(packed, current)
         elif self.is_new_version:
-            self._made(packed, crds=False)  # Helm refuses a chart whose `kubeVersion` excludes it
+            self._render(packed, crds=False)  # Helm refuses a chart whose `kubeVersion` excludes it
 
     @cached_property
     def _newest(self) -> Mapping[ReleaseKey, Revision]:
         return newest(self.known)
 
     def _packed(self, key: ReleaseKey, chart: Chart) -> Packed:
-        """Raises InvalidInput, CommandFailed."""
+        """Combine the chart's archive with its values. Raises InvalidInput, CommandFailed."""
         values = [values_text(file).encode() for file in chart.values_files]
         if chart.values:
             values.append(inline_values_text(chart.values).encode())
         return Packed(key, self._archive(chart), tuple(values), chart.wait, chart.timeout_seconds)
 
     def _archive(self, chart: Chart) -> Archive:
-        """Raises InvalidInput, CommandFailed."""
+        """Fetch, read or package the chart's archive. Raises InvalidInput, CommandFailed."""
         if chart.is_remote:
             return read_archive(fetched(chart, self.cluster, self.helm, self.cache).path)
         if not chart.path.is_dir():
@@ -119,21 +119,21 @@ class Planning:
         with private_folder() as folder:
             return read_archive(self.helm.package(chart.path, folder))
 
-    def _release(self, packed: Packed, there: Revision | None) -> Release:
-        """Raises InvalidInput, CommandFailed."""
-        is_upgrade = there is not None and there.is_there
-        stuck = self._stored.get(there, {}) if there and there.is_stuck else {}
+    def _release(self, packed: Packed, current: Revision | None) -> Release:
+        """Build the step that installs or upgrades a release. Raises InvalidInput, CommandFailed."""
+        is_upgrade = current is not None and current.is_there
+        stuck = self._stored.get(current, {}) if current and current.is_stuck else {}
         return Release(
             packed,
-            there,
+            current,
             before=self._before(packed.key),
-            after=objects(self._made(packed, crds=not is_upgrade, is_upgrade=is_upgrade), _source(packed.key)),
+            after=objects(self._render(packed, crds=not is_upgrade, is_upgrade=is_upgrade), _source(packed.key)),
             stuck=as_failed(stuck) if content_of(stuck) else None,
             is_known=self.connection is not None,
         )
 
-    def _made(self, packed: Packed, *, crds: bool, hooks: bool = False, is_upgrade: bool = False) -> str:
-        """What the chart makes of its values, as far as that can be known without its release (`lookup`)."""
+    def _render(self, packed: Packed, *, crds: bool, hooks: bool = False, is_upgrade: bool = False) -> str:
+        """Render the chart with its values. Results that depend on the cluster (`lookup`) are not available."""
         with private_folder() as folder:
             for name, content in packed.files.items():
                 (folder / name).write_bytes(content)
@@ -142,18 +142,18 @@ class Planning:
                 options.append("--is-upgrade")
             if self._versions:
                 options.append(f"--api-versions={','.join(self._versions)}")
-            if crds:  # Helm installs them with the release, and never again
+            if crds:  # Helm installs CRDs only on the first install
                 options.append("--include-crds")
             return self.helm.template((*packed.arguments(folder), *options))
 
     def _before(self, key: ReleaseKey) -> Objects:
-        """The objects that Helm upgrades from: those of the deployed revision, or else of the last one."""
-        deployed = (one for one in self.known if one.key == key and one.status == DEPLOYED)
+        """Return the objects that Helm upgrades from: those of the deployed revision, otherwise of the latest."""
+        deployed = (item for item in self.known if item.key == key and item.status == DEPLOYED)
         revision = next(deployed, self._newest.get(key))
         return self._objects(revision) if revision and self.connection else {}
 
     def _objects(self, revision: Revision) -> Objects:
-        """The objects of a revision. Raises InvalidInput, CommandFailed: unknown objects are not taken for none."""
+        """Return a revision's objects. Raises InvalidInput, CommandFailed: an unreadable record is not an empty one."""
         if not revision.is_there:
             return {}
         content = content_of(self._stored.get(revision, {}))
@@ -166,24 +166,24 @@ class Planning:
         return objects(content.get("manifest", ""), f"the Secret {revision.key.namespace}/{revision.secret}")
 
     @cached_property
-    def _looked(self) -> Facts:
-        """What is read only when something is due."""
+    def _api_facts(self) -> Facts:
+        """The stored revisions and API versions, read only when a change is pending."""
         if self.connection is None:
             return Facts()
         return read(self.connection, (self._own, ApiVersions()))
 
     @cached_property
     def _own(self) -> StoredRevisions:
-        own = {one.key for one in self.known if one.entry}
-        return StoredRevisions(tuple(one for one in self.known if one.key in own))
+        own = {item.key for item in self.known if item.entry}
+        return StoredRevisions(tuple(item for item in self.known if item.key in own))
 
     @property
     def _stored(self) -> Mapping[Revision, Mapping[str, Any]]:
-        return self._looked.get(self._own, {})
+        return self._api_facts.get(self._own, {})
 
     @property
     def _versions(self) -> Sequence[str]:
-        return self._looked.get(ApiVersions(), ())
+        return self._api_facts.get(ApiVersions(), ())
 
 
 def _source(key: ReleaseKey) -> str:
@@ -191,5 +191,5 @@ def _source(key: ReleaseKey) -> str:
 
 
 def objects(manifest: str, source: str) -> Objects:
-    """The named objects in what Helm has rendered. Raises InvalidInput."""
+    """Parse the named objects in Helm's rendered output. Raises InvalidInput."""
     return {ObjectKey.of(item): item for item in rendered_objects(manifest, source) if "name" in item["metadata"]}

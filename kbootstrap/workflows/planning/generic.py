@@ -1,4 +1,4 @@
-"""From the steps of a user's playbook to steps of the tool."""
+"""Convert the steps of a user's playbook to kbootstrap steps."""
 
 from pathlib import Path, PurePosixPath
 
@@ -17,7 +17,7 @@ SYSCTL_FOLDER = PurePosixPath("/etc/sysctl.d")
 
 
 def to_step(generic: GenericStep, name: str, folder: Path, cluster: Cluster, host: Host) -> Step:
-    """The step; `name` tells it from others of its playbook, `folder` is where its local files are."""
+    """Convert one step. `name` is unique within its playbook; `folder` is the directory of its local files."""
     if generic.file is not None:
         return _file(generic.file, _content(generic.file, folder))
     if generic.template is not None:

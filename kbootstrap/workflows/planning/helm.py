@@ -1,4 +1,4 @@
-"""Helm on this machine: it fetches charts with its user's own logins, packs folders, and shows what charts make."""
+"""Helm on this machine: pull charts with the user's credentials, package chart directories and render templates."""
 
 import json
 import os
@@ -20,24 +20,24 @@ _LACKS_DEPENDENCIES = "missing in charts/ directory"
 
 @dataclass(frozen=True, slots=True)
 class Helm:
-    """The hosts' program, or the user's own where this machine is of another kind.
+    """The Helm binary for the hosts, or the user's own if that one does not run on this machine.
 
-    `environment` is beside the user's own: the way through a proxy.
+    `environment` holds the HTTP proxy variables, which are added to the user's environment.
     """
 
     program: Path
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     def pull(self, chart: Chart, folder: Path, registry: Registry | None = None) -> Path:
-        """The archive of a chart from elsewhere; `registry` is what the inventory says of who has it.
+        """Download a remote chart and return its archive. `registry` is the inventory's entry for its registry.
 
         Raises CommandFailed.
         """
-        what = (*self._place(chart), f"--version={chart.version}")
-        hint = f"`helm pull {' '.join(what)}` has to work on this machine: Helm uses your own logins"
+        what = (*self._locate(chart), f"--version={chart.version}")
+        hint = f"`helm pull {' '.join(what)}` must work on this machine: Helm uses your own credentials"
         arguments = ("pull", *what, f"--destination={folder}")
         try:
-            self._run(*arguments, *_trust(registry), hint=hint)
+            self._run(*arguments, *_tls_options(registry), hint=hint)
         except CommandFailed as error:
             if registry is None or not registry.insecure or _SPEAKS_HTTP not in error.message:
                 raise
@@ -45,7 +45,7 @@ class Helm:
         return next(folder.glob("*.tgz"))
 
     def package(self, chart: Path, folder: Path) -> Path:
-        """The archive of a chart in a folder. Raises CommandFailed."""
+        """Package a chart directory and return the archive. Raises CommandFailed."""
         try:
             self._run("package", str(chart), f"--destination={folder}")
         except CommandFailed as error:
@@ -56,18 +56,18 @@ class Helm:
         return next(folder.glob("*.tgz"))
 
     def template(self, arguments: Sequence[str]) -> str:
-        """What a chart makes. Raises CommandFailed."""
-        return self._run("template", *arguments, hint="change its values, or take another version of the chart")
+        """Render a chart. Raises CommandFailed."""
+        return self._run("template", *arguments, hint="change its values, or use another version of the chart")
 
-    def _place(self, chart: Chart) -> tuple[str, ...]:
-        """Where a chart is: by the user's own name for its repository, where there is one, as a login goes with it."""
+    def _locate(self, chart: Chart) -> tuple[str, ...]:
+        """Return the arguments that locate a chart. Prefers the user's repository name, which has the credentials."""
         if chart.repository is None:
             return (chart.chart,)
         address = chart.repository.rstrip("/")
         if address.startswith(OCI):
             return (f"{address}/{chart.chart}",)
         known = json.loads(self._run("repo", "list", "--output=json"))
-        name = next((one["name"] for one in known if one["url"].rstrip("/") == address), None)
+        name = next((repo["name"] for repo in known if repo["url"].rstrip("/") == address), None)
         if name is None:
             return (chart.chart, f"--repo={address}")
         self._run("repo", "update", name)
@@ -79,11 +79,11 @@ class Helm:
             with suppress(OSError):
                 line = [program, command, *arguments]
                 return output_of(f"helm {command}", line, environment=environment, hint=hint)
-        raise CommandFailed("the hosts' Helm does not run on this machine", hint="install Helm here, too")
+        raise CommandFailed("the hosts' Helm binary does not run on this machine", hint="install Helm on this machine")
 
 
-def _trust(registry: Registry | None) -> Iterator[str]:
-    """Options for a registry whose certificate this machine does not know."""
+def _tls_options(registry: Registry | None) -> Iterator[str]:
+    """Yield the TLS options for a registry whose certificate this machine does not trust."""
     if registry is not None and registry.insecure:
         yield "--insecure-skip-tls-verify"
     elif registry is not None and registry.ca_file is not None:

@@ -1,4 +1,4 @@
-"""The cluster's own keys: read back from the control-plane hosts, made anew only for a cluster that does not exist."""
+"""The cluster's keys: read from the control-plane hosts, and generated only for a new cluster."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -11,6 +11,6 @@ from kbootstrap.pki.create import create_pki
 
 
 def cluster_keys(cluster: Cluster, facts: Mapping[str, Facts], now: datetime) -> Pki:
-    """The keys that the hosts have, or new ones. Raises PkiUnusable rather than replacing what a cluster may need."""
+    """Return the hosts' keys, or new ones. Raises PkiUnusable rather than replacing keys that a cluster may need."""
     found = gather_pki(cluster, facts, now)
     return found or create_pki(cluster.name, now, cluster.settings.certificates.authority_days)

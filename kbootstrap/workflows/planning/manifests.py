@@ -14,7 +14,7 @@ from kbootstrap.workflows.planning.supplies import cluster_way_out
 
 
 def own_objects(cluster: Cluster, kubectl: Path, cache: Cache) -> dict[str, tuple[Object, ...]]:
-    """The objects of every entry. Raises InvalidInput with everything that is wrong with them."""
+    """Load the objects of every entry. Raises InvalidInput with all problems."""
     known: Known = {}
     readings = {name: Reading(known, source.namespace) for name, source in cluster.settings.manifests.items()}
     for name, source in cluster.settings.manifests.items():
@@ -31,7 +31,7 @@ def own_objects(cluster: Cluster, kubectl: Path, cache: Cache) -> dict[str, tupl
             reading.problems.append(Problem(error.message, str(path or f"manifests.{name}"), hint=error.hint))
         except InvalidInput as error:
             found = error.problems or [Problem(error.message, hint=error.hint)]
-            reading.problems += [Problem(one.message, f"manifests.{name}", hint=one.hint) for one in found]
+            reading.problems += [Problem(item.message, f"manifests.{name}", hint=item.hint) for item in found]
     problems = [problem for reading in readings.values() for problem in reading.problems]
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
@@ -39,13 +39,13 @@ def own_objects(cluster: Cluster, kubectl: Path, cache: Cache) -> dict[str, tupl
 
 
 def _kustomize(path: Path, kubectl: Path, cluster: Cluster) -> str:
-    """Builds a kustomization, whose remote bases come through the inventory's proxy. Raises CommandFailed."""
+    """Build a kustomization, fetching remote bases through the inventory's proxy. Raises CommandFailed."""
     proxy = cluster_way_out(cluster)
     environment = {**os.environ, **(proxy.environment if proxy else {})}
     try:
         return output_of("kubectl kustomize", [str(kubectl), "kustomize", str(path)], environment=environment)
-    except OSError as error:  # it is the hosts' kubectl, and their processors may be others
+    except OSError as error:  # this is the hosts' kubectl, and their architecture may differ
         raise CommandFailed(
             f"kubectl does not run on this machine: {error.strerror}",
-            hint=f"build it elsewhere: kubectl kustomize {path} >FILE, and name the file in the inventory",
+            hint=f"build it elsewhere: kubectl kustomize {path} >FILE, and list the file in the inventory",
         ) from error

@@ -1,7 +1,7 @@
-"""The order of a cluster's hosts: what their files say once stays, whatever the inventory's order becomes.
+"""Keep the host order recorded on the hosts, even if the inventory is reordered.
 
-Lists of hosts are in nearly every file, and who comes first has the VIP. Another order would change all of them, and
-mean nothing.
+Nearly every file contains a list of hosts, and the first host gets the VIP. A new order would change all these files
+for no benefit.
 """
 
 from collections.abc import Mapping
@@ -14,13 +14,13 @@ from kbootstrap.facts.order import NamedHosts
 from kbootstrap.model.cluster import Cluster
 
 NAMED = NamedHosts(HOSTS_FILE, INITIAL_CLUSTER)
-"""What has to be read of every host."""
+"""The fact that gives the recorded order, read from every host."""
 
 
 def in_known_order(cluster: Cluster, seen: Mapping[str, Facts]) -> Cluster:
-    """The cluster with its hosts in the order that they know. New ones stay where the inventory has them."""
+    """Return the cluster with its hosts in the recorded order. New hosts keep their inventory position."""
     known = max((seen[name][NAMED] for name in sorted(seen)), key=len, default=())
-    place = {name: number for number, name in enumerate(known)}
-    there = (host for host in cluster.hosts if host.name in place)
-    ordered = iter(sorted(there, key=lambda host: place[host.name]))
-    return replace(cluster, hosts=tuple(next(ordered) if host.name in place else host for host in cluster.hosts))
+    position = {name: number for number, name in enumerate(known)}
+    existing = (host for host in cluster.hosts if host.name in position)
+    ordered = iter(sorted(existing, key=lambda host: position[host.name]))
+    return replace(cluster, hosts=tuple(next(ordered) if host.name in position else host for host in cluster.hosts))

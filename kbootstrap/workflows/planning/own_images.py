@@ -1,4 +1,4 @@
-"""The images that people's own manifests and charts use, for the cluster's own registry."""
+"""The images that the user's manifests and charts use, for the in-cluster registry."""
 
 from collections.abc import Iterable, Mapping
 from itertools import chain
@@ -21,14 +21,14 @@ def own_images(
     cache: Cache,
     crane: Path | None = None,
 ) -> tuple[PublishedImage, ...]:
-    """All but those that every node gets anyway (`sent`), from the cache; `crane` brings them there.
+    """Return the cached images, except those sent to every node (`sent`). With `crane`, fetch them first.
 
     Raises ArtifactError, CommandFailed and InvalidInput.
     """
     if not cluster.settings.registry.on:
         return ()
-    said = map(ImageName.parse, cluster.settings.registry.images)
-    found = chain(said, images_in(chain.from_iterable(manifests.values())), charts.images() if charts else ())
+    configured = map(ImageName.parse, cluster.settings.registry.images)
+    found = chain(configured, images_in(chain.from_iterable(manifests.values())), charts.images() if charts else ())
     known = {ImageName.parse(reference) for reference in sent}
     wanted, settings = dict.fromkeys(name for name in found if name not in known), source_settings(cluster)
     if crane is not None:

@@ -1,4 +1,4 @@
-"""Programs that help with a plan, on this machine."""
+"""Run helper binaries on this machine during planning."""
 
 import subprocess
 from collections.abc import Mapping, Sequence
@@ -6,15 +6,15 @@ from collections.abc import Mapping, Sequence
 from kbootstrap.errors import CommandFailed
 
 SECONDS = 120
-"""For one to end: it may fetch something from elsewhere."""
+"""The timeout for a helper binary, which may need to download something."""
 
 
 def output_of(
     name: str, command: Sequence[str], *, environment: Mapping[str, str] | None = None, hint: str | None = None
 ) -> str:
-    """What a program prints; `name` is what people call it.
+    """Run a command and return its standard output. `name` identifies it in messages.
 
-    Raises CommandFailed with what it says when it fails, and OSError where it cannot run.
+    Raises CommandFailed with its error output if it fails, and OSError if it cannot be started.
     """
     try:
         done = subprocess.run(
@@ -23,6 +23,6 @@ def output_of(
     except subprocess.TimeoutExpired:
         raise CommandFailed(f"`{name}` took longer than {SECONDS} s", hint=hint) from None
     if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
-        raise CommandFailed(f"`{name}` says: {said.removeprefix('error: ').removeprefix('Error: ')}", hint=hint)
+        stderr = done.stderr.decode(errors="replace").strip()
+        raise CommandFailed(f"`{name}` failed: {stderr.removeprefix('error: ').removeprefix('Error: ')}", hint=hint)
     return done.stdout.decode(errors="replace")

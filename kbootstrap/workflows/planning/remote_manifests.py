@@ -17,7 +17,7 @@ _CHECK_URL = "check the URL and the inventory's `proxy`, or download the file yo
 
 
 def fetch_manifest(name: str, source: ManifestSource, cluster: Cluster, cache: Cache) -> Artifact:
-    """The verified file of an entry with a URL: from the cache, else downloaded. Raises ArtifactError."""
+    """Return the verified file of a URL entry from the cache, downloading it if needed. Raises ArtifactError."""
     url, sha256 = source.url or "", source.sha256 or ""
     ref = ArtifactRef(name, sha256[:12], ArtifactKind.MANIFEST)
     key = f"manifest {url} {sha256}"  # a new URL with a forgotten digest must not find the old file

@@ -1,4 +1,4 @@
-"""The artifacts and packages that a cluster needs, brought to this machine."""
+"""Fetch the artifacts and packages that a cluster needs to this machine."""
 
 import os
 from codecs import BOM_UTF8
@@ -31,10 +31,10 @@ from kbootstrap.workflows.hosts.parallel import on_all
 
 @dataclass(frozen=True, slots=True)
 class Supplies:
-    """What is in the cache for this cluster. `packages` are by host, for those that need them from here.
+    """The cached artifacts for a cluster. `packages` is keyed by host, for hosts that get them from this machine.
 
-    `files` are those on this machine that the inventory names: authorities and passwords of registries, secrets of
-    backup targets and their host keys, certificates and keys of applications, and what add-ons take.
+    `files` are the local files that the inventory refers to: registry CAs and passwords, secrets and host keys of
+    backup targets, certificates and keys of applications, and files for add-ons.
     """
 
     release: ReleaseSet
@@ -43,19 +43,19 @@ class Supplies:
     files: Mapping[Path, bytes] = field(repr=False)
     way_out: WayOut | None = None
     secrets: Mapping[StoredPassword, bytes] = field(default_factory=dict, repr=False)
-    """Those that add-ons take, by their source."""
+    """The secrets for add-ons, keyed by source."""
     images: tuple[PublishedImage, ...] = ()
-    """Of the inventory's own manifests and charts, for the cluster's own registry."""
+    """The images of the inventory's manifests and charts, for the in-cluster registry."""
 
     @property
     def all(self) -> tuple[Artifact, ...]:
-        """Every artifact a host may ask for."""
+        """Every artifact that a host may request."""
         debs = (deb for debs in self.packages.values() for deb in debs)
         return (*self.artifacts.values(), *debs, *(image.archive for image in self.images))
 
 
 def release_of(cluster: Cluster) -> ReleaseSet:
-    """The versions that a cluster is to have. Raises UnknownRelease."""
+    """Return the component versions that the cluster should run. Raises UnknownRelease."""
     return load_catalogue().release(cluster.kubernetes, cluster.settings.artifacts.versions)
 
 
@@ -66,41 +66,41 @@ def supplies_for(
     emit: Sink,
     more: Sequence[str] = (),
 ) -> Supplies:
-    """Obtains what is not in the cache yet, with `more` that is not usual.
+    """Fetch the artifacts that are not cached yet, including the optional ones in `more`.
 
     `connections` are to the hosts that may get packages.
     """
-    way = cluster_way_out(cluster)
+    proxy = cluster_way_out(cluster)
     wanted = wanted_artifacts(cluster, *more)
     return Supplies(
         release=release_of(cluster),
         artifacts={ref.name: artifact for ref, artifact in obtained(cluster, wanted, emit).items()},
-        packages=_packages(cluster, facts, connections, way, emit),
+        packages=_packages(cluster, facts, connections, proxy, emit),
         files=named_files(cluster),
-        way_out=way,
+        way_out=proxy,
         secrets=addon_secrets(cluster),
     )
 
 
-def supplied(cluster: Cluster, **otherwise: object) -> Cluster:
-    """The cluster with other values of the inventory's section `artifacts`."""
-    artifacts = cluster.settings.artifacts.model_copy(update=otherwise)
+def supplied(cluster: Cluster, **overrides: object) -> Cluster:
+    """Return the cluster with overridden values in the inventory's `artifacts` section."""
+    artifacts = cluster.settings.artifacts.model_copy(update=overrides)
     return replace(cluster, settings=cluster.settings.model_copy(update={"artifacts": artifacts}))
 
 
 def wanted_artifacts(cluster: Cluster, *more: str) -> tuple[ArtifactRef, ...]:
-    """What the cluster's hosts run of the catalogue, and `more` of it."""
+    """Return the catalog artifacts that the cluster's hosts run, plus those in `more`."""
     release, addons = release_of(cluster), cluster.settings.addons
     return (*release.refs(), *map(release.ref, (*images(addons), *programs(addons), *more)))
 
 
 def obtained(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[ArtifactRef, Artifact]:
-    """Artifacts in the cache, from where the inventory says. Raises ArtifactError."""
+    """Fetch artifacts into the cache from the inventory's source. Raises ArtifactError."""
     return obtain(wanted, source_settings(cluster), default_cache(), emit)
 
 
 def source_settings(cluster: Cluster) -> SourceSettings:
-    """Where artifacts come from, by the inventory. Raises InvalidInput."""
+    """Return the inventory's artifact source settings. Raises InvalidInput."""
     settings = cluster.settings.artifacts
     proxy = cluster_way_out(cluster)
     return SourceSettings(
@@ -113,18 +113,18 @@ def source_settings(cluster: Cluster) -> SourceSettings:
 
 
 def cluster_way_out(cluster: Cluster) -> WayOut | None:
-    """The way through the inventory's proxy, with its password. Raises InvalidInput."""
+    """Return the inventory's HTTP proxy settings, including the password. Raises InvalidInput."""
     source = cluster.settings.proxy.password
     return way_out(cluster, _secret(source, "the proxy's password").decode(errors="replace") if source else "")
 
 
 def addon_secrets(cluster: Cluster) -> dict[StoredPassword, bytes]:
-    """The secrets that add-ons take, by their source. Raises InvalidInput."""
+    """Read the secrets for add-ons, keyed by source. Raises InvalidInput."""
     return {source: _secret(source, ".".join(map(str, place))) for place, source in secrets(cluster.settings.addons)}
 
 
 def _secret(source: StoredPassword, what: str) -> bytes:
-    """A secret without the byte order mark and line ending that editors add. Raises InvalidInput."""
+    """Read a secret, without the byte order mark and line ending that editors add. Raises InvalidInput."""
     if source.file is not None:
         return _read(source.file).removeprefix(BOM_UTF8).rstrip(b"\r\n")
     value = os.environ.get(source.env or "")
@@ -134,7 +134,7 @@ def _secret(source: StoredPassword, what: str) -> bytes:
 
 
 def named_files(cluster: Cluster) -> dict[Path, bytes]:
-    """The contents of the files on this machine that the inventory names. Raises InvalidInput."""
+    """Read the local files that the inventory refers to. Raises InvalidInput."""
     registries = cluster.settings.containerd.registries.values()
     paths = [path for registry in registries for path in (registry.ca_file, registry.password_file) if path]
     paths += [source.file for source in cluster.settings.registry.users.values()]
@@ -161,17 +161,19 @@ def _packages(
     way_out: WayOut | None,
     emit: Sink,
 ) -> dict[str, tuple[Artifact, ...]]:
-    """The packages that a host lacks, for every host that cannot get them from sources of its own."""
-    way = cluster.settings.artifacts.packages
+    """Fetch the missing packages of every host that cannot use its own package sources."""
+    mode = cluster.settings.artifacts.packages
     missing = {
         name: [package for package in wanted_packages(cluster, cluster.host(name)) if package not in installed]
         for name, installed in ((name, seen[InstalledPackages()]) for name, seen in facts.items())
     }
-    from_here = set(facts) if way == "depot" else set()
-    if way == "auto":
+    from_here = set(facts) if mode == "depot" else set()
+    if mode == "auto":
         with_sources = {name for name, seen in facts.items() if seen[Identity()].has_package_sources}
-        asked = {name: connection for name, connection in connections.items() if name in with_sources and missing[name]}
-        from_here = (set(facts) - with_sources) | _unserved(asked, way_out, emit)
+        probed = {
+            name: connection for name, connection in connections.items() if name in with_sources and missing[name]
+        }
+        from_here = (set(facts) - with_sources) | _hosts_without_sources(probed, way_out, emit)
     return {
         name: _resolve(cluster, missing[name], seen[Identity()], seen[InstalledPackages()], way_out, emit)
         if missing[name]
@@ -181,14 +183,14 @@ def _packages(
     }
 
 
-def _unserved(connections: Mapping[str, Connection], way_out: WayOut | None, emit: Sink) -> set[str]:
-    """The hosts none of whose package sources answers."""
-    question = SourcesAnswer(tuple(way_out.environment.items()) if way_out else ())
-    answers = on_all(connections, lambda _name, connection: read(connection, (question,))[question])
-    silent = {name for name, answered in answers.items() if not answered}
-    for name in sorted(silent):
-        emit(Note("none of its package sources answers: it gets packages from this machine", host=name))
-    return silent
+def _hosts_without_sources(connections: Mapping[str, Connection], way_out: WayOut | None, emit: Sink) -> set[str]:
+    """Return the hosts that cannot reach any of their package sources."""
+    fact = SourcesAnswer(tuple(way_out.environment.items()) if way_out else ())
+    results = on_all(connections, lambda _name, connection: read(connection, (fact,))[fact])
+    offline = {name for name, reachable in results.items() if not reachable}
+    for name in sorted(offline):
+        emit(Note("none of its package sources is reachable: it gets packages from this machine", host=name))
+    return offline
 
 
 def _resolve(

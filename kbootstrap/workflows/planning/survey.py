@@ -1,4 +1,4 @@
-"""From hosts as they are to a plan: who they are, whose keys they hold, what differs from what should be."""
+"""Gather facts from the hosts (identity, keys, differences from the desired state) and build a plan."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -46,48 +46,48 @@ from kbootstrap.workflows.planning.supplies import Supplies, supplies_for
 
 @dataclass(frozen=True, slots=True)
 class FirstLook:
-    """What is read from a host before anything is decided, and how its clock differs from this machine's."""
+    """The initial facts of a host, and the offset of its clock from this machine's."""
 
     facts: Facts
     clock_offset: float
     """Seconds ahead of this machine's clock."""
     clock_error: float = 0.0
-    """How far off that may be at most: half of the time in which the host read its clock."""
+    """The maximum error of `clock_offset`: half of the round trip in which the host read its clock."""
 
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """A plan, and what it was made from."""
+    """A plan and the inputs it was built from."""
 
     sites: Mapping[str, Site]
     plan: Plan
     supplies: Supplies
     steps: Mapping[str, HostSteps] = field(default_factory=dict, repr=False)
     seen: Mapping[str, Facts] = field(default_factory=dict, repr=False)
-    """All that was read from each host."""
+    """All facts read from each host."""
 
 
 INVENTORY_OBJECTS = "inventory-objects"
-"""The component that people's own objects are for."""
+"""The component that applies the user's objects."""
 CHARTS = "charts"
-"""The same for releases of charts."""
+"""The component that installs Helm releases."""
 REGISTRY_IMAGES = "registry-images"
-"""The same for the images of both, where the control machine has them."""
+"""The component that publishes the images of manifests and charts, if the control machine has them."""
 NODE_IMAGES = "images"
 """The component that imports images on the nodes."""
 NEW_VERSION = frozenset({"upgrade", "downgrade"})
-"""The playbooks after which Kubernetes is another version."""
+"""The playbooks that change the Kubernetes version."""
 ASKED_ONCE: tuple[Fact[Any], ...] = (InstalledPackages(), Resolver())
-"""What both looks need, and no run changes between them."""
+"""The facts that both rounds of fact gathering need and that cannot change between them."""
 
 MoreSteps = Callable[[Phase, Site], Sequence[Step]]
-"""What a phase does to a host beside what its components and the playbook say."""
+"""A callback that returns a phase's extra steps for a host, beyond its components and the playbook."""
 
 
 def first_look(
     cluster: Cluster, connections: Mapping[str, Connection], more: Mapping[str, Sequence[Fact[Any]]] | None = None
 ) -> dict[str, FirstLook]:
-    """One round trip to every host; `more` are further facts that the caller wants from it."""
+    """Gather the initial facts in one round trip per host. `more` lists extra facts by host."""
 
     def look(name: str, connection: Connection) -> FirstLook:
         host = cluster.host(name)
@@ -116,12 +116,12 @@ def make_survey(
     joining: frozenset[str] = frozenset(),
     leaving: Leaving = NOBODY_LEAVING,
 ) -> Survey:
-    """The plan for the hosts in `connections`; `looks` may be of more. `folder` is where the playbook's files are.
+    """Build the plan for the hosts in `connections`; `looks` may cover more. `folder` holds the playbook's files.
 
-    `pki` are the cluster's keys where they are not those of its hosts; `joining` are hosts whose etcd members join
-    others that are there, `leaving` those that have lost the etcd role. The plan repairs the `faults` of each host.
+    `pki` overrides the keys on the hosts. `joining` are the hosts whose etcd members join an existing cluster, and
+    `leaving` the hosts that have lost the etcd role. The plan repairs the `faults` of each host.
 
-    Obtains the artifacts first, which may take long the first time.
+    Fetches the artifacts first, which may take a long time on the first run.
     """
     now = datetime.now(UTC)
     limit = frozenset(connections) if len(connections) < len(cluster.hosts) else None
@@ -129,8 +129,8 @@ def make_survey(
     cluster, playbook = in_known_order(cluster, facts), in_batches(playbook, cluster.settings.upgrades)
     keys = pki or cluster_keys(cluster, facts, now)
     has_images = cluster.settings.registry.on and cluster.settings.artifacts.source == "cache"
-    more_programs = [*(["helm"] if needs_helm(cluster, facts) else []), *(["crane"] if has_images else [])]
-    supplies = supplies_for(cluster, facts, connections, emit, more=more_programs)
+    extra_binaries = [*(["helm"] if needs_helm(cluster, facts) else []), *(["crane"] if has_images else [])]
+    supplies = supplies_for(cluster, facts, connections, emit, more=extra_binaries)
     components = {name for phase in playbook.phases for name in phase.components}
     applies = INVENTORY_OBJECTS in components
     manifests = own_objects(cluster, supplies.artifacts["kubectl"].path, default_cache()) if applies else {}
@@ -149,12 +149,12 @@ def make_survey(
         (name, steps.setdefault(name, _steps(playbook, folder, site, more, faults.get(name, ()))))
         for name, site in sites.items()
     )
-    seen = as_they_come(made, lambda name, own: _second_look(connections[name], facts[name], own))
+    seen = as_they_come(made, lambda name, own: _read_step_facts(connections[name], facts[name], own))
     plan = leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections)
     return Survey(sites, plan, supplies, steps, {name: facts[name].merged(seen[name]) for name in sites})
 
 
-def _second_look(connection: Connection, first: Facts, steps: HostSteps) -> Facts:
+def _read_step_facts(connection: Connection, first: Facts, steps: HostSteps) -> Facts:
     known = Facts({fact: first[fact] for fact in ASKED_ONCE if fact in first})
     seen = known.merged(read(connection, [fact for fact in needs(steps) if fact not in known]))
     while more := follow_ups(steps, seen):
@@ -169,13 +169,15 @@ def _charts(
     supplies: Supplies,
     playbook: Playbook,
 ) -> Planning | None:
-    """The cluster's charts, where the run is about the host that they are installed from."""
+    """Return the chart planner, if the run includes the host that charts are installed from."""
     if "helm" not in supplies.artifacts or cluster.control_planes[0].name not in connections:
         return None
-    asked = (connection for name, connection in connections.items() if facts[name].get(RELEASES, None) is not None)
+    api_hosts = (connection for name, connection in connections.items() if facts[name].get(RELEASES, None) is not None)
     known, is_new_version = known_releases(facts), playbook.name in NEW_VERSION
     added = addon_files.charts(cluster, supplies.release)
-    return Planning(cluster, known, next(asked, None), _helm(supplies), is_new_version=is_new_version, of_addons=added)
+    return Planning(
+        cluster, known, next(api_hosts, None), _helm(supplies), is_new_version=is_new_version, of_addons=added
+    )
 
 
 def _helm(supplies: Supplies) -> Helm:
@@ -184,7 +186,7 @@ def _helm(supplies: Supplies) -> Helm:
 
 @dataclass(frozen=True, slots=True)
 class _Common:
-    """What all sites of a survey have in common."""
+    """The inputs shared by all hosts of a survey."""
 
     cluster: Cluster
     pki: Pki

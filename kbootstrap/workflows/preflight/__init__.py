@@ -1,1 +1,1 @@
-"""Whether hosts are fit to become, or to stay, a cluster."""
+"""Preflight checks: whether hosts can form, or remain in, a cluster."""

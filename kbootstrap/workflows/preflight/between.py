@@ -1,6 +1,6 @@
-"""Between the hosts: whether they reach each other, with packets of full size. And how fast etcd's disks are.
+"""Check connectivity and MTU between the hosts, and the speed of etcd's disks.
 
-These take seconds, so they are asked only by `preflight` itself.
+These checks take seconds, so only the `preflight` command runs them.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,19 +18,19 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import Finding
 
 PINGED_PEERS = 3
-"""The size of packets is tried towards this many hosts only: those that follow in the inventory."""
+"""The number of hosts that the MTU is tested against: the next ones in the inventory."""
 
 SLOWEST_SYNC = 0.010
-"""Seconds. etcd's documentation (hardware, disks): 99 of 100 syncs of its log should be faster."""
+"""In seconds. etcd's documentation (hardware, disks) recommends a lower 99th percentile for WAL syncs."""
 
 SYNC_PERCENTILE = 0.96
-"""Of the few samples, so that one hiccup of a shared disk is no finding."""
+"""The percentile used for the few samples, so that one outlier on a shared disk is not reported."""
 
 SHOWN = 5
 
 
 def between_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `between` needs."""
+    """Return the facts that `between` needs."""
     found: list[Fact[Any]] = [_ports(cluster, host), FullPackets(_pinged(cluster, host))]
     if host.is_etcd:
         found.append(SyncLatency(etcd.DATA))
@@ -40,8 +40,7 @@ def between_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 
 
 def between(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """Hosts that cannot be reached from this one, packets that get lost, names that lead nowhere, VRRP routers of
-    somebody else's, slow disks."""
+    """Report unreachable peers, MTU problems, unresolvable names, conflicting VRRP routers and slow disks."""
     yield from _blocked(cluster, host, facts)
     yield from _small_packets_only(cluster, host, facts)
     yield from _unresolved(cluster, host, facts)
@@ -56,7 +55,7 @@ def _ports(cluster: Cluster, host: Host) -> PeerPorts:
 
 
 def _needed(cluster: Cluster, host: Host, peer: Host) -> Iterator[int]:
-    """The ports that `host` will connect to on `peer`; one is enough to know that packets get there."""
+    """Yield the ports that `host` will connect to on `peer`. One is enough to test connectivity."""
     if peer.is_control_plane:
         yield cluster.settings.endpoint.port
     elif peer.is_node:
@@ -74,18 +73,18 @@ def _pinged(cluster: Cluster, host: Host) -> tuple[IPv4Address, ...]:
 def _blocked(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
     names = {peer.address: peer.name for peer in cluster.peers(host)}
     reached = facts[_ports(cluster, host)]
-    blocked = [f"{names[peer.address]}:{peer.port}" for peer, how in reached.items() if how == "blocked"]
+    blocked = [f"{names[peer.address]}:{peer.port}" for peer, state in reached.items() if state == "blocked"]
     if blocked:
         yield Finding(
             host.name,
             "network",
-            f"gets no answer from {listed(blocked)}",
-            "is that host up, and does no firewall or security group drop packets between the two?",
+            f"gets no response from {listed(blocked)}",
+            "check that the host is up and that no firewall or security group drops packets between the two",
         )
 
 
 def listed(names: Sequence[str]) -> str:
-    """The first few names, and how many more there are."""
+    """Format the first few names and the number of remaining ones."""
     return ", ".join(names[:SHOWN]) + (f" and {len(names) - SHOWN} more" if len(names) > SHOWN else "")
 
 
@@ -96,8 +95,8 @@ def _small_packets_only(cluster: Cluster, host: Host, facts: Facts) -> Iterator[
             yield Finding(
                 host.name,
                 "network",
-                f"small packets reach {names[address]}, packets of the interface's full size (MTU) do not",
-                "set the same MTU on all hosts' interfaces, not larger than the network between them takes",
+                f"small packets reach {names[address]}, but packets of the interface's full size (MTU) do not",
+                "set the same MTU on all hosts' interfaces, no larger than the network between them supports",
             )
 
 
@@ -131,7 +130,7 @@ def _other_routers(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Findi
             yield Finding(
                 host.name,
                 "network",
-                f"another machine ({source}) uses the VRRP router id {number}, which would be that of the VIP {vip}",
+                f"another machine ({source}) uses the VRRP router id {number}, which the VIP {vip} would use",
                 f"router_id: {free}, under keepalived or the VIP's entry in load_balancer.instances",
             )
 
@@ -144,8 +143,8 @@ def _slow_disk(host: Host, latencies: tuple[float, ...]) -> Iterator[Finding]:
         yield Finding(
             host.name,
             "disk",
-            f"a synced write where etcd's data will be takes up to {slow * 1000:.1f} ms;"
-            f" etcd wants {SLOWEST_SYNC * 1000:.0f} ms",
+            f"a synced write on etcd's data disk takes up to {slow * 1000:.1f} ms;"
+            f" etcd recommends {SLOWEST_SYNC * 1000:.0f} ms",
             f"put {etcd.DATA} on a faster disk (SSD or NVMe, no network file system), or expect leader changes",
             stops=False,
         )

@@ -1,4 +1,4 @@
-"""Whether the hosts agree what time it is."""
+"""Check for clock skew between the hosts."""
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
@@ -11,40 +11,40 @@ from kbootstrap.workflows.preflight.finding import Finding
 REMEDY = "on the host: run a time service (apt-get install chrony), then `chronyc makestep`; see `timedatectl`"
 
 NOTICEABLE = 30.0
-"""Seconds between this machine and all the hosts from which on it is worth a word."""
+"""The offset in seconds between this machine and the hosts above which it is reported."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clock:
-    """How many seconds a host's clock is ahead of this machine's, and how far off that may be."""
+    """A host's clock offset from this machine in seconds (positive if ahead), and the maximum measurement error."""
 
     offset: float
     error: float = 0.0
 
 
 def clocks(cluster: Cluster, hosts: Mapping[str, Clock]) -> Iterator[Finding]:
-    """Hosts whose clock certainly differs from what most hosts say."""
+    """Report hosts whose clock differs from the majority's, allowing for measurement error."""
     if not hosts:
         return
     allowed = cluster.settings.host.max_clock_skew_seconds
-    right = consensus(list(hosts.values()), allowed)
+    majority = consensus(list(hosts.values()), allowed)
     for host, clock in hosts.items():
-        if abs(clock.offset - right.offset) - clock.error - right.error > allowed:
+        if abs(clock.offset - majority.offset) - clock.error - majority.error > allowed:
             yield Finding(
                 host,
                 "clock",
-                f"its clock is {_span(clock.offset - right.offset)} the other hosts'; {allowed:g} s are allowed",
+                f"its clock is {_span(clock.offset - majority.offset)} the other hosts'; {allowed:g} s are allowed",
                 REMEDY,
             )
-    yield from _against_this_machine(next(iter(hosts)), right)
+    yield from _against_this_machine(next(iter(hosts)), majority)
 
 
 def consensus(clocks: list[Clock], allowed: float) -> Clock:
-    """The middle of the largest group of clocks that agree; between equal groups, of the one nearest to ours."""
+    """Return the median of the largest group of clocks that agree. On a tie, use the group closest to this machine."""
     ordered = sorted(clocks, key=lambda clock: clock.offset)
 
     def group(first: Clock) -> range:
-        """Of those that are not behind `first`, which agree with it."""
+        """Return the indexes of the clocks that agree with `first` and are not behind it."""
         begin = bisect_left(ordered, first.offset, key=lambda clock: clock.offset)
         return range(begin, bisect_right(ordered, allowed, begin, key=lambda clock: clock.offset - first.offset))
 
@@ -52,14 +52,14 @@ def consensus(clocks: list[Clock], allowed: float) -> Clock:
     return ordered[best[len(best) // 2]]
 
 
-def _against_this_machine(host: str, right: Clock) -> Iterator[Finding]:
-    """Certificates are dated by this machine's clock: a host that is far behind would not accept them yet."""
-    too_early = -right.offset - right.error > CLOCK_SKEW.total_seconds()
-    if abs(right.offset) - right.error > NOTICEABLE:
+def _against_this_machine(host: str, majority: Clock) -> Iterator[Finding]:
+    """Compare the hosts with this machine, whose clock dates certificates: a host far behind would reject them."""
+    too_early = -majority.offset - majority.error > CLOCK_SKEW.total_seconds()
+    if abs(majority.offset) - majority.error > NOTICEABLE:
         yield Finding(
             host,
             "clock",
-            f"the hosts' clocks are {_span(right.offset)} this machine's"
+            f"the hosts' clocks are {_span(majority.offset)} this machine's"
             + (": certificates issued here would not be valid there yet" if too_early else ""),
             "set the clock of the machine that runs kbootstrap, or the hosts'",
             stops=too_early,

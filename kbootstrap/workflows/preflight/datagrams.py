@@ -14,7 +14,7 @@ from kbootstrap.workflows.preflight.between import listed
 from kbootstrap.workflows.preflight.finding import Finding
 
 GROUP_SIZE = 32
-"""Hosts that exchange packets at the same time, each with all others."""
+"""The number of hosts that exchange packets with each other at the same time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +29,7 @@ class Traffic:
 
 
 def required_traffic(cluster: Cluster) -> Iterator[Traffic]:
-    """The cluster's traffic other than TCP."""
+    """Yield the cluster's non-TCP traffic."""
     settings = cluster.settings
     if settings.network.has_flannel and settings.flannel.backend == "vxlan":
         port = settings.flannel.port
@@ -46,22 +46,22 @@ def required_traffic(cluster: Cluster) -> Iterator[Traffic]:
 
 
 def lost_datagrams(cluster: Cluster, connections: Mapping[str, Connection]) -> Iterator[Finding]:
-    """Sends real packets between the connected hosts, and reports each host that misses some."""
+    """Send real packets between the connected hosts, and report each host that misses some."""
     for traffic in required_traffic(cluster):
-        silent: dict[str, list[str]] = {}
+        missed_by_host: dict[str, list[str]] = {}
         for group in groups([host for host in traffic.hosts if host.name in connections]):
-            heard = _exchange(traffic, group, connections)
-            listening = [(host, found) for host in group if (found := heard[host.name]) is not None]
+            received = _exchange(traffic, group, connections)
+            listening = [(host, found) for host in group if (found := received[host.name]) is not None]
             for host, found in listening:
                 missed = [peer.name for peer, _ in listening if peer != host and peer.address not in found]
-                silent.setdefault(host.name, []).extend(missed)
-        for name, peers in silent.items():
+                missed_by_host.setdefault(host.name, []).extend(missed)
+        for name, peers in missed_by_host.items():
             if peers:
                 yield Finding(name, "network", f"receives no {traffic.name} from {listed(peers)}", traffic.hint)
 
 
 def groups(hosts: Sequence[Host]) -> list[tuple[Host, ...]]:
-    """Groups of at most GROUP_SIZE that cover all hosts. The first host is in each, which connects them."""
+    """Split the hosts into groups of at most GROUP_SIZE. The first host is in every group, which links them."""
     return [(hosts[0], *hosts[start : start + GROUP_SIZE - 1]) for start in range(1, len(hosts), GROUP_SIZE - 1)]
 
 

@@ -1,4 +1,4 @@
-"""Whether there is room for what will be installed."""
+"""Check that the hosts have enough free space for the installation."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,15 +16,15 @@ from kbootstrap.workflows.preflight.finding import Finding
 MB = 10**6
 
 INSTALLED_SHARE = 0.05
-"""How much of its room a part must still find once it is there: for configuration, logs, the next small artifact."""
+"""The share of its space that an installed part still needs free, for configuration, logs and small artifacts."""
 
 LEAST_INODES = 2_000
-"""Files that the images and programs of a bare node bring, with room to spare."""
+"""The inodes that the images and binaries of a new node need, with a margin."""
 
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """Room that a path takes on a bare host; `node` and `etcd` say on which hosts."""
+    """The space that a path needs on a new host. `node` and `etcd` select the hosts that it applies to."""
 
     path: PurePosixPath
     bytes: int
@@ -42,25 +42,25 @@ NEEDS = (
     Need(PurePosixPath("/etc/kubernetes"), 5 * MB),
     Need(PurePosixPath("/run/kbootstrap"), 5 * MB),
 )
-"""Programs: about 0.6 GB on a control-plane host, and the next version beside the present one. etcd: two
-preallocated 64 MB segments of its log, a snapshot, a young database."""
+"""Binaries: about 0.6 GB on a control-plane host, plus the next version during an upgrade. etcd: two preallocated
+64 MB WAL segments, a snapshot and a small database."""
 
-_PROGRAMS = DiskSpace(NEEDS[0].path)
+_BINARIES = DiskSpace(NEEDS[0].path)
 _SCRIPTS = DiskSpace(PurePosixPath("/var/lib/dpkg"))
 
 
 def needs(host: Host) -> list[Need]:
-    """What applies to a host."""
+    """Return the space requirements that apply to a host."""
     return [need for need in NEEDS if (need.node and host.is_node) or (need.etcd and host.is_etcd)]
 
 
 def disk_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `disks` needs beside the installed packages."""
-    return [*(DiskSpace(need.path) for need in needs(host)), _PROGRAMS, _SCRIPTS]
+    """Return the facts that `disks` needs in addition to the installed packages."""
+    return [*(DiskSpace(need.path) for need in needs(host)), _BINARIES, _SCRIPTS]
 
 
 def disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """File systems that are full or cannot be written. What shares a file system is added up."""
+    """Report file systems that are full or read-only. Requirements on the same file system are added up."""
     mounts: dict[str, list[tuple[Need, Space]]] = defaultdict(list)
     for need in needs(host):
         space = facts[DiskSpace(need.path)]
@@ -68,13 +68,13 @@ def disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
             mounts[space.mount].append((need, space))
     for mount, wanted in mounts.items():
         yield from _mount(host, mount, wanted)
-    yield from _without_programs(cluster, host, facts)
+    yield from _noexec_mounts(cluster, host, facts)
 
 
-def _without_programs(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """dpkg runs the scripts of packages where it keeps them; that matters only as long as packages are missing."""
+def _noexec_mounts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
+    """Report noexec mounts. dpkg's directory, where it runs package scripts, matters only if packages are missing."""
     installed = facts[InstalledPackages()]
-    run = {_PROGRAMS: "kbootstrap's programs"}
+    run = {_BINARIES: "kbootstrap's binaries"}
     if any(name not in installed for name in wanted_packages(cluster, host)):
         run[_SCRIPTS] = "the installation scripts of packages"
     for fact, what in run.items():
@@ -84,33 +84,33 @@ def _without_programs(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Fi
                 host.name,
                 "disk",
                 f"{mount} is mounted noexec, and {what} ({fact.path}) are run from there",
-                f"on the host: mount -o remount,exec {mount}, and take noexec out of /etc/fstab",
+                f"on the host: mount -o remount,exec {mount}, and remove noexec from /etc/fstab",
             )
 
 
 def _mount(host: Host, mount: str, wanted: Sequence[tuple[Need, Space]]) -> Iterator[Finding]:
     space = wanted[0][1]
-    amounts = {str(need.path): _amount(need, its) for need, its in wanted}
+    amounts = {str(need.path): _amount(need, usage) for need, usage in wanted}
     needed = sum(amounts.values())
     if space.read_only:
         yield Finding(
             host.name,
             "disk",
             f"{mount} is mounted read-only, and {', '.join(amounts)} must be written",
-            f"look at `dmesg` on {host.name} for disk errors, then: mount -o remount,rw {mount}",
+            f"check `dmesg` on {host.name} for disk errors, then: mount -o remount,rw {mount}",
         )
     elif space.free_bytes < needed:
         yield Finding(
             host.name,
             "disk",
             _full(mount, space, amounts),
-            f"on the host: make room (du -xh {mount} | sort -h | tail), or put a larger disk there",
+            f"on the host: free up space (du -xh {mount} | sort -h | tail), or use a larger disk",
         )
     elif space.free_inodes is not None and space.free_inodes < LEAST_INODES:
         yield Finding(
             host.name,
             "disk",
-            f"{mount} can take {space.free_inodes} more files; {LEAST_INODES} are needed",
+            f"{mount} has {space.free_inodes} free inodes; {LEAST_INODES} are needed",
             f"on the host: find what holds many small files (du --inodes -x {mount} | sort -n | tail)",
         )
 

@@ -1,4 +1,4 @@
-"""One thing that a host was found to have or lack."""
+"""The result type of preflight checks."""
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ Topic = Literal["access", "system", "resources", "disk", "clock", "network", "se
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What was found on a host, and the remedy. `stops` when nothing can be installed before it is mended."""
+    """A problem found on a host, and its remedy. `stops` means that it blocks the installation."""
 
     host: str
     topic: Topic
@@ -23,12 +23,12 @@ class Finding:
 
     @property
     def problem(self) -> Problem:
-        """The finding as errors carry it."""
+        """The finding as a Problem, for use in errors."""
         return Problem(f"{self.host}: {self.message}", hint=self.hint)
 
 
 HostCheck = Callable[[Cluster, Host, Facts], Iterator[Finding]]
-"""Judges a host by what was read from it."""
+"""A check of one host's facts."""
 
 ClusterCheck = Callable[[Cluster, Mapping[str, Facts]], Iterator[Finding]]
-"""Judges hosts by comparing them."""
+"""A check that compares the facts of several hosts."""

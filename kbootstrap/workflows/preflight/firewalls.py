@@ -1,4 +1,4 @@
-"""Firewalls of the hosts' own: whether they let the cluster's traffic through."""
+"""Check that host firewalls allow the cluster's traffic."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -22,43 +22,45 @@ from kbootstrap.workflows.preflight.residents import VISITED
 
 FIREWALLD = RunningServices(("firewalld.service",))
 VRRP = str(datagrams.VRRP)
-"""The protocol's number."""
+"""The IP protocol number of VRRP."""
 
 
 def firewall_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `firewalls` needs."""
+    """Return the facts that `firewalls` needs."""
     return [Ufw(), FIREWALLD, VISITED]
 
 
 def firewalls(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """ufw is judged by its rules. A host that is part of a cluster already is only told of: somebody may see to it
-    that what matters comes through."""
+    """Report firewalld, and ufw rules that block cluster traffic. A host that is already in a cluster only gets a
+    warning, because the traffic may be allowed by other means."""
     if facts[FIREWALLD]:
         yield Finding(
             host.name,
             "services",
             "filters packets with firewalld",
-            "let the hosts reach each other on all ports, and the pods' and services' ranges through",
+            "allow all ports between the hosts, and traffic from the pod and Service CIDRs",
             stops=False,
         )
     ufw = facts[Ufw()]
-    refused = [] if ufw is None else [(who, packet) for who, packet in needed(cluster, host) if not ufw.lets_in(packet)]
+    refused = (
+        [] if ufw is None else [(source, packet) for source, packet in needed(cluster, host) if not ufw.lets_in(packet)]
+    )
     if refused:
-        who, packet = refused[0]
+        source, packet = refused[0]
         more = f" and {len(refused) - 1} more" if len(refused) > 1 else ""
         what = "VRRP" if packet.protocol == VRRP else f"{packet.protocol} port {packet.port}"
         senders = dict.fromkeys(str(packet.sender).removesuffix("/32") for _, packet in refused)
         yield Finding(
             host.name,
             "services",
-            f"its firewall, ufw, refuses what the cluster needs: {what} from {who}{more}",
+            f"its firewall (ufw) blocks traffic that the cluster needs: {what} from {source}{more}",
             f"on the host: for from in {' '.join(senders)}; do ufw allow from $from; done",
             stops=not facts[VISITED],
         )
 
 
 def needed(cluster: Cluster, host: Host) -> Iterator[tuple[str, Packet]]:
-    """What must reach the host, and from whom (docs/preflight.md, "Ports")."""
+    """Yield the packets that must reach the host, with their senders (docs/preflight.md, "Ports")."""
     settings, traffic = cluster.settings, _Traffic(cluster.settings, cluster.lvs, cluster.vip_hosts)
     for peer in cluster.hosts:
         if peer != host:
@@ -71,14 +73,14 @@ def needed(cluster: Cluster, host: Host) -> Iterator[tuple[str, Packet]]:
 
 @dataclass(frozen=True, slots=True)
 class _Traffic:
-    """What hosts send each other; `holders` are those one of which holds each virtual IP."""
+    """The traffic between hosts. `holders` are the hosts that may hold a virtual IP."""
 
     settings: Settings
     lvs: Lvs | None
     holders: tuple[Host, ...]
 
     def between(self, host: Host, peer: Host) -> Iterator[tuple[str, int]]:
-        """What `host` must get from `peer`: protocols and ports."""
+        """Yield the protocols and ports that `host` must accept from `peer`."""
         settings, lvs = self.settings, self.lvs
         if host.is_control_plane or host.is_load_balancer:
             yield "tcp", settings.endpoint.port

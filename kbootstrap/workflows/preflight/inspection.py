@@ -1,4 +1,4 @@
-"""`preflight`: everything that can be known of the hosts before they become a cluster, also what takes seconds."""
+"""`preflight`: run all checks on the hosts before they form a cluster, including the slow ones."""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -22,12 +22,12 @@ from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.judgement import judge, preflight_facts
 
 SHOWN_LINES = 5
-"""Of what a host printed that could not be read."""
+"""The number of output lines shown for a host that could not be read."""
 
 
 @dataclass(frozen=True, slots=True)
 class Inspected:
-    """A host and what was found on it; `identity` is None when it could not be read."""
+    """A host and its findings. `identity` is None if the host could not be read."""
 
     host: str
     identity: HostIdentity | None
@@ -36,14 +36,14 @@ class Inspected:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What `preflight` found."""
+    """The result of `preflight`."""
 
     hosts: tuple[Inspected, ...]
     seconds: float
 
     @property
     def errors(self) -> int:
-        """Findings that stand in the way of a cluster."""
+        """The number of findings that block the installation."""
         return sum(finding.stops for host in self.hosts for finding in host.findings)
 
     @property
@@ -52,19 +52,19 @@ class Report:
 
 
 def deep_preflight(cluster: Cluster, emit: Sink) -> Report:
-    """Reads and judges every host. A host that cannot be reached or read is a finding, not a failure."""
+    """Read and check every host. A host that cannot be reached or read is a finding, not a failure."""
     began = time.monotonic()
     with reached(cluster) as (connections, failures):
         emit(Note(f"{len(connections)} of {len(cluster.hosts)} hosts reached"))
-        outcomes = on_all(connections, lambda name, connection: _look(cluster, name, connection))
+        outcomes = on_all(connections, lambda name, connection: _gather_facts(cluster, name, connection))
         looks = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, FirstLook)}
         lost = list(lost_datagrams(cluster, {name: connections[name] for name in looks}))
     failures |= {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
     return Report(inspected(cluster, looks, failures, lost), time.monotonic() - began)
 
 
-def _look(cluster: Cluster, name: str, connection: Connection) -> FirstLook | KbootstrapError:
-    """Two round trips: a clock that is read among things that take seconds tells little."""
+def _gather_facts(cluster: Cluster, name: str, connection: Connection) -> FirstLook | KbootstrapError:
+    """Gather a host's facts in two round trips, because slow facts would make the clock reading imprecise."""
     host = cluster.host(name)
     try:
         look = first_look(cluster, {name: connection}, {name: preflight_facts(cluster, host)})[name]
@@ -74,7 +74,7 @@ def _look(cluster: Cluster, name: str, connection: Connection) -> FirstLook | Kb
 
 
 def unusable_keys(cluster: Cluster, looks: Mapping[str, FirstLook]) -> list[Finding]:
-    """Remains of a cluster whose keys are gone, and the like; hosts that were not reached may have what is missing."""
+    """Report unusable keys, such as a leftover cluster without keys. Skipped if an unread host might have them."""
     if len(looks) < len(cluster.hosts):
         return []
     try:
@@ -83,7 +83,7 @@ def unusable_keys(cluster: Cluster, looks: Mapping[str, FirstLook]) -> list[Find
         name = cluster.control_planes[0].name
         if error.hint:
             return [Finding(name, "services", error.message, error.hint)]
-        return [Finding(name, "services", f"{one.file}: {one.message}", one.hint or "") for one in error.problems]
+        return [Finding(name, "services", f"{item.file}: {item.message}", item.hint or "") for item in error.problems]
     return []
 
 
@@ -93,14 +93,14 @@ def inspected(
     failures: Mapping[str, KbootstrapError],
     more: Sequence[Finding] = (),
 ) -> tuple[Inspected, ...]:
-    """Each host with its findings, `more` included; `failures` are of hosts that could not be reached or read."""
+    """Return each host with its findings, including `more`. `failures` are the hosts that could not be read."""
     found = [*judge(cluster, looks), *unusable_keys(cluster, looks), *more]
     for name, look in looks.items():
         found += between(cluster, cluster.host(name), look.facts)
     for name, failure in failures.items():
-        said = "; ".join((failure.output or "").split("\n")[-SHOWN_LINES:])
-        message = f"{failure.message}: {said}" if said else failure.message
-        found.append(Finding(name, "access", message, failure.hint or "log in by hand, and try again"))
+        output = "; ".join((failure.output or "").split("\n")[-SHOWN_LINES:])
+        message = f"{failure.message}: {output}" if output else failure.message
+        found.append(Finding(name, "access", message, failure.hint or "log in manually, then try again"))
     by_host = grouped(found, lambda finding: finding.host)
     return tuple(
         Inspected(

@@ -1,4 +1,4 @@
-"""Whether the hosts are fit: judged from their first look in every plan, before anything is changed."""
+"""Run the preflight checks on the hosts' initial facts. Every plan does this before anything is changed."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -22,13 +22,13 @@ HOST_CHECKS: tuple[HostCheck, ...] = (machine, disks, network, names, residents,
 
 
 def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What has to be read from a host to judge it, beside its identity."""
+    """Return the facts that the preflight checks need in addition to the host's identity."""
     sources = (machine_facts, disk_facts, network_facts, name_facts, resident_facts, firewall_facts, sysctl_facts)
     return [fact for source in sources for fact in source(cluster, host)]
 
 
 def judge(cluster: Cluster, looks: Mapping[str, FirstLook]) -> list[Finding]:
-    """Everything found on all hosts, in the inventory's order."""
+    """Return the findings of all hosts, in inventory order."""
     facts = {host.name: looks[host.name].facts for host in cluster.hosts if host.name in looks}
     found = [
         finding
@@ -43,7 +43,7 @@ def judge(cluster: Cluster, looks: Mapping[str, FirstLook]) -> list[Finding]:
 
 
 def require_fit(cluster: Cluster, looks: Mapping[str, FirstLook], emit: Sink) -> None:
-    """Raises PreflightFailed with everything that makes any host unfit, if anything does; tells of the rest."""
+    """Raise PreflightFailed with all blocking findings, if any. Emit the other findings as warnings."""
     found = judge(cluster, looks)
     for finding in found:
         if not finding.stops:
@@ -51,7 +51,7 @@ def require_fit(cluster: Cluster, looks: Mapping[str, FirstLook], emit: Sink) ->
     problems = [finding.problem for finding in found if finding.stops]
     if problems:
         raise PreflightFailed(
-            "the hosts are not fit for this cluster; nothing was changed",
+            "the hosts failed the preflight checks; nothing was changed",
             problems,
-            hint="mend what is named above, then run the same command again",
+            hint="fix the problems above, then run the same command again",
         )

@@ -1,4 +1,4 @@
-"""Operating system, kernel, tools, memory: what a machine is."""
+"""Check a host's operating system, kernel, tools and memory."""
 
 import re
 from collections.abc import Iterator, Sequence
@@ -15,30 +15,30 @@ from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.residents import VISITED
 
 ARCHITECTURES = ("x86_64",)
-"""What the artifacts are made for."""
+"""The architectures that the artifacts are built for."""
 
 TESTED = {"debian": (12,), "ubuntu": (22, 4)}
 """The oldest releases that kbootstrap is tested on."""
 FIRST_UBUNTU_WITH_EDGE = (24, 4)
-"""Its Nginx has `ssl_reject_handshake` (1.19.4); that of 22.04 is 1.18."""
+"""The first Ubuntu release whose Nginx has `ssl_reject_handshake` (1.19.4). Ubuntu 22.04 has 1.18."""
 TESTED_TEXT = "Debian 12 and later, Ubuntu 22.04 and later"
 
 OLDEST_KERNEL = (5, 4)
 """The first long-term kernel after 5.2; runc advises against older ones, whose freezer is unreliable
 (Kubernetes documentation, "Linux Kernel Version Requirements")."""
 OLDEST_NFTABLES_KERNEL = (5, 13)
-"""For kube-proxy's nftables mode; same page."""
+"""The oldest kernel for kube-proxy's nftables mode (Kubernetes documentation, "Linux Kernel Version Requirements")."""
 
 LEAST_MEMORY = 700 * 2**20
-"""With less the daemons themselves do not fit: a control-plane host of ours uses 535 MB when idle (measured)."""
+"""The minimum memory for the daemons alone. An idle control-plane host uses 535 MB (measured)."""
 LEAST_BALANCER_MEMORY = 200 * 2**20
-"""Of a load balancer, which has Nginx and keepalived alone."""
+"""The minimum memory of a load balancer, which runs only Nginx and keepalived."""
 ADVISED_CONTROL_PLANE_MEMORY = 1700 * 10**6
 ADVISED_CONTROL_PLANE_CPUS = 2
-"""What kubeadm demands of a control-plane host."""
+"""kubeadm's requirements for a control-plane host."""
 
 FIRST_WITHOUT_CGROUP_V1 = (1, 35)
-"""From here on kubelet refuses cgroup v1 unless failCgroupV1 is false (KEP-5573)."""
+"""The first version in which kubelet rejects cgroup v1 unless failCgroupV1 is false (KEP-5573)."""
 
 TOOL_PACKAGES = {
     "base64": "coreutils",
@@ -47,27 +47,27 @@ TOOL_PACKAGES = {
     "ip": "iproute2",
     "sysctl": "procps",
 }
-"""Where a package is not called like its tool."""
+"""The package of each tool whose package has a different name."""
 
 _LOADED = {
     "overlay": "grep -qw overlay /proc/filesystems",
     "br_netfilter": "[ -d /proc/sys/net/bridge ]",
     "ip_vs": "[ -e /proc/net/ip_vs ]",
 }
-"""How it shows that a module is there, also in a container. For others a container relies on the machine under it,
-whose kernel loads what it is asked for."""
+"""Commands that detect a loaded module, even in a container. For other modules, a container relies on the
+underlying kernel to load them on demand."""
 _WITHOUT_IPVS = ", or set kube_proxy: {mode: nftables}"
-_WITHOUT_LVS = ", or leave load_balancer: {lvs: …} out: Nginx alone does it as well"
-_WITHOUT_TUNNEL = ", or use another method than tunnel in load_balancer: {lvs: …}"
+_WITHOUT_LVS = ", or remove load_balancer: {lvs: …}: Nginx also works without it"
+_WITHOUT_TUNNEL = ", or use a method other than tunnel in load_balancer: {lvs: …}"
 
 
 def machine_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `machine` needs beside the host's identity."""
+    """Return the facts that `machine` needs in addition to the host's identity."""
     return [*(_module_guard(name) for name in modules(cluster, host)), SwapAtBoot(), VISITED]
 
 
 def machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """What the machine is, and has."""
+    """Check the host's operating system, kernel, cgroup version and resources."""
     identity = facts[Identity()]
     yield from _system(host, identity)
     yield from _edge(cluster, host, identity)
@@ -97,9 +97,9 @@ def _system(host: Host, identity: HostIdentity) -> Iterator[Finding]:
             f"kbootstrap supports {TESTED_TEXT}: install one of them",
         )
     elif not _tested(identity):
-        yield Finding(host.name, "system", f"runs {os}, which is not tested", f"tested are {TESTED_TEXT}", stops=False)
+        yield Finding(host.name, "system", f"runs {os}, which is not tested", f"tested: {TESTED_TEXT}", stops=False)
     if not identity.has_systemd or "systemctl" in missing:
-        yield Finding(host.name, "system", "systemd does not run there", "boot it with systemd as its first process")
+        yield Finding(host.name, "system", "systemd is not running", "boot it with systemd as its init system")
     lacking = sorted(missing - {"apt-get", "systemctl"})
     if lacking:
         packages = sorted({TOOL_PACKAGES.get(tool, tool) for tool in lacking})
@@ -118,7 +118,7 @@ def _edge(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Find
         yield Finding(
             host.name,
             "system",
-            f"the Nginx of Ubuntu {identity.os_version} cannot refuse a name without a certificate (before 1.19.4)",
+            f"Nginx on Ubuntu {identity.os_version} cannot reject a name that has no certificate (before 1.19.4)",
             "use Debian 12 or Ubuntu 24.04 on the load balancers",
         )
 
@@ -139,7 +139,7 @@ def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Fi
         host.name,
         "system",
         f"its kernel is {identity.kernel}, older than {wanted}{reason}",
-        f"install a kernel of {wanted} or later and reboot{other}",
+        f"install kernel {wanted} or later and reboot{other}",
     )
 
 
@@ -152,7 +152,7 @@ def _missing_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Fin
     for name in modules(cluster, host):
         if not facts[_module_guard(name)]:
             without = {"ip_vs": _WITHOUT_LVS if host.is_load_balancer else _WITHOUT_IPVS, "ipip": _WITHOUT_TUNNEL}
-            other = next((way for prefix, way in without.items() if name.startswith(prefix)), "")
+            other = next((hint for prefix, hint in without.items() if name.startswith(prefix)), "")
             yield Finding(
                 host.name,
                 "system",
@@ -162,8 +162,8 @@ def _missing_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Fin
 
 
 def _cgroup(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Finding]:
-    told = cluster.settings.kubelet.config.get("failCgroupV1") is False
-    if told or not host.is_node or identity.cgroup_version != 1:
+    allowed = cluster.settings.kubelet.config.get("failCgroupV1") is False
+    if allowed or not host.is_node or identity.cgroup_version != 1:
         return
     version = cluster.kubernetes
     yield Finding(
@@ -179,7 +179,7 @@ def _resources(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator
     memory = f"has {identity.memory_bytes / 1e6:.0f} MB of memory"
     least = LEAST_BALANCER_MEMORY if host.is_load_balancer else LEAST_MEMORY
     if identity.memory_bytes < least:
-        yield Finding(host.name, "resources", f"{memory}; {least / 1e6:.0f} MB are the least", "give it more memory")
+        yield Finding(host.name, "resources", f"{memory}; the minimum is {least / 1e6:.0f} MB", "give it more memory")
     elif host.is_control_plane and identity.memory_bytes < ADVISED_CONTROL_PLANE_MEMORY:
         yield Finding(
             host.name,
@@ -199,21 +199,21 @@ def _resources(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator
 
 
 def _swap(host: Host, identity: HostIdentity, facts: Facts) -> Iterator[Finding]:
-    """A kubelet that runs goes on when swap is switched on, and does not start again."""
+    """Check for swap. A running kubelet survives swap being enabled, but cannot restart."""
     sources = facts[SwapAtBoot()]
     if identity.swap_bytes:
         yield Finding(
             host.name,
             "resources",
-            f"swaps ({identity.swap_bytes / 1e6:.0f} MB), and kubelet refuses that",
-            "on the host: swapoff -a, and take swap out of /etc/fstab; or set host: {swap: disable}"
+            f"has swap enabled ({identity.swap_bytes / 1e6:.0f} MB), which kubelet rejects",
+            "on the host: swapoff -a, and remove swap from /etc/fstab; or set host: {swap: disable}"
             " (kbootstrap turns it off) or {swap: allow}",
         )
     elif sources:
         yield Finding(
             host.name,
             "resources",
-            f"will swap again after the next boot ({', '.join(sources)}), and kubelet would not start then",
+            f"will enable swap at the next boot ({', '.join(sources)}), and kubelet would then fail to start",
             "set host: {swap: disable} (kbootstrap keeps it off) or {swap: allow}; or on the host: "
             f"systemctl mask swap.target {' '.join(source for source in sources if source in SERVICES)}".strip(),
             stops=not facts[VISITED],

@@ -1,4 +1,4 @@
-"""Addresses: the hosts' own, the virtual one, and what must be different from host to host."""
+"""Check the hosts' addresses, the virtual IPs, and the identifiers that must be unique per host."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -17,36 +17,36 @@ from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.residents import VISITED
 
 _OURS = ("cni0", f"flannel.{VXLAN_ID}")
-"""Interfaces that are made anew where another pod network has left them."""
+"""Interfaces that kbootstrap recreates if another pod network has left them behind."""
 _KEEPALIVED_STAMP = STAMPS / keepalived.UNIT
 
 
 def network_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `network` and `networks` need beside the host's identity."""
-    return [*(_answer(vip) for vip in _vips_of(cluster, host)), VISITED]
+    """Return the facts that `network` and `networks` need in addition to the host's identity."""
+    return [*(_neighbor_fact(vip) for vip in _vips_of(cluster, host)), VISITED]
 
 
 def _vips_of(cluster: Cluster, host: Host) -> tuple[IPv4Address, ...]:
     return cluster.vips if host in cluster.vip_hosts else ()
 
 
-def _answer(vip: IPv4Address) -> Neighbour:
+def _neighbor_fact(vip: IPv4Address) -> Neighbour:
     return Neighbour(vip, unless=_KEEPALIVED_STAMP)
 
 
 def network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """Whether the host has its address, and the VIP can live beside it."""
+    """Check that the host has its address, and that the VIPs are in the same subnet."""
     identity = facts[Identity()]
     if host.is_node:
-        yield from _hidden(cluster, host, identity, new=not facts[VISITED])
+        yield from _shadowed_routes(cluster, host, identity, new=not facts[VISITED])
     own = identity.interface_of(host.address)
     if own is None:
         yield Finding(
             host.name,
             "network",
             f"has no interface with its address {host.address}; it has {_addresses(identity)}",
-            f"write the address that the other hosts know it by as its `address`, and where SSH finds it, if that is"
-            f" another, as `ssh_address`: {host.name}: {{address: …, ssh_address: …}}",
+            f"set `address` to the address that the other hosts use for it, and `ssh_address` to its SSH address if"
+            f" that differs: {host.name}: {{address: …, ssh_address: …}}",
         )
         return
     subnets = ", ".join(str(address.network) for address in own.addresses)
@@ -55,13 +55,13 @@ def network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
             yield Finding(
                 host.name,
                 "network",
-                f"the VIP {vip} is outside the subnet of {own.name} ({subnets}), where it would have to live",
-                "choose a free address of that subnet as the VIP",
+                f"the VIP {vip} is outside the subnet of {own.name} ({subnets}), the interface that would hold it",
+                "choose a free address in that subnet as the VIP",
             )
 
 
-def _hidden(cluster: Cluster, host: Host, identity: HostIdentity, *, new: bool) -> Iterator[Finding]:
-    """Networks that the host reaches now, and that will be pods and services for it."""
+def _shadowed_routes(cluster: Cluster, host: Host, identity: HostIdentity, *, new: bool) -> Iterator[Finding]:
+    """Report routes of the host that the pod or Service CIDR would shadow."""
     settings = cluster.settings.network
     # With host-gw, routes to pods look like any other.
     moves = settings.former_pods and cluster.settings.flannel.backend == "vxlan"
@@ -76,8 +76,8 @@ def _hidden(cluster: Cluster, host: Host, identity: HostIdentity, *, new: bool) 
                 host.name,
                 "network",
                 f"will no longer reach {', '.join(f'{route.network} ({route.interface})' for route in hidden)}:"
-                f" that is in the {key}' range {wanted}",
-                f"choose another range before {'there is a cluster' if new else 'nodes move'}: network: {{{key}: …}}",
+                f" that is inside the {key} CIDR {wanted}",
+                f"choose another CIDR before {'creating the cluster' if new else 'nodes move'}: network: {{{key}: …}}",
                 stops=False,
             )
 
@@ -93,18 +93,18 @@ def _addresses(identity: HostIdentity) -> str:
 
 
 def networks(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[Finding]:
-    """Whether every VIP is free or ours, and whether what must differ does."""
+    """Check that every VIP is free or held by the cluster, and that machine IDs and hostnames are unique."""
     identities = {name: seen[Identity()] for name, seen in facts.items()}
     yield from _foreign_vip(cluster, facts, identities)
-    yield from _same(
+    yield from _duplicates(
         {name: identity.machine_id for name, identity in identities.items()},
         "machine-id",
         "on all but one of them: rm /etc/machine-id /var/lib/dbus/machine-id; systemd-machine-id-setup; reboot",
         stops=True,
     )
-    yield from _same(
+    yield from _duplicates(
         {name: identity.hostname for name, identity in identities.items()},
-        "host name",
+        "hostname",
         "hostnamectl set-hostname, so that logs can be told apart",
         stops=False,
     )
@@ -113,24 +113,24 @@ def networks(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[Finding]:
 def _foreign_vip(
     cluster: Cluster, facts: Mapping[str, Facts], identities: Mapping[str, HostIdentity]
 ) -> Iterator[Finding]:
-    """Judged only when all hosts were read that may hold it: one that was not may be the one that does."""
+    """Report a VIP that another machine holds. Skipped if any host that may hold it was not read."""
     if any(host.name not in facts for host in cluster.vip_hosts):
         return
     free = [vip for vip in cluster.vips if not any(identity.interface_of(vip) for identity in identities.values())]
-    # One of them may have taken it between its own answer and the others': a keepalived that has just started.
+    # A keepalived that has just started may have taken the VIP after its host was read and before the others were.
     ours = {interface.mac for identity in identities.values() for interface in identity.interfaces}
     for host, vip in product(cluster.vip_hosts, free):
-        answer = facts[host.name][_answer(vip)]
-        if answer is not None and answer not in ours:
+        mac = facts[host.name][_neighbor_fact(vip)]
+        if mac is not None and mac not in ours:
             yield Finding(
                 host.name,
                 "network",
-                f"another machine ({answer}) answers for the VIP {vip}",
-                "choose a free address as the VIP, or take it off that machine",
+                f"another machine ({mac}) responds for the VIP {vip}",
+                "choose a free address as the VIP, or remove it from that machine",
             )
 
 
-def _same(values: Mapping[str, str], what: str, remedy: str, *, stops: bool) -> Iterator[Finding]:
+def _duplicates(values: Mapping[str, str], what: str, remedy: str, *, stops: bool) -> Iterator[Finding]:
     holders: dict[str, list[str]] = defaultdict(list)
     for name, value in values.items():
         holders[value].append(name)

@@ -1,4 +1,4 @@
-"""What lives on a host already: processes on the ports that are needed, and other installations."""
+"""Check for existing software on a host: processes on required ports, and other installations."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -52,16 +52,16 @@ STATIC_PODS = Guard(
 """A control plane in static pods, as kubeadm installs it. Other static pods are the user's own."""
 CONTAINERD_DATA = DiskSpace(PurePosixPath("/var/lib/containerd"))
 VISITED = Guard("[ -d /var/lib/kbootstrap/stamps ]")
-"""kbootstrap has been here: what the distribution's packages started since is not the user's."""
+"""Whether kbootstrap has run on the host. If so, services that packages have started since are not the user's."""
 NGINX_IS_SOMEBODYS = Guard(turned_off("nginx", NGINX).unless)
-"""Otherwise `up` turns it off."""
+"""Whether the distribution's Nginx is in use by the user. Otherwise `up` disables it."""
 IN_CONTAINER = Guard("[ -e /run/systemd/container ]")
-"""A container has no clock of its own to set."""
+"""Whether the host is a container, which has no clock of its own to set."""
 
 
 @dataclass(frozen=True, slots=True)
 class Port:
-    """A port that a host needs, and for what."""
+    """A port that a host needs, and its purpose."""
 
     number: int
     purpose: str
@@ -69,7 +69,7 @@ class Port:
 
 
 def ports(cluster: Cluster, host: Host) -> list[Port]:
-    """The ports that a host must have free (Kubernetes documentation, "Ports and Protocols")."""
+    """Return the ports that must be free on a host (Kubernetes documentation, "Ports and Protocols")."""
     settings = cluster.settings
     found = []
     if host.is_etcd:
@@ -97,8 +97,8 @@ def ports(cluster: Cluster, host: Host) -> list[Port]:
         found += [
             Port(HTTP_PORT, "applications"),
             Port(HTTPS_PORT, "applications"),
-            Port(edge.ALIVE_PORT, "the applications' proxy's health"),
-            *(Port(one.port, f"the application {name}") for name, one in settings.applications.items() if one.port),
+            Port(edge.ALIVE_PORT, "the application proxy's health"),
+            *(Port(app.port, f"the application {name}") for name, app in settings.applications.items() if app.port),
         ]
     if host.is_node:
         found += [Port(10250, "kubelet"), Port(10248, "kubelet's health"), Port(10256, "kube-proxy's health")]
@@ -107,17 +107,17 @@ def ports(cluster: Cluster, host: Host) -> list[Port]:
     if host.is_node and enforce_policies(settings.addons):
         found += [Port(network_policies.HEALTH_PORT, "the health of network policies")]
     if settings_of(settings.addons, metrics.ADDON) is not None:
-        found += [Port(metrics.EXPORTER_PORT, "metrics of the host"), Port(metrics.AGENT_PORT, "what sends metrics")]
+        found += [Port(metrics.EXPORTER_PORT, "host metrics"), Port(metrics.AGENT_PORT, "the metrics agent")]
     return found
 
 
 def resident_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `residents` needs."""
+    """Return the facts that `residents` needs."""
     return [Listeners(), RUNNING, AT_BOOT, STATIC_PODS, VISITED, CONTAINERD_DATA, NGINX_IS_SOMEBODYS, IN_CONTAINER]
 
 
 def residents(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """What is in the way, and what is missing beside it."""
+    """Report conflicting software and a missing time service."""
     yield from _taken_ports(cluster, host, facts)
     yield from _other_installations(cluster, host, facts)
     yield from _images_of_others(host, facts)
@@ -134,19 +134,19 @@ def _taken_ports(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding
             and not (listener.unit in ours or _is_kernel(listener))
         }
         for process, pid, unit in sorted(holders):
-            holder = f"{process or 'an unseen process'} (pid {pid}{f', {unit}' if unit else ''})"
-            is_service = unit.endswith(".service") and not unit.startswith("ssh")  # somebody's session is no service
+            holder = f"{process or 'an unknown process'} (pid {pid}{f', {unit}' if unit else ''})"
+            is_service = unit.endswith(".service") and not unit.startswith("ssh")  # a login session is not a service
             stop = f"systemctl disable --now {unit}" if is_service else f"stop it (kill {pid})"
             yield Finding(
                 host.name,
                 "services",
-                f"{port.protocol} port {port.number}, needed for {port.purpose}, is taken by {holder}",
-                f"on the host: {stop}, or let it use another port",
+                f"{port.protocol} port {port.number}, needed for {port.purpose}, is in use by {holder}",
+                f"on the host: {stop}, or move it to another port",
             )
 
 
 def _is_kernel(listener: Listener) -> bool:
-    """flannel's VXLAN has no process, and nothing says who made it."""
+    """Whether the kernel owns the socket, as with flannel's VXLAN. Its creator cannot be identified."""
     return listener.pid == 0 and listener.protocol == "udp"
 
 
@@ -169,34 +169,34 @@ def _other_installations(cluster: Cluster, host: Host, facts: Facts) -> Iterator
             yield Finding(
                 host.name,
                 "services",
-                f"{unit} is stopped, and would start again with the next boot",
+                f"{unit} is stopped, but would start at the next boot",
                 f"on the host: uninstall it (at least systemctl disable {unit}), or use another host",
             )
     for unit in sorted(foreign & {*units(cluster, host), *others}):
         yield Finding(
             host.name,
             "services",
-            f"runs {unit} already, and it is not kbootstrap's",
+            f"already runs {unit}, which kbootstrap did not install",
             f"on the host: uninstall it (at least systemctl disable --now {unit}), or use another host",
         )
     if host.is_node and DOCKER in foreign and cluster.settings.network.cni == "none":
         yield Finding(
             host.name,
             "services",
-            "runs Docker, whose firewall rules drop forwarded packets, also the pods'",
+            "runs Docker, whose firewall rules drop forwarded packets, including pod traffic",
             "on the host: apt-get purge docker-ce docker.io, or use another host",
             stops=False,
         )
 
 
 def _images_of_others(host: Host, facts: Facts) -> Iterator[Finding]:
-    """containerd would take them for its own."""
+    """Report data from another containerd, which kbootstrap's containerd would adopt."""
     if host.is_node and not facts[VISITED] and facts[CONTAINERD_DATA].occupied:
         yield Finding(
             host.name,
             "services",
             f"has images and containers of another containerd in {CONTAINERD_DATA.path}",
-            f"on the host, unless somebody needs them: rm -rf {CONTAINERD_DATA.path}/*",
+            f"on the host, if they are not needed: rm -rf {CONTAINERD_DATA.path}/*",
             stops=False,
         )
 

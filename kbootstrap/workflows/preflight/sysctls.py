@@ -1,4 +1,4 @@
-"""Configuration files that set kernel parameters to other values than the cluster needs."""
+"""Check for configuration files that set kernel parameters to conflicting values."""
 
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
@@ -12,12 +12,12 @@ from kbootstrap.workflows.preflight.finding import Finding
 
 
 def sysctl_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `sysctl_conflicts` needs."""
+    """Return the facts that `sysctl_conflicts` needs."""
     return [SysctlSettings()]
 
 
 def sysctl_conflicts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Finding]:
-    """Warns of each conflicting line. Files that sort before ours hold defaults, which are meant to be overridden."""
+    """Warn about each conflicting line. Files that sort before ours hold defaults, which are meant to be overridden."""
     ours = kernel_parameters(cluster, host)
     for other in facts[SysctlSettings()]:
         wanted = ours.values.get(other.key)
