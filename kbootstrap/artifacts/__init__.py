@@ -1,1 +1,1 @@
-"""Where binaries, images and packages come from: the catalogue, the sources, the cache, the depot."""
+"""Provides binaries, images and packages: the catalog, the sources, the cache and the artifact server."""

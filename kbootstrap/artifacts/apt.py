@@ -1,4 +1,4 @@
-"""apt on this machine, asked about other hosts: its own sources, a private state, nothing installed."""
+"""Runs the local apt on behalf of other hosts: with this machine's sources and a private state, installing nothing."""
 
 import os
 import platform
@@ -19,12 +19,12 @@ _UNKNOWN_FIELDS = re.compile(
     r"|Replaces):.*\n(?:[ \t].*\n)*",
     re.MULTILINE,
 )
-"""What the newest version's record says of a package that is installed in another version, perhaps wrongly."""
+"""Fields of the newest version's record that may be wrong for the version that is installed."""
 _NAME = re.compile(r"^Package: (?P<name>\S+)$", re.MULTILINE)
 _VERSION = re.compile(r"^Version: .*$", re.MULTILINE)
 _DEADLINE = 300.0
-"""Seconds for one run of apt; fetching the lists of a Debian release takes 2."""
-_HINT = "this machine's own package sources must have the package: see `apt-get update` and `apt-cache policy`"
+"""Timeout in seconds for one apt run; fetching the lists of a Debian release takes 2."""
+_HINT = "the package must be in this machine's package sources: check `apt-get update` and `apt-cache policy`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,17 +37,17 @@ class Deb:
 
     @property
     def file_name(self) -> str:
-        """What `apt-get download` calls the file."""
+        """The file name that `apt-get download` uses."""
         return f"{self.name}_{self.version.replace(':', '%3a')}_{self.arch}.deb"
 
 
 @dataclass(frozen=True, slots=True)
 class Apt:
-    """apt with a state of its own below `home`, for hosts of a release (`suite`, e.g. `bookworm`) and processor.
+    """apt with a private state under `home`, for hosts of one release (`suite`, e.g. `bookworm`) and architecture.
 
-    `status` is a file like `/var/lib/dpkg/status`: what is taken to be installed. `environment` tells of a proxy; an
-    apt that has one in its own configuration keeps it. `repositories` are folders that are asked instead of this
-    machine's own sources.
+    `status` is a file like `/var/lib/dpkg/status` that lists the packages considered installed. `environment` sets the
+    HTTP proxy, unless apt's own configuration has one. `repositories` are directories to use instead of this machine's
+    package sources.
     """
 
     home: Path
@@ -58,26 +58,26 @@ class Apt:
     repositories: tuple[Path, ...] = ()
 
     def update(self) -> None:
-        """Fetches the package lists as far as they have changed."""
+        """Update the package lists."""
         for folder in ("lists/partial", "archives/partial"):
             (self.home / folder).mkdir(parents=True, exist_ok=True)
-        self._sources()
+        self._write_sources()
         self._run("apt-get", "update", "-qq")
 
     def needed(self, names: Sequence[str]) -> list[Deb]:
-        """What must be installed for `names` to be there, in an order in which it can be."""
-        answer = self._run("apt-get", "install", "--simulate", "--yes", "--no-install-recommends", *names)
-        return [Deb(found["name"], found["version"], found["arch"]) for found in _INSTALL.finditer(answer)]
+        """The packages required to install `names`, in installation order."""
+        output = self._run("apt-get", "install", "--simulate", "--yes", "--no-install-recommends", *names)
+        return [Deb(found["name"], found["version"], found["arch"]) for found in _INSTALL.finditer(output)]
 
     def download(self, debs: Sequence[Deb], target: Path) -> None:
-        """Puts the packages' files into `target`; apt checks them against its signed lists."""
+        """Download the packages into `target`; apt verifies them against its signed lists."""
         wanted = [f"{deb.name}:{deb.arch}={deb.version}" for deb in debs]
         self._run("apt-get", "download", "-qq", *wanted, folder=target)
 
     def as_installed(self, versions: Mapping[str, str]) -> str:
         """A dpkg status in which these packages are installed in these versions.
 
-        What they need is there, as they are installed; what their newest versions would need says nothing of it.
+        Dependency fields are omitted: installed packages have their dependencies, and the newest versions' may differ.
         """
         if not versions:
             return ""
@@ -87,8 +87,8 @@ class Apt:
             f"{_in_version(stanza, versions)}\nStatus: install ok installed\n\n" for stanza in stanzas if stanza
         )
 
-    def _sources(self) -> None:
-        """The repositories, or copies of this machine's sources, for the hosts' release instead of its own."""
+    def _write_sources(self) -> None:
+        """Write the source lists: the repositories, or this machine's sources adapted to the hosts' release."""
         parts = self.home / "sources.list.d"
         shutil.rmtree(parts, ignore_errors=True)
         parts.mkdir(parents=True)
@@ -105,7 +105,7 @@ class Apt:
                 (parts / file.name).write_text(changed, encoding="utf-8")
 
     def _run(self, program: str, *argv: str, folder: Path | None = None) -> str:
-        places = {
+        overrides = {
             "Dir::State": self.home,
             "Dir::State::lists": self.home / "lists",
             "Dir::State::status": self.status,
@@ -120,11 +120,11 @@ class Apt:
             "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled": "false",
             "Debug::NoLocking": "true",
         }
-        options = [word for key, value in places.items() for word in ("-o", f"{key}={value}")]
+        options = [word for key, value in overrides.items() for word in ("-o", f"{key}={value}")]
         if shutil.which(program) is None:
             raise ArtifactError(
-                f"this machine has no {program}, which gets packages for hosts that cannot get them themselves",
-                hint="run kbootstrap on Debian or Ubuntu, or give the hosts sources of packages and images",
+                f"this machine has no {program}, which downloads packages for hosts without their own sources",
+                hint="run kbootstrap on Debian or Ubuntu, or give the hosts access to package and image sources",
             )
         environment = {**os.environ, **self.environment, "LC_ALL": "C", "DEBIAN_FRONTEND": "noninteractive"}
         return run_tool(
@@ -139,7 +139,7 @@ class Apt:
 
 
 def distribution() -> Mapping[str, str]:
-    """What this machine's os-release(5) says; nothing where there is none."""
+    """This machine's os-release(5) fields; empty if the file is missing."""
     with suppress(OSError):
         return platform.freedesktop_os_release()
     return {}

@@ -1,4 +1,4 @@
-"""Takes single files out of release archives."""
+"""Extracts single files from release archives."""
 
 import shutil
 import tarfile
@@ -9,9 +9,9 @@ from kbootstrap.errors import ArtifactError
 
 
 def extract(archive: Path, members: Mapping[str, str], target: Path) -> dict[str, Path]:
-    """Writes the named members (name to path inside) as plain files to `target`, and answers where they are.
+    """Extract `members` (name to path in the archive) as regular files into `target` and return their paths.
 
-    Only contents are taken: no paths, modes, links or owners from the archive. Raises ArtifactError if the
+    Only contents are extracted: no paths, modes, links or owners. Raises ArtifactError if the
     archive is damaged or a member is missing.
     """
     wanted = {PurePosixPath(path): name for name, path in members.items()}

@@ -1,4 +1,4 @@
-"""What can be put on a host: a name for it, and the file itself."""
+"""Artifacts that can be installed on a host: references and cached files."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -6,13 +6,13 @@ from enum import StrEnum
 from pathlib import Path
 
 ARCHITECTURES: Mapping[str, str] = {"x86_64": "amd64", "aarch64": "arm64"}
-"""What Go, Debian and registries call the processors that `uname -m` names."""
+"""The architecture names that Go, Debian and registries use, by `uname -m` name."""
 MACHINES: Mapping[str, str] = {arch: machine for machine, arch in ARCHITECTURES.items()}
-"""The other way round."""
+"""The `uname -m` names, by Go architecture name."""
 
 
 class ArtifactKind(StrEnum):
-    """What an artifact's file is."""
+    """The type of an artifact's file."""
 
     BINARY = "binary"
     """One executable file."""
@@ -40,7 +40,7 @@ class ArtifactRef:
 
 @dataclass(frozen=True, slots=True)
 class Artifact:
-    """A plain file in the cache, as it is to lie on a host, with the digest it was checked against.
+    """A file in the cache, ready to be copied to a host, with its verified digest.
 
     `reference` is an image's name in a registry, e.g. `registry.k8s.io/pause:3.10.2`, else None.
     """

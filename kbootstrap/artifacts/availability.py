@@ -23,7 +23,7 @@ from kbootstrap.model.versions import Version
 
 _CONCURRENCY = 8
 _FIRST_BYTES = 100
-"""Enough to recognise a web page."""
+"""Enough to recognize a web page."""
 _SKIPPED_PATCHES = 2
 """Projects sometimes skip a patch number, so the search goes on past this many that are missing in a row."""
 _MAX_PATCHES = 64

@@ -28,9 +28,9 @@ from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Progress, Sink
 
 _RECIPE_FORMAT = 1
-"""Raised when this file builds differently from the same catalogue lines."""
+"""Increment when this module builds different output from the same catalog entry."""
 _KEY_LENGTH = 16
-"""Hex digits: enough to tell recipes apart, short enough to read."""
+"""In hex digits: enough to distinguish recipes, short enough to read."""
 _C_HINT = "it needs a C compiler and libraries: `apt-get install gcc libc6-dev pkg-config libseccomp-dev`"
 _MAJOR_SUFFIX = re.compile(r"v\d+")
 _PROGRESS_INTERVAL = 0.2
@@ -39,16 +39,16 @@ _PROGRESS_INTERVAL = 0.2
 
 @dataclass(frozen=True, slots=True)
 class BuildSource:
-    """Builds from source. Go's own caches stay the user's, so the second build of a project is quick."""
+    """Builds from source. It uses the user's Go caches, so rebuilding a project is fast."""
 
     settings: SourceSettings
 
     def key(self, job: Job, name: str) -> str | None:
-        """A digest of everything in the catalogue that the build follows; Go's own version is not in it."""
+        """The cache key, with a digest of the build's inputs from the catalog; the Go version is not included."""
         recipe, image = job.project.go or job.project.c or job.project.debian, job.project.image
         if recipe is None:
             return None
-        followed = [  # without keys that are None: one that came later, and is not used, makes nothing anew
+        inputs = [  # omit None values, so that adding an optional field does not force a rebuild
             _RECIPE_FORMAT,
             job.version,
             job.arch,
@@ -57,11 +57,11 @@ class BuildSource:
             recipe.commands[name] if isinstance(recipe, GoBuild) else None,
             image.model_dump(exclude_none=True) if image else None,
         ]
-        digest = hashlib.sha256(json.dumps(followed, sort_keys=True).encode()).hexdigest()
+        digest = hashlib.sha256(json.dumps(inputs, sort_keys=True).encode()).hexdigest()
         return f"build {name} {job.version} {digest[:_KEY_LENGTH]}"
 
     def provide(self, job: Job, work: Path, emit: Sink) -> Provided:
-        """Builds the job's files, all with one run of the compiler."""
+        """Build all of the job's files in one compiler run."""
         if job.project.go is not None:
             built = _build_go(job.project.go, job, work, self.settings, emit)
         elif job.project.c is not None:
@@ -92,10 +92,10 @@ def _build_go(recipe: GoBuild, job: Job, work: Path, settings: SourceSettings, e
     )
     packages = {name: recipe.commands[name] for name in job.names}
     flags = ["-buildvcs=false", f"-tags={','.join(recipe.tags)}"]
-    packages_needed = go.run("list", "-deps", *flags, *packages.values(), heard=lambda _line: emit(_begun(job)))
+    packages_needed = go.run("list", "-deps", *flags, *packages.values(), heard=lambda _line: emit(_started(job)))
     output = work / "out"
     output.mkdir()
-    watch = _Compiling(job.subject, len(packages_needed.splitlines()), emit)
+    watch = _CompileProgress(job.subject, len(packages_needed.splitlines()), emit)
     linker = f"-ldflags={_linker_flags(recipe, job.version)}"
     go.run("build", "-v", "-trimpath", *flags, linker, "-o", f"{output}/", *packages.values(), heard=watch.heard)
     watch.finished()
@@ -108,20 +108,20 @@ def _module(recipe: GoBuild | CBuild, job: Job, work: Path, settings: SourceSett
     return fetch_module(recipe.module, version, work, settings.build_deadline, settings.environment)
 
 
-def _begun(job: Job) -> Progress:
-    """Modules are being fetched: nothing is compiled yet, and nobody knows how much there will be."""
+def _started(job: Job) -> Progress:
+    """The progress event while modules are downloaded and the total is still unknown."""
     return Progress(job.subject, 0, None, "steps")
 
 
 def _main_module(recipe: GoBuild, module: GoModule, work: Path) -> Path:
-    """The folder of the module that Go builds in."""
-    folder = work / "module"
+    """Create the main module for the build and return its directory."""
+    directory = work / "module"
     if recipe.without or recipe.missing:
-        changed_copy(module, folder, recipe.without, recipe.missing or {})
+        changed_copy(module, directory, recipe.without, recipe.missing or {})
     else:
-        folder.mkdir()
-        (folder / "go.mod").write_text(wrapper_go_mod(module, recipe.also))
-    return folder
+        directory.mkdir()
+        (directory / "go.mod").write_text(wrapper_go_mod(module, recipe.also))
+    return directory
 
 
 def _environment(recipe: GoBuild, job: Job, work: Path) -> dict[str, str]:
@@ -168,15 +168,15 @@ def _build_c(recipe: CBuild, job: Job, work: Path, settings: SourceSettings) -> 
     return Provided({name: target}, f"built from {module.path} {module.version} with {compiler}")
 
 
-class _Compiling:
-    """Turns the compiler's list of packages into progress; it leaves out those that were compiled before."""
+class _CompileProgress:
+    """Reports progress from the compiler's list of packages, which omits those that are already compiled."""
 
     def __init__(self, subject: str, total: int, emit: Sink, clock: Callable[[], float] = time.monotonic) -> None:
         self._subject, self._total, self._emit, self._clock = subject, total, emit, clock
         self._done, self._next = 0, 0.0
 
     def heard(self, line: str) -> None:
-        """One more package, if the line names one."""
+        """Count one compiled package, if the line names one."""
         if line.startswith(("go: ", "#")):
             return
         self._done = min(self._done + 1, self._total)
@@ -185,5 +185,5 @@ class _Compiling:
             self._emit(Progress(self._subject, self._done, self._total, "steps"))
 
     def finished(self) -> None:
-        """All of them."""
+        """Report all packages as compiled."""
         self._emit(Progress(self._subject, self._total, self._total, "steps"))

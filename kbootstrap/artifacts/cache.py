@@ -19,7 +19,7 @@ _MODES = {**dict.fromkeys(ArtifactKind, 0o444), ArtifactKind.BINARY: 0o555}
 
 @dataclass(frozen=True, slots=True)
 class Stored:
-    """A file in the cache, the key that it is found by, and whether it is still what it was when it came."""
+    """A cached file with its key; `sound` is whether it is unchanged since it was added."""
 
     key: str
     artifact: Artifact
@@ -28,10 +28,10 @@ class Stored:
 
 
 class Cache:
-    """Files by SHA-256 below `root`, and an index that says what they are.
+    """Files stored by SHA-256 under `root`, with an index that describes them.
 
-    A file gets its final name only when it is complete, so that whatever ends the process leaves nothing half
-    done. What is in the index is trusted while its size and time of change stay the same.
+    A file gets its final name only when it is complete, so an interrupted process leaves no partial file. An indexed
+    file is trusted while its size and modification time are unchanged.
     """
 
     def __init__(self, root: Path) -> None:
@@ -40,9 +40,9 @@ class Cache:
         self._index = Index(root / "index.json")
 
     def find(self, wanted: Mapping[ArtifactRef, Iterable[str]]) -> dict[ArtifactRef, Artifact]:
-        """What is here of the wanted artifacts, each looked for under its keys in order.
+        """Look up the wanted artifacts, trying each one's keys in order.
 
-        A file whose size or time of change is not the recorded one is hashed again; a damaged one is dropped.
+        A file whose size or modification time has changed is hashed again, and removed if it is damaged.
         """
         entries = self._index.read()
         found = {}
@@ -62,7 +62,7 @@ class Cache:
         made_from: str = "",
         more_keys: Iterable[str] = (),
     ) -> Artifact:
-        """Moves a complete file, which must be on the cache's own file system, into the store."""
+        """Move a complete file, which must be on the cache's file system, into the cache."""
         sha256 = sha256_of(file)
         self._objects.mkdir(parents=True, exist_ok=True)
         file.chmod(_MODES[ref.kind])
@@ -76,14 +76,14 @@ class Cache:
         return self._artifact(entry)
 
     def discard(self, sha256: str) -> None:
-        """Forgets a file, e.g. one that arrived on a host with another digest; the next need gets it anew."""
+        """Remove a file, e.g. one that arrived on a host with the wrong digest; it is fetched again when needed."""
         with self._index.change() as entries:
             for key in [key for key, entry in entries.items() if entry.sha256 == sha256]:
                 del entries[key]
             (self._objects / sha256).unlink(missing_ok=True)
 
     def verify(self, watch: Callable[[Artifact], None] = lambda _artifact: None) -> list[Stored]:
-        """Hashes every file again and drops the damaged ones; `watch` is called before each."""
+        """Hash every file again and remove the damaged ones; `watch` is called before each file."""
         results = []
         for key, entry in {entry.sha256: (key, entry) for key, entry in self._index.read().items()}.values():
             artifact = self._artifact(entry)
@@ -97,25 +97,25 @@ class Cache:
     def contents(self) -> list[Stored]:
         """Everything in the index, without hashing it."""
         entries = self._index.read().items()
-        return [Stored(key, self._artifact(one), one.made_from, self._unchanged(one)) for key, one in entries]
+        return [Stored(key, self._artifact(entry), entry.made_from, self._unchanged(entry)) for key, entry in entries]
 
     @contextmanager
     def workplace(self, name: str, deadline: float, waiting: Callable[[], None]) -> Iterator[Path]:
-        """An empty folder on the cache's file system, for one process at a time per `name`.
+        """Provide an empty directory on the cache's file system, for one process at a time per `name`.
 
-        What killed processes left in theirs is removed first. `waiting` is called again and again while
-        somebody else works on the same; `deadline` (seconds) bounds that wait.
+        Directories left by killed processes are removed first. `waiting` is called repeatedly while another process
+        holds the lock; `deadline` is the timeout for that wait, in seconds.
         """
         with locked(self.root / "locks" / name, deadline, waiting):
-            places = self.root / "work"
-            places.mkdir(parents=True, exist_ok=True)
-            for left in places.glob(f"{name}~*"):
-                shutil.rmtree(left, ignore_errors=True)
-            place = Path(mkdtemp(dir=places, prefix=f"{name}~"))
+            parent = self.root / "work"
+            parent.mkdir(parents=True, exist_ok=True)
+            for leftover in parent.glob(f"{name}~*"):
+                shutil.rmtree(leftover, ignore_errors=True)
+            directory = Path(mkdtemp(dir=parent, prefix=f"{name}~"))
             try:
-                yield place
+                yield directory
             finally:
-                shutil.rmtree(place, ignore_errors=True)
+                shutil.rmtree(directory, ignore_errors=True)
 
     def _usable(self, key: str, entry: Entry | None) -> Artifact | None:
         if entry is None:
@@ -132,7 +132,7 @@ class Cache:
         return (stat.st_size, stat.st_mtime_ns) == (entry.size, entry.mtime_ns)
 
     def _restore(self, key: str, entry: Entry) -> bool:
-        """Whether a touched file still has its digest; the index is put right either way."""
+        """Whether a touched file still matches its digest; the index is updated either way."""
         path = self._objects / entry.sha256
         if not path.exists() or sha256_of(path) != entry.sha256:
             self.discard(entry.sha256)
@@ -168,5 +168,5 @@ def _sync(path: Path) -> None:
 
 
 def bundled_key(name: str, version: str, arch: str) -> str:
-    """The key of a binary or image from a bundle. Unlike a build's key, it outlives a change of the recipe."""
+    """The key of a binary or image from a bundle. Unlike a build's key, it stays valid when the recipe changes."""
     return f"bundle {name} {version} {arch}"

@@ -1,4 +1,4 @@
-"""The catalogue: what can be installed, in which versions, and how it is had."""
+"""The catalog: what can be installed, in which versions, and where it comes from."""
 
 from collections.abc import Mapping
 from functools import cache
@@ -17,18 +17,18 @@ from kbootstrap.model.versions import Version
 
 
 class UnknownRelease(ArtifactError):
-    """The catalogue does not have that Kubernetes version; `known` are the minors it has."""
+    """A Kubernetes version is not in the catalog; `known` lists the minor versions that are."""
 
     def __init__(self, version: Version, known: tuple[str, ...]) -> None:
         super().__init__(
-            f"Kubernetes {version} is not in the catalogue",
+            f"Kubernetes {version} is not in the catalog",
             hint=f"known: any patch of {', '.join(known)}",
         )
         self.known = known
 
 
 class Catalogue(Recipe):
-    """Releases by Kubernetes minor, and the projects their parts come from."""
+    """Releases by Kubernetes minor version, and the projects that their components come from."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
@@ -36,9 +36,9 @@ class Catalogue(Recipe):
     projects: Mapping[str, Project]
 
     def release(self, version: Version, others: Mapping[Companion, Version] | None = None) -> ReleaseSet:
-        """The versions that belong to a Kubernetes version; any patch of a known minor will do.
+        """The component versions for a Kubernetes version; any patch of a known minor version is accepted.
 
-        `others` are wanted instead, by the names of their projects.
+        `others` overrides versions by project name.
         """
         release = self.releases.get(version.series)
         if release is None:
@@ -47,7 +47,7 @@ class Catalogue(Recipe):
         return ReleaseSet({"kubernetes": str(version), **release.companions, **wanted}, self.entries())
 
     def newest(self) -> Version:
-        """The newest Kubernetes version that was tried."""
+        """The newest tested Kubernetes version."""
         return max(Version.parse(release.newest) for release in self.releases.values())
 
     def entries(self) -> dict[str, CatalogueEntry]:
@@ -58,7 +58,7 @@ class Catalogue(Recipe):
         """The name of the project that an artifact comes from."""
         entry = self.entries().get(ref.name)
         if entry is None or entry.kind is not ref.kind:
-            raise ArtifactError(f"the catalogue has no {ref.kind} {ref.name!r}")
+            raise ArtifactError(f"the catalog has no {ref.kind} {ref.name!r}")
         return entry.project
 
 
@@ -72,7 +72,7 @@ def _entries(name: str, project: Project) -> list[CatalogueEntry]:
 
 @cache
 def load_catalogue() -> Catalogue:
-    """Reads the catalogue that comes with the package."""
+    """Read the catalog that ships with the package."""
     return Catalogue.model_validate(_read("catalogue.yml"))
 
 

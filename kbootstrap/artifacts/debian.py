@@ -1,4 +1,4 @@
-"""Programs that Debian has built: each is one file of a package, from this machine's own package sources."""
+"""Binaries built by Debian: each is extracted from a package in this machine's package sources."""
 
 import os
 from pathlib import Path
@@ -10,7 +10,7 @@ from kbootstrap.artifacts.source import Job, Provided, SourceSettings
 
 
 def file_of_package(recipe: DebianFile, job: Job, work: Path, settings: SourceSettings) -> Provided:
-    """The newest one that this machine's release has."""
+    """Extract the file from the newest version of the package for this machine's release."""
     release = distribution().get("VERSION_CODENAME", "")
     apt = Apt(work / "apt", release, job.arch, work / "status", settings.environment)
     apt.status.touch()

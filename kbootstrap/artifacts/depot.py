@@ -1,4 +1,4 @@
-"""The depot: serves chosen files of the cache to the hosts over HTTP, by digest and nothing else."""
+"""The artifact server: serves selected cache files to the hosts over HTTP, by digest only."""
 
 import os
 import re
@@ -16,18 +16,18 @@ from kbootstrap.errors import ArtifactError
 
 _PATH = re.compile(r"/sha256/([0-9a-f]{64})")
 _POLL = 0.02
-"""Seconds that closing the depot may have to wait for its loop."""
+"""Poll interval in seconds: the longest that shutdown waits for the server loop."""
 _STALL = 60.0
 """Seconds that a host may take to accept another byte before its connection is dropped."""
 _BACKLOG = 512
-"""Connections that may wait to be accepted: some hundred hosts begin at the same moment."""
+"""The listen backlog: hundreds of hosts may connect at the same time."""
 
 
 class Depot:
     """Serves `GET /sha256/DIGEST` for the given artifacts on the address `bind`, as a context manager.
 
-    `port` is known once it is open; 0 lets the system choose. A host that asks twice for a file did not get it
-    whole: the file is then hashed again, and removed if it is damaged, so that the next run gets it anew.
+    `port` is known once the server runs; 0 lets the system choose. A second request from a host for the same file means
+    that its copy was bad: the file is hashed again and, if damaged, removed so that the next run fetches it again.
     """
 
     def __init__(self, artifacts: Iterable[Artifact], *, bind: str, port: int = 0) -> None:
@@ -37,17 +37,17 @@ class Depot:
 
     @property
     def port(self) -> int:
-        """The port it listens on."""
+        """The port that the server listens on."""
         if self._server is None:
-            raise RuntimeError("the depot is not open")
+            raise RuntimeError("the artifact server is not running")
         return int(self._server.server_address[1])
 
     def __enter__(self) -> Self:
         try:
-            server = _Server(self._address, _Shelf(self._artifacts))
+            server = _Server(self._address, _ServedFiles(self._artifacts))
         except OSError as error:
             bind, port = self._address
-            raise ArtifactError(f"the depot cannot listen on {bind} port {port}: {error.strerror}") from error
+            raise ArtifactError(f"the artifact server cannot listen on {bind} port {port}: {error.strerror}") from error
         self._server = server
         Thread(target=server.serve_forever, args=(_POLL,), name="depot", daemon=True).start()
         return self
@@ -64,13 +64,13 @@ class Depot:
             self._server = None
 
 
-class _Shelf:
-    """What may be had, and who had it already."""
+class _ServedFiles:
+    """The files that are served, and which clients have requested them."""
 
     def __init__(self, artifacts: dict[str, Artifact]) -> None:
         self._artifacts = artifacts
         self._lock = Lock()
-        self._taken: set[tuple[str, str]] = set()
+        self._downloads: set[tuple[str, str]] = set()
         self._rechecked: set[str] = set()
 
     def find(self, path: str) -> Artifact | None:
@@ -78,11 +78,11 @@ class _Shelf:
         return self._artifacts.get(match[1]) if match else None
 
     def take(self, artifact: Artifact, client: str) -> None:
-        """Notes that a client fetches a file; the first time that one comes back for it, checks the file."""
-        taking = (client, artifact.sha256)
+        """Record a download; verify the file the first time that a client requests it again."""
+        download = (client, artifact.sha256)
         with self._lock:
-            suspicious = taking in self._taken and artifact.sha256 not in self._rechecked
-            self._taken.add(taking)
+            suspicious = download in self._downloads and artifact.sha256 not in self._rechecked
+            self._downloads.add(download)
             if suspicious:
                 self._rechecked.add(artifact.sha256)
         if suspicious and artifact.path.exists() and sha256_of(artifact.path) != artifact.sha256:
@@ -94,13 +94,13 @@ class _Server(ThreadingHTTPServer):
     block_on_close = False
     request_queue_size = _BACKLOG
 
-    def __init__(self, address: tuple[str, int], shelf: _Shelf) -> None:
+    def __init__(self, address: tuple[str, int], shelf: _ServedFiles) -> None:
         self.address_family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
         self.shelf = shelf
         super().__init__(address, _Request)
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """A host that goes away in the middle is that host's affair: it asks again."""
+        """Ignore a host that disconnects during a transfer: it retries."""
 
 
 class _Request(BaseHTTPRequestHandler):
@@ -111,17 +111,17 @@ class _Request(BaseHTTPRequestHandler):
     sys_version = ""
 
     def do_GET(self) -> None:
-        """A file, whole."""
+        """Send a whole file."""
         artifact = self.server.shelf.find(self.path)
         if artifact is not None:
             self.server.shelf.take(artifact, self.client_address[0])
-        self._answer(artifact, with_body=True)
+        self._respond(artifact, with_body=True)
 
     def do_HEAD(self) -> None:
-        """Whether there is such a file."""
-        self._answer(self.server.shelf.find(self.path), with_body=False)
+        """Send only the headers of a file."""
+        self._respond(self.server.shelf.find(self.path), with_body=False)
 
-    def _answer(self, artifact: Artifact | None, *, with_body: bool) -> None:
+    def _respond(self, artifact: Artifact | None, *, with_body: bool) -> None:
         try:
             file = artifact.path.open("rb") if artifact else None
         except OSError:
@@ -139,4 +139,4 @@ class _Request(BaseHTTPRequestHandler):
                 self.connection.sendfile(file, 0, size)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Deliveries are events of the run, not lines of a web server's log."""
+        """Log nothing: transfers are reported as events of the run."""

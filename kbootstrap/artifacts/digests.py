@@ -1,4 +1,4 @@
-"""Reads the digests that projects publish beside their files, in whichever form."""
+"""Parses the digests that projects publish next to their files, in various formats."""
 
 import json
 import re
@@ -10,11 +10,11 @@ _WEB_PAGE = re.compile(rb"\s*<(!doctype|html|\?xml)", re.IGNORECASE)
 _WEB_PAGE_ASSET = "Copy to clipboard digest for "
 """The label before a file's name in the asset list of a GitHub release page."""
 _AROUND_NAMES = "*()"
-"""What stands beside a file's name: sha256sum's mark of a binary file, BSD's parentheses."""
+"""Characters around a file name: sha256sum's binary-mode marker and BSD's parentheses."""
 
 
 def find_digest(text: str, file: str) -> str | None:
-    """The SHA-256 of `file` in what is published: a bare digest, sha256sum lines, or a GitHub release."""
+    """The SHA-256 of `file` in `text`, which is a bare digest, sha256sum output or a GitHub release."""
     if text.lstrip().startswith("{"):
         return _github_digest(text, file)
     if _WEB_PAGE_ASSET in text:
@@ -28,7 +28,7 @@ def find_digest(text: str, file: str) -> str | None:
 
 
 def is_web_page(content: bytes) -> bool:
-    """Whether what came as a file was made for a browser, as the pages of portals, proxies and logins are."""
+    """Whether downloaded content is a web page, such as that of a captive portal, proxy or login."""
     return _WEB_PAGE.match(content) is not None
 
 

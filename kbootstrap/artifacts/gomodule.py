@@ -1,4 +1,4 @@
-"""Go modules: fetching one, and a module of our own that builds its commands.
+"""Downloads Go modules and generates a wrapper module that builds their commands.
 
 `go install module/command@version` fails for modules with `replace` lines, such as Kubernetes'.
 """
@@ -16,16 +16,16 @@ from kbootstrap.artifacts.toolchain import find_go
 from kbootstrap.errors import ArtifactError
 
 _LOOK_UP_GO = "1.21.0"
-"""Enough to read modules: the first that understands toolchain lines in go.mod."""
+"""The minimum Go for reading modules: the first that understands toolchain lines in go.mod."""
 _NEWER_GO = re.compile(r"requires go \S+ ([\d.]+)")
 """Go refuses even to download a module that requires a later version of Go."""
 _UNPUBLISHED = "v0.0.0"
-"""What Kubernetes requires of its staging modules; they are published as v0.MINOR.PATCH."""
+"""The version that Kubernetes requires of its staging modules; they are published as v0.MINOR.PATCH."""
 
 
 @dataclass(frozen=True, slots=True)
 class GoCommand:
-    """A `go` that is run in one folder with one environment; `deadline` (seconds) is for each run."""
+    """A `go` command with a fixed directory and environment; `deadline` is the timeout of each run, in seconds."""
 
     go: Path
     folder: Path
@@ -49,7 +49,7 @@ class GoCommand:
 
 @dataclass(frozen=True, slots=True)
 class Replacement:
-    """A replace line of a go.mod; without a version, `stand_in` is a folder of the module's own."""
+    """A replace directive in a go.mod; without a version, `stand_in` is a directory inside the module."""
 
     path: str
     stand_in: str
@@ -58,7 +58,7 @@ class Replacement:
 
 @dataclass(frozen=True, slots=True)
 class GoModule:
-    """A module in Go's own cache, and what its go.mod says; versions with their leading `v`."""
+    """A module in Go's module cache, with the contents of its go.mod; versions have a leading `v`."""
 
     path: str
     version: str
@@ -69,13 +69,13 @@ class GoModule:
 
 
 def go_environment(**more: str) -> dict[str, str]:
-    """The user's own settings, caches and proxy included, without what would change how a module resolves."""
+    """The user's environment, including caches and proxy, without settings that change module resolution."""
     own = {name: value for name, value in os.environ.items() if name != "GOROOT"}
     return {**own, "GOFLAGS": "-mod=mod", "GOTOOLCHAIN": "local", "GOWORK": "off", **more}
 
 
 def fetch_module(module: str, version: str, work: Path, deadline: float, environment: Mapping[str, str]) -> GoModule:
-    """Has Go fetch a module (`version` without its `v`) into Go's cache, and reads its go.mod."""
+    """Download a module (`version` without its `v`) into Go's module cache and read its go.mod."""
     (work / "go.mod").write_text("module kbootstrap.build/fetch\n")
     go = GoCommand(
         find_go(_LOOK_UP_GO).path,
@@ -83,32 +83,32 @@ def fetch_module(module: str, version: str, work: Path, deadline: float, environ
         go_environment(**environment),
         deadline,
         subject=f"{module} v{version}",
-        hint="the module could not be had: see `go env GOPROXY GOSUMDB`, and try another version or source",
+        hint="the module could not be downloaded: check `go env GOPROXY GOSUMDB`, or try another version or source",
     )
     download = ("mod", "download", "-json", f"{module}@v{version}")
     try:
-        place = json.loads(go.run(*download))
+        downloaded = json.loads(go.run(*download))
     except ArtifactError as error:
         if not (required := _NEWER_GO.search(error.output or "")):
             raise
         go = replace(go, go=find_go(required[1]).path)
-        place = json.loads(go.run(*download))
-    said = json.loads(go.run("mod", "edit", "-json", place["GoMod"]))
+        downloaded = json.loads(go.run(*download))
+    go_mod = json.loads(go.run("mod", "edit", "-json", downloaded["GoMod"]))
     return GoModule(
         path=module,
         version=f"v{version}",
-        folder=Path(place["Dir"]),
-        go=said["Go"],
-        requires={line["Path"]: line["Version"] for line in said.get("Require") or ()},
-        replaces=tuple(_replacement(line) for line in said.get("Replace") or ()),
+        folder=Path(downloaded["Dir"]),
+        go=go_mod["Go"],
+        requires={line["Path"]: line["Version"] for line in go_mod.get("Require") or ()},
+        replaces=tuple(_replacement(line) for line in go_mod.get("Replace") or ()),
     )
 
 
 def wrapper_go_mod(module: GoModule, also: tuple[str, ...] = ()) -> str:
-    """The go.mod of a module that requires `module`, and resolves what that requires in the same way.
+    """The go.mod of a wrapper module that requires `module` and resolves its dependencies the same way.
 
-    Go heeds the replace lines of the main module alone, so they are repeated here; where the module names a
-    folder of its own, the published module of that path takes its place.
+    Go honors only the main module's replace directives, so they are repeated here. A directive that points to a
+    directory inside the module uses the published module of that path instead.
     """
     lines = ["module kbootstrap.build/wrapper", f"go {module.go}"]
     lines += [f"require {path} {module.version}" for path in (module.path, *also)]
@@ -121,7 +121,7 @@ def wrapper_go_mod(module: GoModule, also: tuple[str, ...] = ()) -> str:
 
 
 def changed_copy(module: GoModule, target: Path, dropped: tuple[str, ...], missing: Mapping[str, str]) -> None:
-    """Copies a module's source without some of its folders and the imports of them, and with files that it lacks."""
+    """Copy a module's source, remove the `dropped` directories and their imports, and add the `missing` files."""
     shutil.copytree(module.folder, target, copy_function=shutil.copyfile)
     for path in (target, *target.rglob("*")):
         if path.is_dir():

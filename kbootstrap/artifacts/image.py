@@ -1,4 +1,4 @@
-"""Container images made without a registry: one static binary in one layer, as a docker-archive tar."""
+"""Builds container images without a registry: one static binary in one layer, as a docker-archive tar."""
 
 import hashlib
 import io
@@ -17,7 +17,7 @@ _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICAT
 
 
 def write_image(target: Path, binary: Path, reference: str, image: Image, *, name: str, arch: str) -> None:
-    """Writes the image `reference`, with `binary` where `image` says, to `target`: same input, same bytes."""
+    """Write a reproducible archive of the image `reference` to `target`, with `binary` at the path in `image`."""
     layer = target.with_suffix(".layer")
     path = image.path or name
     _write_layer(binary, path, layer, _trusted_cas(reference) if image.ca_certificates else None)

@@ -1,4 +1,4 @@
-"""What the files in the cache are: a JSON file that is read often and replaced whole."""
+"""The cache index: a JSON file that is read often and replaced atomically."""
 
 import json
 import os
@@ -19,8 +19,8 @@ _LOCK_DEADLINE = 30.0
 class Entry:
     """A file in the cache.
 
-    Size (bytes) and time of change (nanoseconds) are those it had when its digest was last known to be right.
-    `made_from` says in words what it was made from, for people.
+    `size` (bytes) and `mtime_ns` were recorded when the digest was last verified. `made_from` is a human-readable
+    description of the file's origin.
     """
 
     name: str
@@ -34,13 +34,13 @@ class Entry:
 
 
 class Index:
-    """Entries by key; a key says what a file's content follows from."""
+    """Cache entries by key; a key identifies the inputs that determine a file's content."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     def read(self) -> dict[str, Entry]:
-        """Every entry. An index that is missing, damaged or of another format is an empty one."""
+        """Read all entries. An index that is missing, damaged or in another format counts as empty."""
         with suppress(FileNotFoundError, ValueError, TypeError, KeyError):
             stored = json.loads(self._path.read_bytes())
             if stored["format"] == _FORMAT:
@@ -49,7 +49,7 @@ class Index:
 
     @contextmanager
     def change(self) -> Iterator[dict[str, Entry]]:
-        """The entries, to be changed in place; written when the block ends without an error."""
+        """Yield the entries to modify in place, and write them if the block ends without an error."""
         with locked(self._path.with_suffix(".lock"), _LOCK_DEADLINE):
             entries = self.read()
             yield entries

@@ -1,4 +1,4 @@
-"""Images as their makers publish them: their digests stay, whoever gets them next."""
+"""Upstream images stored as OCI layouts, which preserves their digests when they are copied on."""
 
 import json
 import tarfile
@@ -14,7 +14,7 @@ from kbootstrap.errors import ArtifactError
 from kbootstrap.model.images import ImageName
 
 LOCK_SECONDS = 1800
-"""For another process that pulls the same image."""
+"""Timeout for waiting on another process that is pulling the same image."""
 _INDEX = "index.json"
 
 
@@ -28,7 +28,7 @@ class PublishedImage:
 
 
 def published(names: Collection[ImageName], arch: str, cache: Cache) -> tuple[PublishedImage, ...]:
-    """The images from the cache. Raises ArtifactError with all that are not there."""
+    """Look up the images in the cache. Raises ArtifactError that lists all missing ones."""
     found = {name: _cached(name, arch, cache) for name in names}
     missing = [str(name) for name, archive in found.items() if archive is None]
     if missing:
@@ -37,25 +37,25 @@ def published(names: Collection[ImageName], arch: str, cache: Cache) -> tuple[Pu
 
 
 def fetch(names: Collection[ImageName], settings: SourceSettings, cache: Cache, crane: Path) -> None:
-    """Pulls the images that are not in the cache. Raises ArtifactError."""
+    """Pull the images that are not in the cache. Raises ArtifactError."""
     for name in names:
-        place = _place(name, settings.arch).replace("/", "-")
-        with cache.workplace(place, LOCK_SECONDS, lambda: None) as work:
+        lock_name = _cache_key(name, settings.arch).replace("/", "-")
+        with cache.workplace(lock_name, LOCK_SECONDS, lambda: None) as work:
             if _cached(name, settings.arch, cache) is None:
                 _pull(name, settings, cache, crane, work)
 
 
 def _cached(name: ImageName, arch: str, cache: Cache) -> Artifact | None:
     ref = image_ref(name)
-    return cache.find({ref: [_place(name, arch)]}).get(ref)
+    return cache.find({ref: [_cache_key(name, arch)]}).get(ref)
 
 
-def _place(name: ImageName, arch: str) -> str:
+def _cache_key(name: ImageName, arch: str) -> str:
     return f"layout {name} {arch}"
 
 
 def _pull(name: ImageName, settings: SourceSettings, cache: Cache, crane: Path, work: Path) -> None:
-    """A digest may be that of an index for several processors, which is only whole with the images of all of them."""
+    """Pull an image. A digest may refer to a multi-architecture index, which is complete only with all its images."""
     options = ("--format=oci", *(() if name.digest else (f"--platform=linux/{settings.arch}",)))
     layout, archive = work / "layout", work / "image.tar"
     pull(crane, str(name), layout, options, settings)
@@ -67,7 +67,7 @@ def _pull(name: ImageName, settings: SourceSettings, cache: Cache, crane: Path, 
             with file.open("rb") as content:
                 tar.addfile(member, content)
     made_from = f"pulled from {name.registry}"
-    cache.add(_place(name, settings.arch), image_ref(name), archive, reference=str(name), made_from=made_from)
+    cache.add(_cache_key(name, settings.arch), image_ref(name), archive, reference=str(name), made_from=made_from)
 
 
 def _digest(archive: Path) -> str:

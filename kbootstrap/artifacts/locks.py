@@ -1,4 +1,4 @@
-"""Locks between processes on the control machine; the kernel frees them when a process dies."""
+"""Locks between processes on the control machine; the kernel releases them when a process dies."""
 
 import fcntl
 import time
@@ -9,38 +9,38 @@ from pathlib import Path
 from kbootstrap.errors import ArtifactError
 
 _POLL = 0.1
-"""Seconds between two looks at a lock that somebody holds."""
+"""Seconds between attempts to acquire a lock."""
 
 
 def _quiet() -> None:
-    """Nobody wants to know that we wait."""
+    """Do nothing: the default `waiting` callback."""
 
 
 @contextmanager
 def locked(path: Path, deadline: float, waiting: Callable[[], None] = _quiet) -> Iterator[None]:
-    """Holds the lock file; `waiting` is called ten times a second while another process has it.
+    """Hold the lock file; `waiting` is called ten times a second while another process holds it.
 
-    Raises ArtifactError after `deadline` seconds, and what `waiting` raises.
+    Raises ArtifactError after `deadline` seconds, and anything that `waiting` raises.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("w") as file:
-        _take(file.fileno(), path, deadline, waiting)
+        _acquire(file.fileno(), path, deadline, waiting)
         yield
 
 
-def _take(descriptor: int, path: Path, deadline: float, waiting: Callable[[], None]) -> None:
+def _acquire(descriptor: int, path: Path, deadline: float, waiting: Callable[[], None]) -> None:
     end = time.monotonic() + deadline
-    while not _try(descriptor):
+    while not _try_lock(descriptor):
         if time.monotonic() > end:
             raise ArtifactError(
                 f"another process has held {path} for {deadline:.0f} s",
-                hint=f"see which with `fuser {path}`, and wait for it or end it",
+                hint=f"find it with `fuser {path}`, then wait for it or stop it",
             )
         waiting()
         time.sleep(_POLL)
 
 
-def _try(descriptor: int) -> bool:
+def _try_lock(descriptor: int) -> bool:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

@@ -1,4 +1,4 @@
-"""The one way to an artifact: the cache, else a source."""
+"""The single entry point for getting artifacts: from the cache, else from a source."""
 
 import platform
 import time
@@ -23,7 +23,7 @@ from kbootstrap.events import Event, Note, Progress, Sink, ignore
 _JOBS_AT_ONCE = 8
 """Downloads mostly wait."""
 _BUILDS_AT_ONCE = 2
-"""A build has every core busy while it compiles and one while it links: two fill each other's gaps."""
+"""A build uses every core to compile but only one to link, so two builds keep the CPUs busy."""
 _MEGABYTE = 1_000_000
 _NO_NETWORK = "check the network and proxy settings, or set `artifacts.mirror`"
 
@@ -31,17 +31,16 @@ _NO_NETWORK = "check the network and proxy settings, or set `artifacts.mirror`"
 def obtain(
     wanted: Sequence[ArtifactRef], settings: SourceSettings, cache: Cache, emit: Sink = ignore
 ) -> dict[ArtifactRef, Artifact]:
-    """The files of the wanted artifacts, from the cache or from the source that the settings name.
+    """Get the wanted artifacts from the cache, or from the source in the settings.
 
-    Images that the hosts are to pull from their registry are missing in the answer: all where the settings say so;
-    else, with origin `release` or with `auto` where the registry answers, those that the cache does not have. Raises
-    ArtifactError with a remedy.
+    The result omits images that the hosts pull from their registry: all images if the settings say so; otherwise the
+    uncached ones, with origin `release`, or with `auto` if the registry responds. Raises ArtifactError with a hint.
     """
     run = _Run(settings, cache, emit)
     jobs = [job for job in jobs_for(wanted, settings.arch) if not _is_image(job) or settings.images != "registry"]
     with plain_errors("the cache", cache.root):
         found = run.cached(jobs)
-    missing = [left for job in jobs if (left := _without(job, found)) is not None]
+    missing = [remaining for job in jobs if (remaining := _without(job, found)) is not None]
     if missing:
         found |= run.fill(missing)
     return found
@@ -56,13 +55,13 @@ def local_crane(settings: SourceSettings, cache: Cache, emit: Sink) -> Path:
 
 
 def addresses(wanted: Sequence[ArtifactRef], arch: str) -> list[str]:
-    """What a mirror of the releases must hold for the wanted artifacts, without the scheme."""
+    """The addresses, without the scheme, that a release mirror must serve for the wanted artifacts."""
     files = [file for job in jobs_for(wanted, arch) for file in downloads(job).items()]
     return list(dict.fromkeys(address for file, digests in files for address in (file, *digests)))
 
 
 def jobs_for(wanted: Sequence[ArtifactRef], arch: str) -> list[Job]:
-    """The wanted artifacts, put together by project and version."""
+    """Group the wanted artifacts by project and version."""
     catalogue = load_catalogue()
     groups: dict[tuple[str, str], dict[str, None]] = {}
     for ref in wanted:
@@ -83,7 +82,7 @@ def _is_image(job: Job) -> bool:
 
 
 class _Stopped(Exception):
-    """Another job failed, or the user has had enough."""
+    """Another job failed, or the user interrupted the run."""
 
 
 @dataclass(slots=True)
@@ -97,7 +96,7 @@ class _Run:
     build: BuildSource = field(init=False)
     pull: PullSource = field(init=False)
     _stop: Flag = field(default_factory=Flag)
-    _telling: Lock = field(default_factory=Lock)
+    _emit_lock: Lock = field(default_factory=Lock)
     _builds: Semaphore = field(default_factory=lambda: Semaphore(_BUILDS_AT_ONCE))
 
     def __post_init__(self) -> None:
@@ -106,11 +105,11 @@ class _Run:
         self.pull = PullSource(self.settings, lambda: local_crane(self.settings, self.cache, self.emit))
 
     def cached(self, jobs: Sequence[Job]) -> dict[ArtifactRef, Artifact]:
-        """What the cache has of the jobs' artifacts, from a source that the settings allow."""
+        """The jobs' artifacts that are already cached, from a source that the settings allow."""
         return self.cache.find({job.ref(name): self._keys(job, name) for job in jobs for name in job.names})
 
     def fill(self, jobs: Sequence[Job]) -> dict[ArtifactRef, Artifact]:
-        """Gets what the cache does not have; the first failure stops the rest."""
+        """Fetch or build the uncached artifacts; the first failure stops the other jobs."""
         if self.settings.origin is Origin.CACHE:
             names = ", ".join(str(job.ref(name)) for job in jobs for name in job.names)
             raise ArtifactError(
@@ -144,8 +143,8 @@ class _Run:
             self.cache.workplace(name, self.settings.lock_deadline, lambda: self.emit(began)) as work,
         ):
             found = self.cached([job])
-            if left := _without(job, found):
-                found |= self._provide(left, work)
+            if remaining := _without(job, found):
+                found |= self._provide(remaining, work)
         self.emit(Progress(job.subject, 1, 1, "steps"))
         return found
 
@@ -156,7 +155,7 @@ class _Run:
             cause = Unavailable(self.release.why_unreachable(job, self.emit) or "", hint=_NO_NETWORK)
         else:
             try:
-                return self._keep(job, self.pull if _is_image(job) else self.release, work)
+                return self._add_to_cache(job, self.pull if _is_image(job) else self.release, work)
             except Unavailable as error:
                 if self.settings.origin is not Origin.AUTO and not _is_image(job):
                     raise
@@ -175,22 +174,22 @@ class _Run:
 
     def _build(self, job: Job, work: Path) -> dict[ArtifactRef, Artifact]:
         with self._builds:
-            return self._keep(job, self.build, work)
+            return self._add_to_cache(job, self.build, work)
 
-    def _keep(self, job: Job, source: Source, work: Path) -> dict[ArtifactRef, Artifact]:
+    def _add_to_cache(self, job: Job, source: Source, work: Path) -> dict[ArtifactRef, Artifact]:
         self.emit(Progress(job.subject, 0, None, "steps"))
         started = time.monotonic()
         provided = source.provide(job, work, self.emit)
-        kept = {}
+        added = {}
         for name, file in provided.files.items():
             ref, image, key = job.ref(name), job.project.image, source.key(job, name)
             assert key is not None  # noqa: S101 - a source that provides has a key
             reference = image.reference(job.version) if image else None
-            kept[ref] = self.cache.add(key, ref, file, reference=reference, made_from=provided.made_from)
-        megabytes = sum(artifact.size for artifact in kept.values()) / _MEGABYTE
+            added[ref] = self.cache.add(key, ref, file, reference=reference, made_from=provided.made_from)
+        megabytes = sum(artifact.size for artifact in added.values()) / _MEGABYTE
         spent = time.monotonic() - started
         self.emit(Note(f"{job.subject}: {provided.made_from}, {megabytes:.0f} MB in {spent:.0f} s"))
-        return kept
+        return added
 
     def _keys(self, job: Job, name: str) -> list[str]:
         sources: dict[Origin, tuple[Source, ...]] = {
@@ -214,8 +213,8 @@ class _Run:
         return self.settings.origin is Origin.RELEASE or self.release.registry_answers(job, self.emit)
 
     def emit(self, event: Event) -> None:
-        """Tells the sink, one thread at a time; every job comes by here often, so this is where it stops."""
+        """Emit an event, one thread at a time. Every job calls this often, so it is also the cancellation point."""
         if self._stop.is_set():
             raise _Stopped
-        with self._telling:
+        with self._emit_lock:
             self.sink(event)

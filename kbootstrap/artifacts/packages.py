@@ -18,18 +18,18 @@ from kbootstrap.events import Note, Progress, Sink, ignore
 _LOCK_DEADLINE = 600.0
 """Seconds to wait for another process that resolves packages for the same release."""
 _FRESH = 7 * 24 * 3600.0
-"""Seconds after which packages are looked for anew, for the sake of security updates."""
+"""Seconds after which packages are resolved again, to pick up security updates."""
 
 
 @dataclass(frozen=True, slots=True)
 class PackageSet:
-    """The packages a host lacks, dependencies included, in an order in which they can be installed."""
+    """The packages that a host lacks, including dependencies, in installation order."""
 
     debs: tuple[Artifact, ...]
 
     @property
     def size(self) -> int:
-        """Bytes in all."""
+        """The total size in bytes."""
         return sum(deb.size for deb in self.debs)
 
 
@@ -45,46 +45,46 @@ def packages(
     environment: Mapping[str, str] | None = None,
     offline: bool = False,
 ) -> PackageSet:
-    """What a host of `release` (`bookworm`) and `arch` (`amd64`) needs so that `names` are installed.
+    """Get the packages that a host of `release` (`bookworm`) and `arch` (`amd64`) needs to install `names`.
 
-    `installed` are the packages it has, and their versions: those that are too old for the wanted ones are among the
-    answer. With `status`, the content of the host's `/var/lib/dpkg/status`, what they need is known too. `environment`
-    tells apt of a proxy. They come from this machine's package sources, else from bundles that were loaded; with
-    `offline` the other way round. The second call with the same arguments reads the cache only.
+    `installed` maps the host's packages to their versions; the result includes upgrades for any that are too old.
+    `status`, the content of the host's `/var/lib/dpkg/status`, also provides their dependencies. `environment` sets
+    apt's HTTP proxy. Packages come from this machine's package sources, else from loaded bundles; `offline` reverses
+    that order. A second call with the same arguments reads only the cache.
     Raises ArtifactError.
     """
-    question = json.dumps([sorted(names), release, arch, sorted(installed.items()), status])
-    answer = cache.root / "packages" / f"{hashlib.sha256(question.encode()).hexdigest()}.json"
-    found = _remembered(answer, cache, release)
-    if found is not None and time.time() - answer.stat().st_mtime < _FRESH:
+    query = json.dumps([sorted(names), release, arch, sorted(installed.items()), status])
+    result_file = cache.root / "packages" / f"{hashlib.sha256(query.encode()).hexdigest()}.json"
+    found = _cached_result(result_file, cache, release)
+    if found is not None and time.time() - result_file.stat().st_mtime < _FRESH:
         return found
-    place = f"packages-{release}-{arch}"
-    with cache.workplace(place, _LOCK_DEADLINE, lambda: emit(Progress(place, 0, None, "steps"))) as work:
+    subject = f"packages-{release}-{arch}"
+    with cache.workplace(subject, _LOCK_DEADLINE, lambda: emit(Progress(subject, 0, None, "steps"))) as work:
         home = cache.root / "apt" / f"{release}-{arch}"
         own = Apt(home, release, arch, work / "status", environment or {})
-        ways = [own]
+        candidates = [own]
         if repositories := loaded(cache.root, release):
-            brought = replace(own, home=home.with_name(f"{home.name}-loaded"), repositories=repositories)
-            ways = [brought, own] if offline else [own, brought]
+            bundled = replace(own, home=home.with_name(f"{home.name}-loaded"), repositories=repositories)
+            candidates = [bundled, own] if offline else [own, bundled]
         try:
-            debs, resolved = _first_found(ways, names, installed, status, cache, work)
+            debs, resolved = _first_found(candidates, names, installed, status, cache, work)
         except ArtifactError as error:
             if found is None:
                 raise
-            emit(Note(f"{error}; taking the packages that were found before", level="warning"))
+            emit(Note(f"{error}; using the packages that were found before", level="warning"))
             return found
-        answer.parent.mkdir(exist_ok=True)
+        result_file.parent.mkdir(exist_ok=True)
         (work / "answer").write_text(json.dumps([asdict(deb) for deb in debs]))
-        (work / "answer").replace(answer)
-    emit(Progress(place, 1, 1, "steps"))
+        (work / "answer").replace(result_file)
+    emit(Progress(subject, 1, 1, "steps"))
     emit(Note(f"packages for {release}: {len(resolved.debs)} files, {resolved.size / 1e6:.1f} MB"))
     return resolved
 
 
-def _remembered(answer: Path, cache: Cache, release: str) -> PackageSet | None:
-    """An earlier answer, if every file is still in the cache."""
+def _cached_result(result_file: Path, cache: Cache, release: str) -> PackageSet | None:
+    """The result of an earlier call, if all its files are still in the cache."""
     with suppress(FileNotFoundError, ValueError, TypeError):
-        debs = [Deb(**fields) for fields in json.loads(answer.read_bytes())]
+        debs = [Deb(**fields) for fields in json.loads(result_file.read_bytes())]
         found = cache.find({_ref(deb): [_key(deb, release)] for deb in debs})
         if len(found) == len(debs):
             return PackageSet(tuple(found.values()))
@@ -92,16 +92,16 @@ def _remembered(answer: Path, cache: Cache, release: str) -> PackageSet | None:
 
 
 def _first_found(
-    ways: Sequence[Apt],
+    candidates: Sequence[Apt],
     names: Sequence[str],
     installed: Mapping[str, str],
     status: str | None,
     cache: Cache,
     work: Path,
 ) -> tuple[list[Deb], PackageSet]:
-    """What the first way gives that has everything. Raises the first way's ArtifactError if none has."""
+    """Use the first apt configuration that has all packages. Raises the first one's ArtifactError if none does."""
     failures: list[ArtifactError] = []
-    for apt in ways:
+    for apt in candidates:
         try:
             debs = _resolve(apt, names, installed, status)
             return debs, _collect(apt, debs, cache, work)
@@ -118,7 +118,7 @@ def _resolve(apt: Apt, names: Sequence[str], installed: Mapping[str, str], statu
 
 
 def _collect(apt: Apt, debs: Sequence[Deb], cache: Cache, work: Path) -> PackageSet:
-    """The packages' files, the missing ones downloaded."""
+    """Get the packages' files from the cache, downloading the missing ones."""
     found = cache.find({_ref(deb): [_key(deb, apt.suite)] for deb in debs})
     missing = [deb for deb in debs if _ref(deb) not in found]
     if missing:

@@ -1,4 +1,4 @@
-"""Runs a program of this machine, such as a compiler: output line by line, a deadline, a readable error."""
+"""Runs a local tool such as a compiler, with line-by-line output, a timeout and a readable error."""
 
 import subprocess
 import threading
@@ -9,7 +9,7 @@ from pathlib import Path
 from kbootstrap.errors import ArtifactError
 
 _KEPT_LINES = 40
-"""Lines of output that an error carries: compilers say the cause last."""
+"""Lines of output to include in an error: compilers print the cause last."""
 
 
 def run_tool(
@@ -23,11 +23,11 @@ def run_tool(
     heard: Callable[[str], None] = lambda _line: None,
     hint: str | None = None,
 ) -> str:
-    """Runs a program to its end and answers its standard output; `heard` gets each line of standard error.
+    """Run a tool to completion and return its standard output; `heard` gets each line of standard error.
 
-    `subject` is what it works on, and `doing` what an error says has failed.
+    Error messages name `subject`, what the tool works on, and `doing`, the action that failed.
 
-    Raises ArtifactError if it fails or takes longer than `deadline` seconds. If `heard` raises, it is killed.
+    Raises ArtifactError if it fails or takes longer than `deadline` seconds. If `heard` raises, the tool is killed.
     """
     command = " ".join(str(part) for part in argv)
     try:
@@ -37,14 +37,14 @@ def run_tool(
         )  # fmt: skip
     except OSError as error:
         raise ArtifactError(f"{subject}: cannot run {argv[0]}: {error.strerror}", command=command, hint=hint) from error
-    late = threading.Timer(deadline, process.kill)
-    late.start()
+    timer = threading.Timer(deadline, process.kill)
+    timer.start()
     with process:
         try:
-            output, tail = _listen(process, heard)
+            output, tail = _read_output(process, heard)
         finally:
-            timed_out = not late.is_alive()
-            late.cancel()
+            timed_out = not timer.is_alive()
+            timer.cancel()
             process.kill()
     if process.returncode != 0:
         # With -json, Go reports its errors on standard output.
@@ -53,8 +53,8 @@ def run_tool(
     return output
 
 
-def _listen(process: subprocess.Popen[str], heard: Callable[[str], None]) -> tuple[str, str]:
-    """Standard output, and the end of standard error."""
+def _read_output(process: subprocess.Popen[str], heard: Callable[[str], None]) -> tuple[str, str]:
+    """Read standard output and the last lines of standard error."""
     assert process.stdout is not None and process.stderr is not None  # noqa: S101 - both are pipes
     chunks: list[str] = []
     reader = threading.Thread(target=chunks.extend, args=(process.stdout,), daemon=True)
@@ -74,5 +74,5 @@ def _failure(doing: str, command: str, output: str, hint: str | None, deadline: 
             f"{doing} took longer than {deadline:.0f} s and was stopped", command=command, output=output
         )
     if "no space left on device" in output.lower():
-        hint = "the disk is full: make room in the cache's and Go's folders (`go env GOCACHE GOMODCACHE TMPDIR`)"
+        hint = "the disk is full: free up space in the cache and Go's directories (`go env GOCACHE GOMODCACHE TMPDIR`)"
     return ArtifactError(f"{doing} failed", command=command, output=output, hint=hint)

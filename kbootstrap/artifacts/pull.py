@@ -1,4 +1,4 @@
-"""The source of images as their makers publish them: crane pulls each from its registry into a file."""
+"""The source for upstream images: crane pulls each from its registry into a file."""
 
 import os
 from collections.abc import Callable, Sequence
@@ -15,23 +15,23 @@ from kbootstrap.events import Progress, Sink
 from kbootstrap.model.images import ImageName
 
 _DOING = "pulling it"
-_HINT = "crane uses the logins of `docker login` and `podman login`"
+_HINT = "crane uses the credentials from `docker login` and `podman login`"
 
 
 @dataclass(frozen=True, slots=True)
 class PullSource:
-    """Pulls with `crane`, a program that is had when the first image needs it."""
+    """Pulls images with `crane`, which is fetched when the first image needs it."""
 
     settings: SourceSettings
     crane: Callable[[], Path]
 
     def key(self, job: Job, name: str) -> str | None:
-        """The image's name in its registry, and the processor."""
+        """The cache key: the image reference and the architecture."""
         image = job.project.image
         return _key(image.reference(job.version), job.arch) if image else None
 
     def provide(self, job: Job, work: Path, emit: Sink) -> Provided:
-        """Pulls the job's image. Raises Unavailable if its registry does not give it."""
+        """Pull the job's image. Raises Unavailable if the pull fails."""
         image = job.project.image
         if image is None:
             raise Unavailable(f"{job.subject} is not an image")
@@ -42,7 +42,7 @@ class PullSource:
 
 
 def image_ref(name: ImageName) -> ArtifactRef:
-    """The artifact name and version of an image that is not in the catalogue."""
+    """The artifact name and version of an image that is not in the catalog."""
     return ArtifactRef(f"{name.registry}/{name.repository}", name.version, ArtifactKind.IMAGE)
 
 
@@ -66,9 +66,9 @@ def _key(reference: str, arch: str) -> str:
 
 
 def pull(crane: Path, reference: str, target: Path, options: Sequence[str], settings: SourceSettings) -> None:
-    """Writes an image to `target`, without other options as a docker-archive tar.
+    """Pull an image to `target`, by default as a docker-archive tar.
 
-    Raises Unavailable if its registry does not give it.
+    Raises Unavailable if the pull fails.
     """
     command: list[str | Path] = [crane, "pull", *options, reference, target]
     environment = {**os.environ, **settings.environment}

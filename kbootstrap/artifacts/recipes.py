@@ -1,4 +1,4 @@
-"""How each project's files are had, as the catalogue's data file says it."""
+"""The schema of the catalog's data file: how to download or build each project's files."""
 
 from collections.abc import Mapping
 from typing import Annotated, Literal
@@ -13,7 +13,7 @@ _OneOrMore = Annotated[tuple[str, ...], BeforeValidator(lambda value: (value,) i
 
 
 class Recipe(BaseModel):
-    """Frozen data from the catalogue; an unknown key is an error."""
+    """Frozen data from the catalog; an unknown key is an error."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
@@ -45,10 +45,10 @@ class _FromModule(Recipe):
 class GoBuild(_FromModule):
     """Commands of a Go module.
 
-    `commands` maps a binary's name to its package; `also` are modules that take the same version; `stamp`
-    maps linker variables to values; `static_c` links C libraries, statically; `without` are folders of the
-    module that are left out, with their imports; `missing` are files that the module should have and does not, such as
-    pages that its makers build apart.
+    `commands` maps a binary's name to its package; `also` lists modules required at the same version; `stamp` maps
+    linker variables to values; `static_c` links C libraries statically; `without` lists directories to remove from the
+    module, with their imports; `missing` holds files that the module needs but lacks, such as pages that upstream
+    builds separately.
     """
 
     commands: Mapping[str, str]
@@ -68,14 +68,14 @@ class CBuild(_FromModule):
 
 
 class DebianFile(Recipe):
-    """A program that a Debian package has, by the end of its path."""
+    """A binary in a Debian package; `file` is the end of its path."""
 
     package: str
     file: str
 
 
 class Image(Recipe):
-    """What makes an image of a project's one binary: it is the entry point, and lies at `path`, else at `/NAME`.
+    """How to build an image from a project's single binary: the entry point, at `path` or by default `/NAME`.
 
     With `ca_certificates`, a built image gets this machine's trusted CAs, for a binary that connects to public servers.
     """
@@ -95,7 +95,7 @@ class Image(Recipe):
 class Project(Recipe):
     """One upstream project. With `image` its artifact is an image named like the project.
 
-    `licence` is its SPDX identifier: nearly all of Kubernetes' neighbours have the same.
+    `licence` is its SPDX identifier; nearly all projects around Kubernetes use the default.
     """
 
     download: Download | None = None
@@ -108,12 +108,12 @@ class Project(Recipe):
 
     @property
     def kind(self) -> ArtifactKind:
-        """What its artifacts are."""
+        """The kind of the project's artifacts."""
         return ArtifactKind.BINARY if self.image is None else ArtifactKind.IMAGE
 
 
 class Release(Recipe):
-    """What the catalogue says of a Kubernetes minor: the newest tried patch, and each other project's version."""
+    """The catalog entry of a Kubernetes minor version: the newest tested patch, and the other projects' versions."""
 
     newest: _Text
     companions: Mapping[str, _Text]

@@ -1,4 +1,4 @@
-"""The source `release`: what the projects publish, at their own addresses or on a mirror of them."""
+"""The source `release`: files that upstream projects publish, from their own servers or from a mirror."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -18,32 +18,32 @@ from kbootstrap.artifacts.web import Web, host_of, login_for, login_in, read_add
 from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import Note, Progress, Sink
 
-_MIRROR_FORM = "it is written http://HOST/PATH, https://HOST/PATH or file:///PATH"
+_MIRROR_FORM = "use the form http://HOST/PATH, https://HOST/PATH or file:///PATH"
 _MACHINES = {"amd64": "x86_64"}
-_PORTAL = "a portal or proxy may want a login first: open the address in a browser on this machine"
+_PORTAL = "a captive portal or proxy may require a login: open the URL in a browser on this machine"
 
 
 @dataclass(frozen=True)
 class ReleaseSource:
-    """Downloads, and checks against the pinned digest or the one that is published beside the file."""
+    """Downloads files and verifies each against its pinned digest, or the one published next to it."""
 
     settings: SourceSettings
-    _silences: dict[str, str | None] = field(default_factory=dict)
-    _asking: Lock = field(default_factory=Lock)
+    _probe_errors: dict[str, str | None] = field(default_factory=dict)
+    _probe_lock: Lock = field(default_factory=Lock)
 
     def key(self, job: Job, name: str) -> str | None:
-        """The file's published address; a version is published once."""
+        """The cache key: the file's published address, since a version is published only once."""
         download = job.project.download
         if download is None:
             return None
-        return f"release {_filled(download.file, job, name)}{f'#{name}' if download.member else ''}"
+        return f"release {_expand(download.file, job, name)}{f'#{name}' if download.member else ''}"
 
     def answers(self, job: Job, emit: Sink) -> bool:
-        """Whether the place that the job's files would come from answers at once (asked once per place)."""
+        """Whether the job's download server responds promptly. Each server is probed once."""
         return job.project.download is not None and self.why_unreachable(job, emit) is None
 
     def registry_answers(self, job: Job, emit: Sink) -> bool:
-        """Whether the registry of the job's image answers at once."""
+        """Whether the registry of the job's image responds promptly."""
         return job.project.image is not None and self.why_unreachable(job, emit) is None
 
     def why_unreachable(self, job: Job, emit: Sink) -> str | None:
@@ -51,15 +51,15 @@ class ReleaseSource:
         image = job.project.image
         url = f"https://{image.repository.split('/', 1)[0]}/v2/" if image else self.url(next(iter(downloads(job))))
         host = urlsplit(url).netloc
-        with self._asking:
-            if host not in self._silences:
-                self._silences[host] = silence = _silence(self.web, url, self.settings.probe_timeout)
-                if silence is not None:
-                    emit(Note(f"no downloads: {silence}"))
-            return self._silences[host]
+        with self._probe_lock:
+            if host not in self._probe_errors:
+                self._probe_errors[host] = reason = _probe(self.web, url, self.settings.probe_timeout)
+                if reason is not None:
+                    emit(Note(f"no downloads: {reason}"))
+            return self._probe_errors[host]
 
     def provide(self, job: Job, work: Path, emit: Sink) -> Provided:
-        """Downloads the job's files; archives are unpacked here."""
+        """Download the job's files and unpack archives."""
         download = job.project.download
         if download is None:
             raise Unavailable(f"{job.subject} is not downloaded: hosts pull images from their registry")
@@ -68,11 +68,11 @@ class ReleaseSource:
             files = {name: self._file(download, job, name, work, emit) for name in job.names}
             return Provided(files, made_from)
         archive = self._file(download, job, job.names[0], work, emit)
-        members = {name: _filled(download.member, job, name) for name in job.names}
+        members = {name: _expand(download.member, job, name) for name in job.names}
         return Provided(extract(archive, members, work), made_from)
 
     def _file(self, download: Download, job: Job, name: str, work: Path, emit: Sink) -> Path:
-        address = _filled(download.file, job, name)
+        address = _expand(download.file, job, name)
         subject = job.subject if download.member else str(job.ref(name))
         expected = load_digests().get(address) or self._published_digest(job, address, work / f"{name}.digest")
         url, target = self.url(address), work / f"{name}.download"
@@ -82,7 +82,7 @@ class ReleaseSource:
             _require_no_web_page(url, target)
             raise ArtifactError(
                 f"{subject}: {url} has the digest {digest} instead of {expected}",
-                hint="it was damaged or replaced on the way: check the mirror or proxy; it was not kept",
+                hint="it was damaged or replaced in transit and has been discarded: check the mirror or proxy",
             )
         return target
 
@@ -113,12 +113,12 @@ class ReleaseSource:
 
     @cached_property
     def _mirror(self) -> tuple[str | None, Mapping[str, str]]:
-        """The mirror's address, which may be shown, and its server's login."""
+        """The mirror's URL, safe to display, and the credentials for its server."""
         if self.settings.mirror is None:
             return None, {}
         address = read_address(self.settings.mirror.rstrip("/"), ("http", "https", "file"))
         if address is None:
-            raise InvalidInput("the mirror's address cannot be used", hint=_MIRROR_FORM)
+            raise InvalidInput("the mirror's URL is not valid", hint=_MIRROR_FORM)
         host, login = host_of(address), login_in(address) or login_for(address.hostname or "")
         return urlunsplit(address._replace(netloc=host)), {host: login} if login else {}
 
@@ -133,9 +133,9 @@ def downloads(job: Job) -> dict[str, tuple[str, ...]]:
     download = job.project.download
     if download is None:
         return {}
-    files = {_filled(download.file, job, name): name for name in job.names}
+    files = {_expand(download.file, job, name): name for name in job.names}
     return {
-        file: tuple(_filled(place, job, name, file=file) for place in download.digest) for file, name in files.items()
+        file: tuple(_expand(place, job, name, file=file) for place in download.digest) for file, name in files.items()
     }
 
 
@@ -145,23 +145,23 @@ def _require_no_web_page(url: str, file: Path) -> None:
             raise Unavailable(f"{url} leads to a web page instead of the file", hint=_PORTAL)
 
 
-def _silence(web: Web, url: str, timeout: float) -> str | None:
-    """Why no server answers anything at `url` within `timeout` seconds, name look-up included; None if one does."""
-    found: list[str | None] = []
+def _probe(web: Web, url: str, timeout: float) -> str | None:
+    """Why `url` does not respond within `timeout` seconds, including the DNS lookup; None on any response."""
+    results: list[str | None] = []
 
-    def ask() -> None:
+    def request() -> None:
         try:
             with web.asking(url, timeout, method="HEAD"):
-                found.append(None)
+                results.append(None)
         except Failure as failure:
-            found.append(None if failure.answered else str(failure))
+            results.append(None if failure.answered else str(failure))
 
-    thread = Thread(target=ask, daemon=True)
+    thread = Thread(target=request, daemon=True)
     thread.start()
     thread.join(timeout)
-    return found[0] if found else f"{urlsplit(url).netloc} did not answer within {timeout:g} s"
+    return results[0] if results else f"{urlsplit(url).netloc} did not respond within {timeout:g} s"
 
 
-def _filled(pattern: str, job: Job, name: str, **more: str) -> str:
+def _expand(pattern: str, job: Job, name: str, **more: str) -> str:
     machine = _MACHINES.get(job.arch, job.arch)
     return pattern.format(version=job.version, arch=job.arch, machine=machine, name=name, **more)

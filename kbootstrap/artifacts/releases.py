@@ -9,7 +9,7 @@ from kbootstrap.errors import ArtifactError
 
 @dataclass(frozen=True, slots=True)
 class CatalogueEntry:
-    """One artifact the catalogue knows: its project and, of an image, the pattern of its reference."""
+    """An artifact in the catalog: its project and, for an image, the pattern of its reference."""
 
     name: str
     project: str
@@ -23,7 +23,7 @@ class ReleaseSet:
     """A Kubernetes version and the versions of everything that goes with it, all without a leading `v`."""
 
     versions: Mapping[str, str]
-    """By the projects' names in the catalogue."""
+    """Versions by project name in the catalog."""
     entries: Mapping[str, CatalogueEntry] = field(repr=False, compare=False)
 
     @property
@@ -51,7 +51,7 @@ class ReleaseSet:
         return tuple(ref for ref in self.refs(*names) if ref.kind is ArtifactKind.IMAGE)
 
     def image_reference(self, name: str) -> str:
-        """An image's name in a registry, e.g. `registry.k8s.io/pause:3.10.2`; needs no file to be there."""
+        """An image's name in a registry, e.g. `registry.k8s.io/pause:3.10.2`; the image need not be cached."""
         entry = self._entry(name)
         if entry.reference is None:
             raise ArtifactError(f"{name} is a {entry.kind}, not an image")
@@ -61,5 +61,5 @@ class ReleaseSet:
         entry = self.entries.get(name)
         if entry is None:
             known = ", ".join(sorted(self.entries))
-            raise ArtifactError(f"the catalogue has no artifact {name!r}", hint=f"it has: {known}")
+            raise ArtifactError(f"the catalog has no artifact {name!r}", hint=f"it has: {known}")
         return entry

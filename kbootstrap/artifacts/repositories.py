@@ -1,4 +1,4 @@
-"""Package repositories in folders: how apt finds, without any network, what a bundle has brought."""
+"""Local package repositories, through which apt finds a bundle's packages without a network."""
 
 import os
 from collections.abc import Sequence
@@ -9,28 +9,28 @@ from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.process import run_tool
 
 PACKAGES = "Packages"
-"""apt's list of a repository. Without anything else in a folder it makes a flat one (sources.list(5))."""
+"""The package index of a repository. On its own in a directory, it forms a flat repository (sources.list(5))."""
 _DEADLINE = 60.0
 """Seconds to read a package's fields, which takes milliseconds."""
 
 
 def file_name(deb: Artifact) -> str:
-    """What a package is called in a repository: without the epoch of its version, as in Debian's own."""
+    """A package's file name in a repository: without the version's epoch, as in Debian's repositories."""
     return f"{deb.ref.name}_{deb.ref.version.rpartition(':')[2]}.deb"
 
 
 def listed(debs: Sequence[Artifact]) -> str:
-    """The list of a repository that has these packages. Raises ArtifactError."""
+    """The package index of a repository with these packages. Raises ArtifactError."""
     return "\n".join(_stanza(deb) for deb in debs)
 
 
 def loaded(root: Path, release: str) -> tuple[Path, ...]:
-    """The repositories for a release (`bookworm`) that bundles have brought into the cache at `root`."""
+    """The repositories for a release (`bookworm`) that were loaded from bundles into the cache at `root`."""
     return tuple(sorted(listing.parent for listing in root.glob(f"bundles/*/packages/{release}/{PACKAGES}")))
 
 
 def source(repository: Path) -> str:
-    """The line that tells apt of a repository. Its list was checked when the bundle was loaded."""
+    """The sources.list line for a repository. Its index was verified when the bundle was loaded."""
     return f"deb [trusted=yes] file:{quote(str(repository))} ./\n"
 
 

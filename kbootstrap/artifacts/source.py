@@ -1,4 +1,4 @@
-"""What a source of artifacts is, and which one is asked."""
+"""The interface of an artifact source, and the settings that select one."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -15,9 +15,9 @@ class Origin(StrEnum):
     """Where artifacts may come from."""
 
     AUTO = "auto"
-    """The cache, else the projects' releases if they answer at once, else a build."""
+    """The cache, else upstream releases if their servers respond promptly, else a build."""
     RELEASE = "release"
-    """The projects' own download addresses, or a mirror of them."""
+    """The upstream download URLs, or a mirror of them."""
     BUILD = "build"
     """Go modules, with the local Go toolchain."""
     CACHE = "cache"
@@ -26,19 +26,19 @@ class Origin(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SourceSettings:
-    """Which source is asked and how patiently; times in seconds.
+    """The source to use and its timeouts, in seconds.
 
-    `mirror` is a base address under which the release files lie by host name and path, e.g.
+    `mirror` is a base URL that serves the release files by hostname and path, e.g.
     `http://mirror.example/k8s` for `http://mirror.example/k8s/dl.k8s.io/release/…`.
     """
 
     origin: Origin = Origin.AUTO
     mirror: str | None = field(default=None, repr=False)
     images: Literal["auto", "registry", "depot"] = "auto"
-    """Whether hosts pull the cluster's own images, whatever the origin, or get them from here."""
+    """Whether hosts pull the cluster's own images, regardless of the origin, or get them from this machine."""
     proxy: str | None = field(default=None, repr=False)
-    """The HTTP proxy that downloads go through, and the hosts that are asked directly, as in NO_PROXY. Without it the
-    environment's own hold."""
+    """The HTTP proxy for downloads; `no_proxy` lists the hosts that bypass it, as in NO_PROXY. If None, the
+    environment's proxy settings apply."""
     no_proxy: tuple[str, ...] = ()
     arch: str = "amd64"
     probe_timeout: float = 2.0
@@ -50,7 +50,7 @@ class SourceSettings:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The variables that tell programs of the proxy; none where the environment's own hold."""
+        """The proxy environment variables for subprocesses; empty if the inherited ones apply."""
         if self.proxy is None:
             return {}
         return {"HTTP_PROXY": self.proxy, "HTTPS_PROXY": self.proxy, "NO_PROXY": ",".join(self.no_proxy)}
@@ -58,7 +58,7 @@ class SourceSettings:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """Files of one project in one version that are had together."""
+    """Files of one project and version that are downloaded or built together."""
 
     project_name: str
     project: Project
@@ -68,7 +68,7 @@ class Job:
 
     @property
     def subject(self) -> str:
-        """What a person reads, e.g. `kubernetes 1.36.4`."""
+        """The display name, e.g. `kubernetes 1.36.4`."""
         return f"{self.project_name} {self.version}"
 
     def ref(self, name: str) -> ArtifactRef:
@@ -78,20 +78,20 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Provided:
-    """Complete files by artifact name, and in words what they were made from."""
+    """Complete files by artifact name, with a human-readable description of their origin."""
 
     files: Mapping[str, Path]
     made_from: str
 
 
 class Source(Protocol):
-    """Makes or fetches files."""
+    """Builds or downloads files."""
 
     def key(self, job: Job, name: str) -> str | None:
-        """What the content of one of the job's files follows from; None if this source does not have it."""
+        """The cache key of one of the job's files, derived from its inputs; None if this source does not have it."""
 
     def provide(self, job: Job, work: Path, emit: Sink) -> Provided:
-        """Puts the job's files below `work`.
+        """Write the job's files under `work`.
 
-        Their digests are checked where somebody publishes them. Raises ArtifactError.
+        They are verified against their digests, where those are published. Raises ArtifactError.
         """

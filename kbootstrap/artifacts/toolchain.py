@@ -10,7 +10,7 @@ from pathlib import Path
 from kbootstrap.errors import ArtifactError
 
 _VERSION = re.compile(r"go(\d+)\.(\d+)(?:\.(\d+))?")
-_ASK_TIMEOUT = 10.0
+_VERSION_TIMEOUT = 10.0
 """Seconds that `go version` may take; it takes 10 ms."""
 
 
@@ -28,7 +28,7 @@ class Toolchain:
 def find_go(minimum: str) -> Toolchain:
     """The first Go on PATH that is at least `minimum` (`1.26.0`), else the one of this Python environment."""
     needed = parse_version(f"go{minimum}")
-    found = [toolchain for path in _places() if (toolchain := _ask(path)) is not None]
+    found = [toolchain for path in _candidates() if (toolchain := _probe_version(path)) is not None]
     for toolchain in found:
         if needed is None or toolchain.version >= needed:
             return toolchain
@@ -40,30 +40,34 @@ def find_go(minimum: str) -> Toolchain:
 
 
 def parse_version(text: str) -> tuple[int, int, int] | None:
-    """Reads `go1.26` or `go version go1.26.1 linux/amd64`; None if there is no version in it."""
+    """Parse `go1.26` or `go version go1.26.1 linux/amd64`; None if the text has no version."""
     match = _VERSION.search(text)
     return None if match is None else (int(match[1]), int(match[2]), int(match[3] or 0))
 
 
-def _places() -> list[Path]:
-    folders = [Path(folder) for folder in os.environ.get("PATH", "").split(os.pathsep) if folder]
-    return [path for folder in (*folders, Path(sys.executable).parent) if os.access(path := folder / "go", os.X_OK)]
+def _candidates() -> list[Path]:
+    directories = [Path(directory) for directory in os.environ.get("PATH", "").split(os.pathsep) if directory]
+    return [
+        path
+        for directory in (*directories, Path(sys.executable).parent)
+        if os.access(path := directory / "go", os.X_OK)
+    ]
 
 
-def _ask(path: Path) -> Toolchain | None:
+def _probe_version(path: Path) -> Toolchain | None:
     environment = {**os.environ, "GOTOOLCHAIN": "local"}
     try:
-        answer = subprocess.run(
+        result = subprocess.run(
             [path, "version"],
             capture_output=True,
             text=True,
-            timeout=_ASK_TIMEOUT,
+            timeout=_VERSION_TIMEOUT,
             env=environment,
             check=True,
         )
     except (OSError, subprocess.SubprocessError):
         return None
-    version = parse_version(answer.stdout)
+    version = parse_version(result.stdout)
     return None if version is None else Toolchain(path, version)
 
 

@@ -1,4 +1,4 @@
-"""Fetches one file over HTTP, hashed as it comes in; a broken connection is taken up again where it broke."""
+"""Downloads one file over HTTP, hashing it as it arrives and resuming after a broken connection."""
 
 import hashlib
 import time
@@ -16,17 +16,17 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.web import Web
 
 _CHUNK = 1 << 20
-"""Bytes per read: large enough that hashing and writing are what costs."""
+"""Bytes per read: large enough that hashing and writing dominate the cost."""
 _ATTEMPTS = 3
-"""That bring nothing new, one after the other."""
+"""The limit on consecutive attempts without progress."""
 _LONGEST_PAUSE = 30.0
 LARGEST_TEXT = 1 << 20
-"""Bytes of a digest file; the longest published one has a few kilobytes."""
+"""Maximum size of a digest file in bytes; the largest published one is a few kilobytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Patience:
-    """Seconds: without a byte, for a whole file, and before the second attempt (twice that before the third)."""
+    """Timeouts in seconds: without data, for a whole file, and the delay before the first retry (then doubled)."""
 
     stall: float
     deadline: float
@@ -40,7 +40,7 @@ class Patience:
 
 @dataclass(slots=True)
 class _Partial:
-    """What has come of a file; `version` is what the server calls this state of it."""
+    """A partial download; `version` is the file's ETag or Last-Modified header."""
 
     target: Path
     done: int = 0
@@ -48,50 +48,50 @@ class _Partial:
     digest: "hashlib._Hash" = field(default_factory=hashlib.sha256)
 
     def asked(self) -> dict[str, str]:
-        """The headers that ask for the rest, or for everything if the file is another one by now."""
+        """The headers that request the rest of the file, or all of it if it has changed."""
         return {"Range": f"bytes={self.done}-", "If-Range": self.version} if self.done and self.version else {}
 
-    def take(self, answer: HTTPResponse, end: float) -> Iterator[tuple[int, int | None]]:
-        """Writes what comes; yields the bytes so far and in all."""
-        if answer.status != HTTPStatus.PARTIAL_CONTENT:
+    def take(self, response: HTTPResponse, end: float) -> Iterator[tuple[int, int | None]]:
+        """Write the response body, yielding the bytes received so far and the total."""
+        if response.status != HTTPStatus.PARTIAL_CONTENT:
             self.done, self.digest = 0, hashlib.sha256()
-        self.version = answer.headers.get("ETag") or answer.headers.get("Last-Modified")
-        length = answer.headers.get("Content-Length", "")
+        self.version = response.headers.get("ETag") or response.headers.get("Last-Modified")
+        length = response.headers.get("Content-Length", "")
         size = self.done + int(length) if length.isdigit() else None
         with self.target.open("r+b" if self.done else "wb") as file:
             file.seek(self.done)
-            while chunk := answer.read1(_CHUNK):
+            while chunk := response.read1(_CHUNK):
                 file.write(chunk)
                 self.digest.update(chunk)
                 self.done += len(chunk)
                 yield self.done, size
                 if time.monotonic() > end:
-                    raise Failure("it came too slowly")
+                    raise Failure("the download was too slow")
         if size is not None and self.done != size:
             raise Failure(f"it ended after {self.done} of {size} bytes", passing=True)
 
 
 def fetch(url: str, target: Path, web: Web, patience: Patience, watch: Callable[[int, int | None], None]) -> str:
-    """Writes what is at `url` to `target` and answers its SHA-256 in hex.
+    """Download `url` to `target` and return its SHA-256 in hex.
 
-    `watch` hears the bytes so far and in all. Raises Unavailable if the server does not give it, after three attempts
-    without progress where another one makes sense, and OSError if it cannot be written.
+    `watch` gets the bytes received so far and the total. Raises Unavailable if the download fails (for transient
+    errors, after three attempts without progress), and OSError if the file cannot be written.
     """
-    came, furthest, barren = _Partial(target), 0, 0
+    partial, furthest, failed_attempts = _Partial(target), 0, 0
     end = time.monotonic() + patience.deadline
 
     def once() -> str:
-        with web.asking(url, patience.stall, came.asked()) as answer:
-            for done, size in came.take(answer, end):
+        with web.asking(url, patience.stall, partial.asked()) as response:
+            for done, size in partial.take(response, end):
                 watch(done, size)
-        watch(came.done, came.done)
-        return came.digest.hexdigest()
+        watch(partial.done, partial.done)
+        return partial.digest.hexdigest()
 
     def stuck(_state: RetryCallState) -> bool:
-        nonlocal furthest, barren
-        barren = 1 if came.done > furthest else barren + 1
-        furthest = max(furthest, came.done)
-        return barren >= _ATTEMPTS
+        nonlocal furthest, failed_attempts
+        failed_attempts = 1 if partial.done > furthest else failed_attempts + 1
+        furthest = max(furthest, partial.done)
+        return failed_attempts >= _ATTEMPTS
 
     attempts = Retrying(
         retry=retry_if_exception(lambda error: isinstance(error, Failure) and error.passing),
@@ -106,7 +106,7 @@ def fetch(url: str, target: Path, web: Web, patience: Patience, watch: Callable[
 
 
 def fetch_text(url: str, target: Path, web: Web, patience: Patience) -> str:
-    """What is at `url`, as text, by way of `target`; raises what `fetch` raises."""
+    """Download `url` to `target` and return its text. Raises the same errors as `fetch`."""
 
     def bounded(done: int, _size: int | None) -> None:
         if done > LARGEST_TEXT:

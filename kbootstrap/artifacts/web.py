@@ -1,4 +1,4 @@
-"""The way from here to web servers: through a proxy or not, and with the login that belongs to a server."""
+"""The HTTP client: selects the proxy and sends each server's credentials."""
 
 import base64
 import netrc
@@ -13,18 +13,18 @@ from urllib.parse import SplitResult, unquote, urlsplit
 
 from kbootstrap.artifacts.failures import Asked, Failure, explained
 
-_HERE = ("localhost", "127.0.0.0/8", "::1")
-"""No proxy leads back to this machine."""
+_LOOPBACK = ("localhost", "127.0.0.0/8", "::1")
+"""Loopback addresses always bypass the proxy."""
 _PROXY_PORT = 80
-_PROXY_FORM = "it is written http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with %2F for a / in the password"
+_PROXY_FORM = "use the form http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with %2F for a / in the password"
 
 
 @dataclass(frozen=True, slots=True)
 class Web:
-    """How web servers are asked.
+    """An HTTP client with proxy settings and credentials.
 
-    `proxy` and `no_proxy` are as in HTTPS_PROXY and NO_PROXY; without a proxy the environment's own hold. `logins` are
-    what servers get as Authorization, by host and port as they stand in addresses.
+    `proxy` and `no_proxy` work like HTTPS_PROXY and NO_PROXY; without a proxy, the environment's settings apply.
+    `logins` maps host and port, as written in URLs, to Authorization headers.
     """
 
     proxy: str | None = field(default=None, repr=False)
@@ -35,36 +35,36 @@ class Web:
     def asking(
         self, url: str, timeout: float, headers: Mapping[str, str] | None = None, *, method: str = "GET"
     ) -> Iterator[HTTPResponse]:
-        """A server's answer, while the block lasts; `timeout` (seconds) is for every single wait.
+        """Send a request and yield the open response; `timeout` (seconds) applies to each wait.
 
-        Raises Failure, also when the answer breaks off inside the block.
+        Raises Failure, also if the connection breaks inside the block.
         """
-        way = _Way(self)
-        opener = urllib.request.build_opener(way, urllib.request.ProxyHandler({}))
-        request = urllib.request.Request(  # noqa: S310 - where the user says
+        handler = _RoutingHandler(self)
+        opener = urllib.request.build_opener(handler, urllib.request.ProxyHandler({}))
+        request = urllib.request.Request(  # noqa: S310 - the user chooses the URL
             url, method=method, headers={"User-Agent": "kbootstrap", **(headers or {})}
         )
         try:
-            with opener.open(request, timeout=timeout) as answer:
-                yield answer
+            with opener.open(request, timeout=timeout) as response:
+                yield response
         except (urllib.error.URLError, HTTPException, TimeoutError, ConnectionError, UnicodeError) as error:
-            raise explained(error, way.asked, timeout) from error
+            raise explained(error, handler.asked, timeout) from error
 
     def proxy_for(self, scheme: str, host: str) -> str | None:
-        """The proxy through which a host is asked, if any."""
+        """The proxy to use for a host, if any."""
         if self.proxy is not None:
-            return None if is_named(host, (*_HERE, *self.no_proxy)) else self.proxy
+            return None if is_named(host, (*_LOOPBACK, *self.no_proxy)) else self.proxy
         found = urllib.request.getproxies()
-        if urllib.request.proxy_bypass(host) or is_named(host, (*_HERE, *found.get("no", "").split(","))):
+        if urllib.request.proxy_bypass(host) or is_named(host, (*_LOOPBACK, *found.get("no", "").split(","))):
             return None
         return found.get(scheme)
 
 
-class _Way(urllib.request.BaseHandler):
-    """Sends a request, and each one that a redirect makes of it, on its way, and remembers who was asked last."""
+class _RoutingHandler(urllib.request.BaseHandler):
+    """Adds the proxy and credentials to each request, including redirects, and records the last server."""
 
     handler_order = 600
-    """After Python's own handler, which takes the server's name from where the proxy's will be."""
+    """Run after Python's own handler, which reads the server name from the field that the proxy overwrites."""
 
     def __init__(self, web: Web) -> None:
         self._web = web
@@ -75,24 +75,24 @@ class _Way(urllib.request.BaseHandler):
         if login := self._web.logins.get(request.host):
             request.add_unredirected_header("Authorization", login)
         if proxy := self._web.proxy_for(request.type, request.host):
-            self._through(proxy, request)
+            self._use_proxy(proxy, request)
         return request
 
     https_request = http_request
 
-    def _through(self, proxy: str, request: urllib.request.Request) -> None:
+    def _use_proxy(self, proxy: str, request: urllib.request.Request) -> None:
         address = read_address(proxy if "://" in proxy else f"http://{proxy}", ("http", "https"))
         if address is None:
-            raise Failure("the proxy's address cannot be used", hint=_PROXY_FORM)
-        place = host_of(address) if address.port else f"{host_of(address)}:{_PROXY_PORT}"
-        self.asked = Asked(request.host, place)
-        request.set_proxy(place, "http")
+            raise Failure("the proxy's URL is not valid", hint=_PROXY_FORM)
+        endpoint = host_of(address) if address.port else f"{host_of(address)}:{_PROXY_PORT}"
+        self.asked = Asked(request.host, endpoint)
+        request.set_proxy(endpoint, "http")
         if login := login_in(address):
             request.add_unredirected_header("Proxy-Authorization", login)
 
 
 def is_named(host: str, entries: Iterable[str]) -> bool:
-    """Whether one of NO_PROXY's entries holds for a host: a name and all below it, an address, a network, or `*`."""
+    """Whether a NO_PROXY entry matches a host: a domain with its subdomains, an address, a CIDR, or `*`."""
     name = urlsplit(f"//{host}").hostname or ""
     for entry in filter(None, (entry.strip().lower() for entry in entries)):
         with suppress(ValueError):
@@ -105,8 +105,8 @@ def is_named(host: str, entries: Iterable[str]) -> bool:
 
 
 def read_address(text: str, schemes: Collection[str]) -> SplitResult | None:
-    """An address in its parts; None if it is none with one of these schemes."""
-    with suppress(ValueError):  # whose words might show a password
+    """Parse a URL; None if it is invalid or has another scheme."""
+    with suppress(ValueError):  # its message might reveal a password
         address = urlsplit(text)
         if address.scheme in schemes and (address.hostname or address.scheme == "file") and address.port != 0:
             return address
@@ -114,19 +114,19 @@ def read_address(text: str, schemes: Collection[str]) -> SplitResult | None:
 
 
 def host_of(address: SplitResult) -> str:
-    """Host and port without the login, as requests name them."""
+    """The host and port of a URL, without credentials."""
     return address.netloc.rpartition("@")[2]
 
 
 def login_in(address: SplitResult) -> str | None:
-    """The login that stands in an address, as a server wants it."""
+    """The Authorization header for the credentials in a URL, if any."""
     if address.username is None:
         return None
     return _basic(unquote(address.username), unquote(address.password or ""))
 
 
 def login_for(host: str) -> str | None:
-    """The login that ~/.netrc has for a host."""
+    """The Authorization header for a host's credentials in ~/.netrc, if any."""
     with suppress(OSError, netrc.NetrcParseError):
         if found := netrc.netrc().authenticators(host):
             return _basic(found[0], found[2])

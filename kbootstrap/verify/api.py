@@ -1,4 +1,4 @@
-"""The way to the cluster's API: a tunnel to an apiserver and a certificate that lasts a day."""
+"""Access to the Kubernetes API: a tunnel to an apiserver and a client certificate that is valid for one day."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -14,29 +14,29 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.transport.connection import Connection
 
 USER = CertificateSpec("kbootstrap-verify", ("system:masters",), client=True)
-"""Who asks, as the audit log shows it; the group may do everything, whatever RBAC says."""
+"""The user that appears in the audit log; its group bypasses RBAC."""
 
 CERTIFICATE_DAYS = 1
-"""The shortest that can be issued: a verification takes less than a minute."""
+"""The shortest validity that can be issued: a verification takes less than a minute."""
 
 SERVER_NAME = "kubernetes"
-"""A name that every apiserver's certificate has, whatever address it is reached by."""
+"""A name in every apiserver's certificate, regardless of the address used to reach it."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApiAccess:
-    """What a client of the API needs; all PEM. Kept in memory, and in files of mode 0600 where a client uses it."""
+    """The port and PEM credentials for the API. Kept in memory, and in files of mode 0600 while a client uses them."""
 
     port: int
-    """On this machine's loopback."""
-    authority: bytes
+    """The tunnel's port on this machine's loopback address."""
+    ca: bytes
     certificate: bytes
     key: bytes = field(repr=False)
 
 
 @contextmanager
 def opened_api(cluster: Cluster, connections: Mapping[str, Connection]) -> Iterator[ApiAccess | str]:
-    """Access through the first control-plane host that lets us; or why none does."""
+    """Yield API access through the first control-plane host that works, or the reasons why none does."""
     problems = []
     with ExitStack() as stack:
         for host in cluster.control_planes:
@@ -52,7 +52,7 @@ def opened_api(cluster: Cluster, connections: Mapping[str, Connection]) -> Itera
 
 
 def _access(connection: Connection, address: str, port: int, stack: ExitStack) -> ApiAccess:
-    authority = Authority(connection.get(str(paths.CA_CERTIFICATE)), connection.get(str(paths.CA_KEY)))
-    certificate, key = issue(authority, USER, datetime.now(UTC), CERTIFICATE_DAYS)
+    ca = Authority(connection.get(str(paths.CA_CERTIFICATE)), connection.get(str(paths.CA_KEY)))
+    certificate, key = issue(ca, USER, datetime.now(UTC), CERTIFICATE_DAYS)
     local = stack.enter_context(connection.tunnel(address, port))
-    return ApiAccess(local, authority.certificate, certificate, key)
+    return ApiAccess(local, ca.certificate, certificate, key)

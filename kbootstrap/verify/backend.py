@@ -1,4 +1,4 @@
-"""testinfra over our own connection to a host."""
+"""A testinfra backend that uses kbootstrap's connection to a host."""
 
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -10,7 +10,7 @@ from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.lend import Remote
 
 COMMAND_SECONDS = 30.0
-"""How long a command of a test may take, before the inventory's scale: tests look, they do not work."""
+"""Timeout for a test's command, before the inventory's timeout scale: tests only read state."""
 
 
 @dataclass(slots=True)
@@ -22,25 +22,25 @@ class Log:
 
 @dataclass(slots=True)
 class Witness:
-    """A Remote that notes what it ran.
+    """A Remote that records the commands it runs.
 
-    With `remember`, the same command runs once: many properties that testinfra reads one by one come from the same
-    output, and a suite that only looks needs no second look.
+    With `remember`, each distinct command runs only once: testinfra reads many properties one by one from the same
+    output, and a read-only suite does not need fresh results.
     """
 
     remote: Remote
     log: Log
     remember: bool = False
-    _memory: dict[str, Result] = field(default_factory=dict)
+    _results: dict[str, Result] = field(default_factory=dict)
 
     @property
     def name(self) -> str:
         return self.remote.name
 
     def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
-        result = self._memory.get(command) or self.remote.run(command, timeout=timeout)
+        result = self._results.get(command) or self.remote.run(command, timeout=timeout)
         if self.remember:
-            self._memory[command] = result
+            self._results[command] = result
         self.log.last = result
         return result
 
@@ -51,7 +51,7 @@ class Witness:
 
 
 class ConnectionBackend(BaseBackend):  # type: ignore[misc]
-    """Runs testinfra's commands as root over a connection, so that its sudo, jump hosts and host keys are honoured."""
+    """Runs testinfra's commands as root over a connection, honoring its sudo, jump host and host key settings."""
 
     NAME = "kbootstrap"
 
@@ -66,12 +66,12 @@ class ConnectionBackend(BaseBackend):  # type: ignore[misc]
         return self.result(result.exit_code, line.encode(), result.stdout, result.stderr)
 
     def decode(self, data: bytes) -> str:
-        """Text for whatever a host prints; the base class would ask the host for its encoding."""
+        """Decode any output without failing; the base class would query the host for its encoding."""
         return data.decode(errors="replace")
 
 
 def host_over(remote: Remote, scale: float) -> Host:
-    """testinfra's host, over `remote`; its commands have the inventory's scale."""
+    """Create a testinfra host over `remote`, with command timeouts multiplied by `scale`."""
     backend = ConnectionBackend(remote, scale)
     host = Host(backend)
     backend.set_host(host)

@@ -1,4 +1,4 @@
-"""Which suites are about which subject. The suites themselves lie in the folder `suites`."""
+"""Selects the suites for each subject. The suites themselves are in the directory `suites`."""
 
 from collections.abc import Callable
 
@@ -25,14 +25,14 @@ _LIVE_SUITES = ("pods", "network", "secrets")
 
 
 def host_suites(cluster: Cluster, host: Host) -> tuple[str, ...]:
-    """The suites of a host's roles, the quick ones first."""
-    return tuple(f"hosts/test_{name}.py" for name, concerns in _HOST_SUITES.items() if concerns(cluster, host))
+    """The suites for a host's roles, fastest first."""
+    return tuple(f"hosts/test_{name}.py" for name, applies in _HOST_SUITES.items() if applies(cluster, host))
 
 
 def cluster_suites(cluster: Cluster) -> tuple[str, ...]:
-    """The suites about all hosts together."""
+    """The cluster-wide suites."""
     more = [name for name in ("applications", "tenants") if getattr(cluster.settings, name)]
-    addons = dict.fromkeys(one.addon.name.replace("-", "_") for one in chosen(cluster.settings.addons))
+    addons = dict.fromkeys(instance.addon.name.replace("-", "_") for instance in chosen(cluster.settings.addons))
     return tuple(f"cluster/test_{name}.py" for name in (*_CLUSTER_SUITES, *more, *addons))
 
 
@@ -46,5 +46,5 @@ def live_suites(cluster: Cluster) -> tuple[str, ...]:
         "storage": bool(storage_classes(addons)),
         "certificates": bool(issuers(addons)),
     }
-    wanted = (name for name, served in more.items() if served)
+    wanted = (name for name, enabled in more.items() if enabled)
     return tuple(f"live/test_{name}.py" for name in (*_LIVE_SUITES, *wanted))

@@ -1,4 +1,4 @@
-"""etcd as its members see it."""
+"""The state of etcd as reported by its members."""
 
 import json
 from collections.abc import Mapping
@@ -10,14 +10,14 @@ from kbootstrap.verify import queries
 from kbootstrap.verify.everywhere import Everywhere
 
 SHOWN = 200
-"""Characters of what a member says instead of an answer."""
+"""The number of characters to show of a member's error output."""
 
 _BOUNDARY = "-- kbootstrap --"
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member by etcd's own list; one that was added and never started has no name."""
+    """An entry in etcd's member list; a member that was added but never started has no name."""
 
     id: int
     name: str
@@ -26,7 +26,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """What a member says of itself."""
+    """The status that a member reports."""
 
     name: str
     cluster_id: int
@@ -39,34 +39,34 @@ class MemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class EtcdCluster:
-    """The lists of members that the members have, by host, and what each says of itself."""
+    """Each member's view of the member list, by host, and each member's status."""
 
     lists: Mapping[str, tuple[Member, ...]] = field(default_factory=dict)
     statuses: tuple[MemberStatus, ...] = ()
     problems: Mapping[str, str] = field(default_factory=dict)
-    """What was said instead, by host."""
+    """The error output of members that could not be queried, by host."""
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """The list of the first that has one."""
+        """The member list of the first member that returned one."""
         return next(iter(self.lists.values()), ())
 
 
 def ask(hosts: Everywhere, cluster: Cluster) -> EtcdCluster:
-    """Asks every member on its own host."""
+    """Query every member on its own host."""
     etcdctl = f"{queries.etcdctl(cluster)} --write-out=json"
-    # The list as the member has it, and what the member says of itself: neither needs a quorum.
+    # A serializable member list and the member's own status: neither needs a quorum.
     script = f"{etcdctl} member list --consistency=s; echo; echo '{_BOUNDARY}'; {etcdctl} endpoint status"
     lists: dict[str, tuple[Member, ...]] = {}
     statuses, problems = [], {}
-    for name, said in hosts.run(script, [host.name for host in cluster.etcd_members]).items():
-        listed, _, own = said.partition(_BOUNDARY)
+    for name, output in hosts.run(script, [host.name for host in cluster.etcd_members]).items():
+        listed, _, own = output.partition(_BOUNDARY)
         try:
-            here = tuple(_member(value) for value in json.loads(listed)["members"])
-            statuses.append(_status(json.loads(own)[0]["Status"], {member.id: member.name for member in here}))
-            lists[name] = here
+            members = tuple(_member(value) for value in json.loads(listed)["members"])
+            statuses.append(_status(json.loads(own)[0]["Status"], {member.id: member.name for member in members}))
+            lists[name] = members
         except (ValueError, LookupError):
-            problems[name] = said.strip().rpartition("\n")[2][-SHOWN:] or "no answer"
+            problems[name] = output.strip().rpartition("\n")[2][-SHOWN:] or "no response"
     return EtcdCluster(lists, tuple(statuses), problems)
 
 

@@ -1,4 +1,4 @@
-"""The same question to many hosts at once."""
+"""Runs scripts on many hosts in parallel."""
 
 import time
 from collections.abc import Callable, Collection, Mapping
@@ -19,55 +19,55 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Everywhere:
-    """Hosts that are asked side by side. Where none of them can be reached, a test that asks is left out."""
+    """Hosts that are queried in parallel. If none of them is reachable, the calling test is skipped."""
 
     remotes: dict[str, Remote]
-    """A host that is lost leaves these, and has no answer. The verification names it once."""
+    """The reachable hosts. A host that is lost is removed and has no result; the verification reports it once."""
     scale: float = 1.0
-    """The inventory's factor for deadlines."""
+    """The inventory's timeout scale."""
 
     def run(self, script: str, among: Collection[str] | None = None) -> dict[str, str]:
-        """What the script prints, by host; where it cannot be run, why."""
+        """Run a script and return its output by host, or the error where it could not be run."""
         return self.run_each({name: script for name in self.remotes if among is None or name in among})
 
     def run_each(self, scripts: Mapping[str, str], seconds: float = SECONDS) -> dict[str, str]:
-        """The same with a script for each host, which may take so many seconds before the scale."""
+        """Run a different script on each host; `seconds` is the timeout before scaling."""
 
-        def ask(name: str) -> str:
+        def query(name: str) -> str:
             try:
-                return _said(self.remotes[name].run_script(scripts[name], timeout=seconds * self.scale))
+                return _output_of(self.remotes[name].run_script(scripts[name], timeout=seconds * self.scale))
             except Unreachable:
                 raise
             except KbootstrapError as error:
                 return error.message
 
-        return self._side_by_side(list(scripts), ask)
+        return self._in_parallel(list(scripts), query)
 
     def clock_spread(self) -> float:
-        """How far the hosts' clocks are apart at least, in seconds: the time it takes to ask counts for them."""
+        """A lower bound on the clock skew between the hosts, in seconds, allowing for the round-trip time."""
 
         def offsets(name: str) -> tuple[float, float]:
             before = time.time()
-            said = self.remotes[name].run_script("date +%s.%N").text
-            return float(said) - time.time(), float(said) - before
+            output = self.remotes[name].run_script("date +%s.%N").text
+            return float(output) - time.time(), float(output) - before
 
-        bounds = self._side_by_side(list(self.remotes), offsets).values()
+        bounds = self._in_parallel(list(self.remotes), offsets).values()
         return max(0.0, max(low for low, _ in bounds) - min(high for _, high in bounds))
 
-    def _side_by_side(self, names: list[str], ask: Callable[[str], T]) -> dict[str, T]:
-        def answer(name: str) -> tuple[str, T] | None:
+    def _in_parallel(self, names: list[str], query: Callable[[str], T]) -> dict[str, T]:
+        def try_query(name: str) -> tuple[str, T] | None:
             try:
-                return name, ask(name)
+                return name, query(name)
             except Unreachable:
                 del self.remotes[name]
                 return None
 
-        with ThreadPoolExecutor(AT_ONCE) as pool:  # an interrupted `map` drops the questions that still wait
-            answers = dict(filter(None, pool.map(answer, [name for name in names if name in self.remotes])))
-        if not answers:
+        with ThreadPoolExecutor(AT_ONCE) as pool:  # an interrupted `map` cancels the pending queries
+            results = dict(filter(None, pool.map(try_query, [name for name in names if name in self.remotes])))
+        if not results:
             pytest.skip("none of the hosts can be reached")
-        return answers
+        return results
 
 
-def _said(result: Result) -> str:
+def _output_of(result: Result) -> str:
     return result.text if result.ok else result.errors or result.text or f"exit code {result.exit_code}"

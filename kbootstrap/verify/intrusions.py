@@ -16,7 +16,7 @@ class Intrusion(NamedTuple):
     body: Object
 
     def path(self, namespace: str) -> str:
-        """Where to create it, as a dry run."""
+        """The API path that creates the object as a dry run."""
         api, kind = self.body["apiVersion"], self.body["kind"]
         plural = {"Ingress": "ingresses", "NetworkPolicy": "networkpolicies"}.get(kind, f"{kind.lower()}s")
         return f"{'/api' if api == 'v1' else '/apis'}/{api}/namespaces/{namespace}/{plural}?dryRun=All"
@@ -42,7 +42,7 @@ def of_network() -> Iterator[Intrusion]:
 
 
 def of_hostname(hostname: str) -> Intrusion:
-    """An Ingress for somebody else's hostname."""
+    """An Ingress for another tenant's hostname."""
     return Intrusion(f"serves {hostname}", manifests.ingress(hostname, NAME))
 
 

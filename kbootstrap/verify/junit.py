@@ -18,7 +18,7 @@ _COUNTED: Mapping[Kind, str] = {"failure": "failures", "error": "errors", "skipp
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """Why a case did not pass: it failed, could not be carried out, or was left out."""
+    """Why a test case did not pass: it failed, had an error, or was skipped."""
 
     kind: Kind
     message: str
@@ -27,7 +27,7 @@ class Trouble:
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One test; `output` is what else is to be known of it."""
+    """One test case; `output` is additional information about it."""
 
     classname: str
     name: str
@@ -37,13 +37,13 @@ class Case:
 
 
 def junit(report: Report) -> str:
-    """A verification's XML."""
-    suites = {subject: list(map(_of_outcome, outcomes)) for subject, outcomes in report.by_subject.items()}
+    """Render a verification report as JUnit XML."""
+    suites = {subject: list(map(_to_case, outcomes)) for subject, outcomes in report.by_subject.items()}
     return document(f"kbootstrap verify {report.cluster}", report.seconds, suites)
 
 
 def document(name: str, seconds: float, suites: Mapping[str, Sequence[Case]]) -> str:
-    """The XML of test suites by name."""
+    """Render test suites, keyed by name, as JUnit XML."""
     root = ElementTree.Element("testsuites", name=_clean(name), time=f"{seconds:.3f}")
     for suite, cases in suites.items():
         _suite(root, suite, cases)
@@ -51,7 +51,7 @@ def document(name: str, seconds: float, suites: Mapping[str, Sequence[Case]]) ->
     return ElementTree.tostring(root, encoding="unicode", xml_declaration=True) + "\n"
 
 
-def _of_outcome(outcome: Outcome) -> Case:
+def _to_case(outcome: Outcome) -> Case:
     finding = outcome.finding or Finding("no reason is known")
     trouble = None
     if outcome.verdict is Verdict.FAILED:

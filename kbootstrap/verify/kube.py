@@ -1,4 +1,4 @@
-"""Kubernetes objects as the API has them: JSON, through the official client."""
+"""Reads and writes Kubernetes objects as plain JSON through the official client."""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kubernetes.client import ApiClient
 
 REQUEST_SECONDS = 10.0
-"""For an answer, before the inventory's scale."""
+"""Timeout for a response, before the inventory's timeout scale."""
 
 NOT_FOUND = 404
 
@@ -24,20 +24,20 @@ Object = dict[str, Any]
 
 
 class ApiRefused(CommandFailed):
-    """The API answered, but not with what was asked for."""
+    """The API returned an error status."""
 
     def __init__(self, method: str, path: str, status: int, body: str) -> None:
-        super().__init__(f"the API answered {status}: {_message(body)}", command=f"{method} {path}")
+        super().__init__(f"the API returned {status}: {_message(body)}", command=f"{method} {path}")
         self.status = status
 
 
 @dataclass(frozen=True, slots=True)
 class Kube:
-    """The API. Raises ApiRefused for every answer that is an error, Unreachable for none."""
+    """An API client. Raises ApiRefused for an error response, and Unreachable if there is no response."""
 
     client: "ApiClient"
     seconds: float = REQUEST_SECONDS
-    """For each answer."""
+    """Timeout for each response."""
     headers: Mapping[str, str] = field(default_factory=dict)
 
     def impersonating(self, group: str) -> "Kube":
@@ -48,7 +48,7 @@ class Kube:
         return self._object("GET", path, query=query)
 
     def items(self, path: str, **query: str) -> list[Object]:
-        """What a list holds."""
+        """Get the items of a list."""
         found: list[Object] = self.get(path, **query)["items"]
         return found
 
@@ -59,11 +59,11 @@ class Kube:
         self._request("DELETE", path)
 
     def text(self, path: str) -> str:
-        """An answer that is no JSON, such as a log."""
+        """Get a response that is not JSON, such as a log."""
         return self._request("GET", path)
 
     def run(self, namespace: str, pod: str, command: Sequence[str]) -> str:
-        """Runs a command in a pod; in words how it ended: `exit code 0`, and what it printed."""
+        """Run a command in a pod and describe the result: `exit code 0`, followed by any output."""
         from kubernetes.client.exceptions import ApiException  # noqa: PLC0415
         from kubernetes.stream import ws_client  # noqa: PLC0415 - the typed API would import for a second more
 
@@ -79,8 +79,8 @@ class Kube:
             )
             session.run_forever(timeout=self.seconds)
         except ApiException as error:
-            raise CommandFailed(f"the API refuses: {error.reason}", command=f"GET {path}") from error
-        ended = f"no end in {self.seconds:.0f} s" if session.is_open() else f"exit code {session.returncode}"
+            raise CommandFailed(f"the API refused the request: {error.reason}", command=f"GET {path}") from error
+        ended = f"timed out after {self.seconds:.0f} s" if session.is_open() else f"exit code {session.returncode}"
         return ": ".join(part for part in (ended, str(session.read_all()).strip()) if part)
 
     def _object(
@@ -97,36 +97,36 @@ class Kube:
         url = f"{self.client.configuration.host}{path}{'?' + urlencode(query) if query else ''}"
         headers = {"Accept": "application/json, */*", "Content-Type": "application/json", **self.headers}
         try:
-            answer: Any = self.client.call_api(method, url, headers, body, _request_timeout=self.seconds)
-            content: str = answer.read().decode(errors="replace")
+            response: Any = self.client.call_api(method, url, headers, body, _request_timeout=self.seconds)
+            content: str = response.read().decode(errors="replace")
         except HTTPError as error:
-            raise Unreachable(f"the API does not answer: {error}", command=f"{method} {path}") from error
-        if answer.status >= 400:
-            raise ApiRefused(method, path, answer.status, content)
+            raise Unreachable(f"the API does not respond: {error}", command=f"{method} {path}") from error
+        if response.status >= 400:
+            raise ApiRefused(method, path, response.status, content)
         return content
 
 
 @contextmanager
 def opened(access: ApiAccess, scale: float = 1.0) -> Iterator[Kube]:
-    """The API through `access`. The client's import takes half a second, so no command does it that need not."""
+    """Open an API client with `access`. The client library is imported lazily, because that takes half a second."""
     from kubernetes.client import ApiClient, Configuration  # noqa: PLC0415
 
-    with private_folder() as folder:
+    with private_folder() as directory:
         configuration = Configuration()
         configuration.host = f"https://127.0.0.1:{access.port}"
         configuration.tls_server_name = SERVER_NAME
-        configuration.ssl_ca_cert = _private(folder / "ca.crt", access.authority)
-        configuration.cert_file = _private(folder / "client.crt", access.certificate)
-        configuration.key_file = _private(folder / "client.key", access.key)
-        # The tunnel begins on this machine: no proxy is asked, whatever the environment says. The client's websockets
-        # know the exception only together with a proxy, so there is one, for nobody.
+        configuration.ssl_ca_cert = _write_private(directory / "ca.crt", access.authority)
+        configuration.cert_file = _write_private(directory / "client.crt", access.certificate)
+        configuration.key_file = _write_private(directory / "client.key", access.key)
+        # The tunnel starts on this machine, so bypass any proxy in the environment. The client's websockets honor
+        # no_proxy only if a proxy is set, so set a dummy one.
         configuration.proxy, configuration.no_proxy = "http://127.0.0.1:1", "127.0.0.1"
         configuration.retries = False
         with ApiClient(configuration) as client:
             yield Kube(client, REQUEST_SECONDS * scale)
 
 
-def _private(path: Path, content: bytes) -> str:
+def _write_private(path: Path, content: bytes) -> str:
     path.touch(mode=0o600)
     path.write_bytes(content)
     return str(path)
@@ -140,7 +140,7 @@ def _message(body: str) -> str:
 
 
 def why_unready(item: Object) -> str:
-    """What an object says of itself that is not Ready; nothing of one that is."""
+    """The message of an object's Ready condition; empty if the object is Ready."""
     conditions = {condition["type"]: condition for condition in item.get("status", {}).get("conditions", ())}
-    ready = conditions.get("Ready", {"status": "Unknown", "message": "no controller has seen to it yet"})
+    ready = conditions.get("Ready", {"status": "Unknown", "message": "no controller has reconciled it yet"})
     return "" if ready["status"] == "True" else str(ready["message"])

@@ -1,6 +1,6 @@
-"""What must be on a host, by its roles: stated here once more, so that a mistake in what installs it shows.
+"""The expected state of a host, by role.
 
-It is a second opinion: nothing of the components is used.
+It deliberately uses no code from the components, so that a mistake in them shows up as a difference.
 """
 
 from collections.abc import Mapping
@@ -16,11 +16,11 @@ ETCD_PKI = paths.ETCD_CA_CERTIFICATE.parent
 KUBELET_PKI = "/var/lib/kubelet/pki"
 
 ANYWHERE = "any address"
-"""Of a socket: a wildcard address."""
+"""The address of a socket that is bound to a wildcard address."""
 
 NODE_PORT_HEALTH = 10256
 BALANCED = 6445
-"""Where proxies of control-plane hosts are asked by directors."""
+"""The port on which the proxies of control-plane hosts accept connections from LVS directors."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Package:
 
 @dataclass(frozen=True, slots=True)
 class Port:
-    """A TCP port, and all the addresses that something listens on it at."""
+    """A TCP port and all the addresses on which it must be listening."""
 
     number: int
     owner: str
@@ -47,7 +47,7 @@ class Port:
 
 @dataclass(frozen=True, slots=True)
 class RealServer:
-    """Where a director hands connections on to, and how: its weight, after the flag that ipvsadm has for the method."""
+    """A backend of an LVS director; `terms` is ipvsadm's flag for the forwarding method, followed by the weight."""
 
     name: str
     address: str
@@ -59,10 +59,10 @@ class RealServer:
 
 @dataclass(frozen=True, slots=True)
 class CertificateFile:
-    """A certificate, who must have signed it, and what it must at least say."""
+    """A certificate file, the CA that must have signed it, and the attributes that it must at least have."""
 
     path: str
-    authority: str
+    ca: str
     common_name: str
     organizations: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
@@ -76,7 +76,7 @@ class CertificateFile:
 
 @dataclass(frozen=True, slots=True)
 class Private:
-    """A file or folder that is its owner's alone."""
+    """A file or directory that only its owner may access."""
 
     path: str
     owner: str = "root"
@@ -108,7 +108,7 @@ class Flag:
 
 
 def has_proxy(cluster: Cluster, host: Host) -> bool:
-    """Whether an nginx on the host spreads connections over the apiservers."""
+    """Whether an nginx on the host balances connections across the apiservers."""
     if cluster.settings.load_balancer.lvs is not None and cluster.load_balancers:
         return host.is_control_plane
     return holds_vip(cluster, host) or (cluster.settings.endpoint.mode == "local" and host.is_node)
@@ -123,12 +123,12 @@ def holds_vip(cluster: Cluster, host: Host) -> bool:
 
 
 def is_real_server(cluster: Cluster, host: Host) -> bool:
-    """Whether directors hand connections for the virtual IP on to the host as they are, so that it has the VIP too."""
+    """Whether LVS directors forward connections to the host without NAT, so that it needs the virtual IP too."""
     return host.is_control_plane and cluster.lvs is not None and cluster.lvs.method != "nat"
 
 
 def is_director(cluster: Cluster, host: Host) -> bool:
-    """Whether the kernel of the host hands connections for the virtual IP on, so that it has none there itself."""
+    """Whether the host's kernel forwards connections to the virtual IP, so that the host terminates none itself."""
     return host.is_load_balancer and cluster.lvs is not None
 
 
@@ -196,13 +196,13 @@ def _lvs_sysctls(lvs: Lvs) -> dict[str, str]:
 
 
 def real_servers(cluster: Cluster, host: Host) -> tuple[RealServer, ...]:
-    """Whom a director's table has while nobody is out for planned work; no more than these."""
+    """The exact entries of a director's IPVS table while no host is in maintenance."""
     lvs = cluster.lvs
     if lvs is None or not is_director(cluster, host):
         return ()
     port = BALANCED if lvs.method == "nat" else cluster.settings.endpoint.port
     terms = {"dr": "-g 100", "tunnel": "-i 100", "nat": "-m 100"}[lvs.method]
-    return tuple(RealServer(one.name, f"{one.address}:{port}", terms) for one in cluster.control_planes)
+    return tuple(RealServer(item.name, f"{item.address}:{port}", terms) for item in cluster.control_planes)
 
 
 _REGISTRY_UNITS = tuple(f"kube-registry{part}" for part in ("", "-nginx", "-copies", "-room"))
@@ -226,7 +226,7 @@ def units(cluster: Cluster, host: Host) -> tuple[str, ...]:
 
 
 def binaries(cluster: Cluster, host: Host) -> tuple[str, ...]:
-    """The components with programs below /opt/kbootstrap."""
+    """The components with binaries under /opt/kbootstrap."""
     flannel = cluster.settings.network.has_flannel
     return (
         *(("etcd",) if host.is_etcd else ()),
@@ -263,7 +263,7 @@ def ports(cluster: Cluster, host: Host) -> tuple[Port, ...]:
         vips = {str(vip) for vip in cluster.vips}
         applications = cluster.settings.applications
         found += [(80, "applications", vips), (443, "applications", vips), (6446, "applications' health", {loopback})]
-        found += [(one.port, f"application {name}", vips) for name, one in applications.items() if one.port]
+        found += [(item.port, f"application {name}", vips) for name, item in applications.items() if item.port]
     if has_registry(cluster, host):
         found.append((22000, "copies of the registry's images", {own}))
     registries = _registry_addresses(cluster, host)
@@ -298,7 +298,7 @@ def _listens_at_vip(cluster: Cluster, host: Host) -> bool:
 
 
 def certificates(cluster: Cluster, host: Host) -> tuple[CertificateFile, ...]:
-    """Certificates in files of their own, except the authorities'."""
+    """The certificates in separate files, except CA certificates."""
     return (
         *(_etcd_certificates(host) if host.is_etcd else ()),
         *(_control_plane_certificates(cluster, host) if host.is_control_plane else ()),
@@ -308,22 +308,20 @@ def certificates(cluster: Cluster, host: Host) -> tuple[CertificateFile, ...]:
 
 
 def _registry_client() -> CertificateFile:
-    """What the host shows the cluster's own image registry."""
-    path, authority = f"{paths.PKI}/registry-client.crt", str(paths.CA_CERTIFICATE)
-    return CertificateFile(path, authority, "kbootstrap:registry-client", client=True)
+    """The client certificate that the host presents to the cluster's own image registry."""
+    path, ca = f"{paths.PKI}/registry-client.crt", str(paths.CA_CERTIFICATE)
+    return CertificateFile(path, ca, "kbootstrap:registry-client", client=True)
 
 
 def _etcd_certificates(host: Host) -> tuple[CertificateFile, ...]:
-    authority = str(paths.ETCD_CA_CERTIFICATE)
+    ca = str(paths.ETCD_CA_CERTIFICATE)
     addresses = (host.address, IPv4Address("127.0.0.1"))
     return (
         *(
-            CertificateFile(
-                f"{ETCD_PKI}/{name}.crt", authority, host.name, addresses=addresses, server=True, client=True
-            )
+            CertificateFile(f"{ETCD_PKI}/{name}.crt", ca, host.name, addresses=addresses, server=True, client=True)
             for name in ("server", "peer")
         ),
-        CertificateFile(f"{ETCD_PKI}/healthcheck-client.crt", authority, "kube-etcd-healthcheck-client", client=True),
+        CertificateFile(f"{ETCD_PKI}/healthcheck-client.crt", ca, "kube-etcd-healthcheck-client", client=True),
     )
 
 
@@ -349,10 +347,7 @@ def _control_plane_certificates(cluster: Cluster, host: Host) -> tuple[Certifica
     )
     return (
         serving,
-        *(
-            CertificateFile(f"{paths.PKI}/{file}.crt", str(authority), name, client=True)
-            for file, authority, name in clients
-        ),
+        *(CertificateFile(f"{paths.PKI}/{file}.crt", str(ca), name, client=True) for file, ca, name in clients),
     )
 
 
@@ -392,28 +387,28 @@ def kubeconfigs(cluster: Cluster, host: Host) -> tuple[CertificateFile, ...]:
 
 
 def authorities(_cluster: Cluster, host: Host) -> tuple[str, ...]:
-    """The authorities' certificates."""
-    here = [paths.CA_CERTIFICATE, paths.ETCD_CA_CERTIFICATE]
-    here += [paths.FRONT_PROXY_CA_CERTIFICATE] if host.is_control_plane else []
-    return tuple(str(path) for path in here)
+    """The paths of the CA certificates."""
+    expected = [paths.CA_CERTIFICATE, paths.ETCD_CA_CERTIFICATE]
+    expected += [paths.FRONT_PROXY_CA_CERTIFICATE] if host.is_control_plane else []
+    return tuple(str(path) for path in expected)
 
 
 def secrets(cluster: Cluster, host: Host) -> tuple[Private, ...]:
-    """Private keys, and files that have one inside."""
+    """Private keys, and files that contain one."""
     own = [certificate.path.replace(".crt", ".key") for certificate in certificates(cluster, host)]
     own += [kubeconfig.path for kubeconfig in kubeconfigs(cluster, host)]
     if host.is_control_plane:
         keys = (paths.CA_KEY, paths.ETCD_CA_KEY, paths.FRONT_PROXY_CA_KEY, paths.SERVICE_ACCOUNT_PRIVATE)
         own += [str(path) for path in (*keys, paths.ENCRYPTION_CONFIG)]
     if has_edge(cluster, host):
-        served = (name for name, one in cluster.settings.applications.items() if one.key)
+        served = (name for name, item in cluster.settings.applications.items() if item.key)
         own += [f"/etc/kbootstrap/edge/{name}.key" for name in served]
-    etcds = {f"{ETCD_PKI}/server.key", f"{ETCD_PKI}/peer.key"}
-    return tuple(Private(path, "etcd" if path in etcds else "root") for path in own)
+    etcd_keys = {f"{ETCD_PKI}/server.key", f"{ETCD_PKI}/peer.key"}
+    return tuple(Private(path, "etcd" if path in etcd_keys else "root") for path in own)
 
 
 def folders(cluster: Cluster, host: Host) -> tuple[Private, ...]:
-    """Folders that only their owner may look into."""
+    """Directories that only their owner may access."""
     audited = host.is_control_plane and cluster.settings.kube_apiserver.audit_log_days > 0
     return (
         *((Private("/var/lib/etcd", "etcd"),) if host.is_etcd else ()),
@@ -423,7 +418,7 @@ def folders(cluster: Cluster, host: Host) -> tuple[Private, ...]:
 
 
 def apiserver_flags(cluster: Cluster, _host: Host) -> tuple[Flag, ...]:
-    """What matters most of the CIS benchmark's section 1.2, unless the inventory says something else."""
+    """The most important flags from section 1.2 of the CIS benchmark, except those that the inventory overrides."""
     wanted: Mapping[str, str] = {
         "authorization-mode": "Node,RBAC",
         "client-ca-file": str(paths.CA_CERTIFICATE),

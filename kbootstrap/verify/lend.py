@@ -1,7 +1,7 @@
-"""Connections lent to other processes.
+"""Shares this process's connections with the test processes.
 
-A test process has neither connections nor logins: it asks this process, through a pipe, to run a command on the one
-connection there is to a host. Any pipe serves any host.
+A test process has no connections or credentials. It sends each command through a pipe to this process, which runs it on
+its single connection to the host. Any pipe can serve any host.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,7 +15,7 @@ from kbootstrap.errors import CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
 
 AT_ONCE = 32
-"""Commands of one process, each through a pipe of its own. A new process takes 256 pipes at most."""
+"""Concurrent commands per process, each with its own pipe. A new process can receive at most 256 pipes."""
 
 
 class Remote(Protocol):
@@ -39,7 +39,7 @@ class _Call:
 
 @dataclass(frozen=True, slots=True)
 class _Failure:
-    """An error as values: exceptions with keyword arguments do not survive the way between processes."""
+    """An error as plain values: exceptions with keyword arguments cannot be sent between processes."""
 
     unreachable: bool
     message: str
@@ -59,17 +59,17 @@ class _Failure:
 
 
 def lend(connections: Mapping[str, Connection], pipe: Pipe, lost: dict[str, Unreachable]) -> None:
-    """Runs what is asked for through the pipe on the host's connection, until the other end is closed.
+    """Run the commands received through the pipe on their hosts' connections, until the other end is closed.
 
-    A host that is `lost` once is not asked again: every test would wait for it anew.
+    A host in `lost` is not tried again: otherwise every test would wait for it to time out.
     """
     with pipe, suppress(EOFError, OSError):
         while True:
             call: _Call = pipe.recv()
-            pipe.send(_answer(connections[call.host], call, lost))
+            pipe.send(_execute(connections[call.host], call, lost))
 
 
-def _answer(connection: Connection, call: _Call, lost: dict[str, Unreachable]) -> Result | _Failure:
+def _execute(connection: Connection, call: _Call, lost: dict[str, Unreachable]) -> Result | _Failure:
     if call.host in lost:
         return _Failure.of(lost[call.host])
     try:
@@ -83,7 +83,7 @@ def _answer(connection: Connection, call: _Call, lost: dict[str, Unreachable]) -
 
 
 def borrowed(hosts: Iterable[str], pipes: Iterable[Pipe]) -> dict[str, Remote]:
-    """The hosts' connections as a test process has them; `lend` is at the other end of each pipe."""
+    """Create a test process's stand-ins for the hosts' connections; `lend` serves the other end of each pipe."""
     free: SimpleQueue[Pipe] = SimpleQueue()
     for pipe in pipes:
         free.put(pipe)
@@ -96,20 +96,20 @@ class _Borrowed:
     free: SimpleQueue[Pipe]
 
     def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
-        return self._ask(_Call(self.name, command, False, timeout))
+        return self._send(_Call(self.name, command, False, timeout))
 
     def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
-        return self._ask(_Call(self.name, script, True, timeout))
+        return self._send(_Call(self.name, script, True, timeout))
 
-    def _ask(self, call: _Call) -> Result:
+    def _send(self, call: _Call) -> Result:
         pipe = self.free.get()
         try:
             pipe.send(call)
-            answer: Result | _Failure = pipe.recv()
+            response: Result | _Failure = pipe.recv()
         except (EOFError, OSError) as error:
             raise Unreachable("the process that holds the connection is gone", host=self.name) from error
         finally:
             self.free.put(pipe)
-        if isinstance(answer, _Failure):
-            raise answer.error()
-        return answer
+        if isinstance(response, _Failure):
+            raise response.error()
+        return response

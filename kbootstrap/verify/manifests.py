@@ -16,7 +16,7 @@ SERVICE_PORT = 80
 CLUSTER_SERVICE = "web"
 EGRESS_SERVICE = "egress"
 HOST_PORTS = range(24_000, 29_000)
-"""Below NodePorts and ephemeral ports. Each verification draws one, so that two can run at once."""
+"""Below NodePorts and ephemeral ports. Each verification picks one at random, so that two can run at once."""
 NODE_PORT_SERVICE = "web-node-port"
 SECRET = "sealed"  # noqa: S105 - its name
 SECRET_TEXT = "what nobody should find in etcd"  # noqa: S105 - it hides nothing
@@ -24,23 +24,23 @@ SECRET_TEXT = "what nobody should find in etcd"  # noqa: S105 - it hides nothing
 NOBODY = 65534
 
 STALE_AFTER = timedelta(minutes=15)
-"""Longer than any verification takes; a namespace that is older belongs to one that was killed."""
+"""Longer than any verification takes; an older namespace was left by one that was killed."""
 
 
 def owner() -> str:
-    """Who made a namespace: a process of a machine."""
+    """The owner to record on a namespace: this machine's hostname and this process's ID."""
     return f"{socket.gethostname()}/{os.getpid()}"
 
 
 def is_stale(made_by: str, made_at: datetime, now: datetime) -> bool:
-    """Whether the verification that made a namespace has ended without taking it away."""
+    """Whether the verification that created a namespace has ended without deleting it."""
     machine, _, process = made_by.rpartition("/")
     if machine == socket.gethostname() and process.isdigit():
-        return not _lives(int(process))
+        return not _is_running(int(process))
     return now - made_at > STALE_AFTER
 
 
-def _lives(process: int) -> bool:
+def _is_running(process: int) -> bool:
     try:
         os.kill(process, 0)
     except ProcessLookupError:
@@ -51,7 +51,7 @@ def _lives(process: int) -> bool:
 
 
 def namespace() -> dict[str, Any]:
-    """A new namespace with a name of its own."""
+    """A new namespace with a random name."""
     metadata = {
         "name": f"{PREFIX}{secrets.token_hex(3)}",
         # For a hostPort, which even the baseline level forbids. Apart from it the pods are restricted.
@@ -62,23 +62,23 @@ def namespace() -> dict[str, Any]:
 
 
 def web(image: str, name: str = APP, host_port: int | None = None) -> dict[str, Any]:
-    """A pod on every node that answers requests."""
+    """A DaemonSet with an HTTP server on every node."""
     more = {
         "ports": [{"containerPort": PORT, **({"hostPort": host_port} if host_port else {})}],
         "readinessProbe": {"httpGet": {"path": "/hostname", "port": PORT}, "periodSeconds": 1},
     }
-    answering = _container(name, image, "netexec", f"--http-port={PORT}", "--udp-port=-1")
-    return _daemon_set(name, {"containers": [answering | more]})
+    server = _container(name, image, "netexec", f"--http-port={PORT}", "--udp-port=-1")
+    return _daemon_set(name, {"containers": [server | more]})
 
 
 def isolation(name: str) -> dict[str, Any]:
-    """Nobody may reach these pods but their own node, and they may reach nobody."""
+    """A NetworkPolicy that denies all traffic to and from these pods, except from their own node."""
     spec = {"podSelector": {"matchLabels": {"app": name}}, "policyTypes": ["Ingress", "Egress"]}
     return {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": name}, "spec": spec}
 
 
 def writers(image: str, storage_class: str) -> dict[str, Any]:
-    """A pod on every node that runs when it has written to a new volume."""
+    """A DaemonSet whose pods start only after writing to a new volume."""
     claim = {
         "accessModes": ["ReadWriteOnce"],
         "storageClassName": storage_class,
@@ -105,7 +105,7 @@ def _container(name: str, image: str, *args: str) -> dict[str, Any]:
 
 
 def _daemon_set(name: str, containers: dict[str, Any]) -> dict[str, Any]:
-    """On every node, whatever its taints. Its pods may do nothing that a restricted pod may not."""
+    """A DaemonSet that tolerates all taints, with a restricted security context."""
     pod = {
         **containers,
         "tolerations": [{"operator": "Exists"}],
@@ -141,7 +141,7 @@ def service(name: str, kind: str, **more: str) -> dict[str, Any]:
 
 
 def ingress(host: str, controller: str) -> dict[str, Any]:
-    """Has an ingress controller lead requests for a name to the pods."""
+    """An Ingress that routes requests for a hostname to the pods."""
     backend = {"service": {"name": CLUSTER_SERVICE, "port": {"number": SERVICE_PORT}}}
     rule = {"host": host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}
     return {
@@ -153,7 +153,7 @@ def ingress(host: str, controller: str) -> dict[str, Any]:
 
 
 def certificate(issuer: str) -> dict[str, Any]:
-    """Has a ClusterIssuer give a certificate, which is kept in a Secret."""
+    """A Certificate that a ClusterIssuer issues into a Secret."""
     spec = {
         "secretName": issuer,
         "dnsNames": [f"{APP}.example"],
@@ -163,5 +163,5 @@ def certificate(issuer: str) -> dict[str, Any]:
 
 
 def secret() -> dict[str, Any]:
-    """A Secret, to be looked for in etcd."""
+    """A Secret to look for in etcd."""
     return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET}, "stringData": {"text": SECRET_TEXT}}

@@ -1,4 +1,4 @@
-"""Names outside of the cluster: which of them a host finds, and whether the cluster's DNS on it finds them, too."""
+"""External DNS names: which ones a host resolves, and whether the cluster DNS on that host resolves them too."""
 
 import base64
 from collections.abc import Iterable, Sequence
@@ -9,7 +9,7 @@ from kbootstrap.model.settings import Timeouts
 from kbootstrap.verify.queries import ANSWER_SECONDS
 
 TRIED = 5
-"""Names; one that is found is enough."""
+"""The number of names to try; one that resolves is enough."""
 
 _FIND = """\
 sources=$(grep -ohsE 'https?://[^]/":@ ]+' /etc/apt/sources.list /etc/apt/sources.list.d/* \
@@ -20,43 +20,43 @@ done
 wait
 """
 
-_ASK = """\
+_QUERY = """\
 for question in {questions}; do
   echo answer $(bash -c "exec 3<>/dev/udp/{address}/{port}; echo $question | base64 -d >&3; timeout {seconds} \
 head -c 12 <&3" | od -An -tu1)
 done
 """
 
-_MEANING = {0: "found", 2: "it could not ask (SERVFAIL)", 3: "no such name (NXDOMAIN)", 5: "refused"}
-"""Of the code in a name server's answer (RFC 1035)."""
+_MEANING = {0: "found", 2: "server failure (SERVFAIL)", 3: "no such name (NXDOMAIN)", 5: "refused"}
+"""Descriptions of DNS response codes (RFC 1035)."""
 
 
 def finding(names: Iterable[str], timeouts: Timeouts) -> str:
-    """Shell that prints which names the host's name servers know: of these, and of its sources of packages and images.
+    """A script that prints which names the host resolves, of `names` and those of its package and image sources.
 
-    In a closed network there may be none.
+    In an air-gapped network there may be none.
     """
     seconds = timeouts.scaled(ANSWER_SECONDS)
     return _FIND.format(names=" ".join(map(quote, names)), tried=TRIED, seconds=seconds)
 
 
 def found(output: str) -> tuple[str, ...]:
-    """The names that `finding` has found."""
+    """Parse the resolved names from the output of the `finding` script."""
     return tuple(line.split()[1] for line in output.splitlines() if line.startswith("found "))
 
 
 def asking(address: str, port: int, names: Sequence[str], timeouts: Timeouts) -> str:
-    """Shell that asks a name server for all names, twice, as a packet may get lost."""
+    """A script that queries a name server for each name twice, since a packet may be lost."""
     questions = " ".join(_question(name) for name in (*names, *names))
     seconds = timeouts.scaled(ANSWER_SECONDS)
-    return _ASK.format(questions=questions, address=address, port=port, seconds=seconds)
+    return _QUERY.format(questions=questions, address=address, port=port, seconds=seconds)
 
 
 def answer(output: str) -> str:
-    """What came of `asking`: `found` when one of the names was, else what was said instead."""
+    """Parse the output of the `asking` script: `found` if any name resolved, else the error."""
     headers = [line.split()[1:] for line in output.splitlines() if line.startswith("answer ")]
     codes = [int(header[3]) % 16 for header in headers if len(header) > 3]
-    return _MEANING.get(min(codes), f"code {min(codes)}") if codes else "no answer"
+    return _MEANING.get(min(codes), f"code {min(codes)}") if codes else "no response"
 
 
 def _question(name: str) -> str:

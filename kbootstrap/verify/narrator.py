@@ -1,4 +1,4 @@
-"""Turns what pytest reports into outcomes that people can read: what was expected, what was found, and where."""
+"""Converts pytest's reports to readable outcomes: what was expected, what was found, and where."""
 
 import inspect
 from collections.abc import Callable, Generator, Mapping
@@ -12,7 +12,7 @@ from kbootstrap.verify.backend import Log
 from kbootstrap.verify.report import Finding, Outcome, Verdict, failed
 
 SHOWN_OUTPUT = 2000
-"""Characters of a command's output in a finding: the end, where errors stand."""
+"""Characters of a command's output to show in a finding, taken from the end, where errors appear."""
 
 SHOWN_VALUE = 500
 """Characters of a value in a finding."""
@@ -32,14 +32,14 @@ _MEANING = {
 
 @dataclass(slots=True, eq=False)
 class Narrator:
-    """A pytest plugin that tells outcomes, and keeps pytest itself quiet."""
+    """A pytest plugin that reports outcomes and suppresses pytest's own output."""
 
     subject: str
     log: Log
     tell: Callable[[Outcome], None]
     _compared: tuple[str, object, object] | None = None
-    _told: list[BaseException] = field(default_factory=list)
-    """What went wrong before tests could begin: pytest says the same again for every test that needs the same."""
+    _reported: list[BaseException] = field(default_factory=list)
+    """Setup errors that were already reported: pytest raises the same error for every test that uses the fixture."""
 
     @pytest.hookimpl(trylast=True)
     def pytest_configure(self, config: pytest.Config) -> None:
@@ -49,7 +49,7 @@ class Narrator:
         self.log.last, self._compared = None, None
 
     def pytest_assertrepr_compare(self, op: str, left: object, right: object) -> None:
-        """Keeps the two sides of a comparison that did not hold: they are what people want to see."""
+        """Record both sides of a failed comparison, to show them as expected and found."""
         self._compared = (op, left, right)
 
     @pytest.hookimpl(wrapper=True)
@@ -67,59 +67,59 @@ class Narrator:
             self.tell(failed(self.subject, "session", f"{report.nodeid} can be loaded", Finding(message)))
 
     def pytest_internalerror(self, excinfo: pytest.ExceptionInfo[BaseException]) -> bool:
-        self.tell(failed(self.subject, "session", "pytest runs through", Finding(excinfo.exconly(tryshort=True))))
+        self.tell(failed(self.subject, "session", "pytest completes", Finding(excinfo.exconly(tryshort=True))))
         return True
 
     def _outcome(self, item: pytest.Item, report: pytest.TestReport, call: pytest.CallInfo[None]) -> Outcome:
         verdict, finding = Verdict(report.outcome), None
         if call.excinfo is not None:
-            verdict, finding = self._judged(verdict, call.excinfo.value, in_setup=report.when == "setup")
+            verdict, finding = self._classify(verdict, call.excinfo.value, in_setup=report.when == "setup")
         return Outcome(
             subject=self.subject,
             suite=suite_name(item),
             test=item.name if report.when != "teardown" else f"{item.name}:teardown",
-            title=title(item) if report.when != "teardown" else f"after it, everything is put back: {title(item)}",
+            title=title(item) if report.when != "teardown" else f"cleanup succeeds after: {title(item)}",
             verdict=verdict,
             seconds=round(call.duration, 3),
             finding=finding,
         )
 
-    def _judged(self, verdict: Verdict, error: BaseException, *, in_setup: bool) -> tuple[Verdict, Finding]:
-        if any(error is told for told in self._told):
-            return Verdict.SKIPPED, Finding("what it needs is not there; a test before says so")
+    def _classify(self, verdict: Verdict, error: BaseException, *, in_setup: bool) -> tuple[Verdict, Finding]:
+        if any(error is reported for reported in self._reported):
+            return Verdict.SKIPPED, Finding("a prerequisite failed; an earlier test reports it")
         if isinstance(error, Unreachable) and error.host == self.subject:
-            return Verdict.SKIPPED, Finding("the host no longer answers; another test says so")
+            return Verdict.SKIPPED, Finding("the host no longer responds; another test reports it")
         if in_setup and verdict is Verdict.FAILED:
-            self._told.append(error)
+            self._reported.append(error)
         return verdict, self._finding(error)
 
     def _finding(self, error: BaseException) -> Finding:
         match error:
             case pytest.skip.Exception():
-                return Finding(error.msg or "left out")
+                return Finding(error.msg or "skipped")
             case pytest.fail.Exception():
-                return self._explained(error.msg or "failed")
+                return self._with_command(error.msg or "failed")
             case AssertionError():
                 return self._assertion(str(error))
             case KbootstrapError():
                 return replace(Finding.of(error), message=str(error), output=_tail(error.output or ""))
             case _:
-                return self._explained(f"the test could not be carried out: {_named(error)}")
+                return self._with_command(f"the test could not be run: {_describe(error)}")
 
     def _assertion(self, text: str) -> Finding:
-        """`text` is the message of the assertion, then pytest's own explanation in terms of Python."""
+        """Convert a failed assertion; `text` is its message, followed by pytest's own explanation."""
         message = text.partition("\nassert ")[0]
         if message.startswith("Unexpected exit code"):  # testinfra's own
-            return self._explained("a command failed")
+            return self._with_command("a command failed")
         if message.startswith("assert "):
-            message = "it is not as it should be"
+            message = "the check failed"
         if self._compared is None:
-            return self._explained(message)
+            return self._with_command(message)
         op, left, right = self._compared
-        return self._explained(message, _MEANING.get(op, f"{op} {{}}").format(shown(right)), shown(left))
+        return self._with_command(message, _MEANING.get(op, f"{op} {{}}").format(shown(right)), shown(left))
 
-    def _explained(self, message: str, expected: str | None = None, found: str | None = None) -> Finding:
-        """With the latest command; and with its output where that was not interpreted already."""
+    def _with_command(self, message: str, expected: str | None = None, found: str | None = None) -> Finding:
+        """Create a finding with the latest command, and with its output unless a found value is given."""
         last = self.log.last
         if last is None:
             return Finding(message, expected, found)
@@ -132,7 +132,7 @@ class Narrator:
 
 
 def _is_empty(call: pytest.CallInfo[None]) -> bool:
-    """Whether this stands for a test that is to run for each of something of which there is none."""
+    """Whether this is pytest's placeholder for a test with an empty parameter set."""
     error = call.excinfo.value if call.excinfo else None
     return isinstance(error, pytest.skip.Exception) and (error.msg or "").startswith("got empty parameter set")
 
@@ -145,13 +145,13 @@ def suite_name(item: pytest.Item) -> str:
 def title(item: pytest.Item) -> str:
     """The first line of the test's docstring, and what it was parametrized with."""
     function = getattr(item, "function", None)
-    says = (inspect.getdoc(function) or item.name).partition("\n")[0].rstrip(".")
+    text = (inspect.getdoc(function) or item.name).partition("\n")[0].rstrip(".")
     callspec = getattr(item, "callspec", None)
-    return f"{says}: {callspec.id}" if callspec is not None else says
+    return f"{text}: {callspec.id}" if callspec is not None else text
 
 
 def shown(value: object) -> str:
-    """A value for people."""
+    """Format a value for display."""
     if isinstance(value, str):
         text = value if value else "nothing"
     elif isinstance(value, Mapping):
@@ -165,7 +165,7 @@ def shown(value: object) -> str:
     return text if len(text) <= SHOWN_VALUE else f"{text[:SHOWN_VALUE]} …"
 
 
-def _named(error: BaseException) -> str:
+def _describe(error: BaseException) -> str:
     first = str(error).strip().partition("\n")[0]
     return f"{type(error).__name__}: {first}" if first else type(error).__name__
 

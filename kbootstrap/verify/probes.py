@@ -1,4 +1,4 @@
-"""Requests that hosts make, all of a host in one script, each repeated until it is answered as expected."""
+"""HTTP probes that hosts send, in one script per host; each is retried until it gets the expected response."""
 
 import shlex
 from collections.abc import Mapping, Sequence
@@ -12,7 +12,7 @@ from kbootstrap.verify.everywhere import Everywhere
 
 REQUEST_SECONDS = 3
 DEADLINE_SECONDS = 20
-"""kube-proxy's rules lag behind a pod's readiness, by a second or so. Both before the inventory's scale."""
+"""kube-proxy's rules lag about a second behind a pod's readiness. Both timeouts are before the inventory's scale."""
 
 _PROBE = """\
 probe() {
@@ -30,8 +30,8 @@ probe() {
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """A request: what it is about, where it goes, what the answer must contain, and the name that is asked for, where
-    the URL has another."""
+    """An HTTP request: its kind and target, the URL, the text that the response must contain, and the Host header if
+    it differs from the URL."""
 
     kind: str
     target: str
@@ -47,7 +47,7 @@ class Probe:
 
 
 def script(probes: Sequence[Probe], timeouts: Timeouts) -> str:
-    """A script that makes all requests side by side."""
+    """A script that sends all requests in parallel."""
     lines = [
         f"probe {shlex.join((probe.key, probe.expected, probe.url, probe.host, probe.forbidden))} &" for probe in probes
     ]
@@ -56,29 +56,29 @@ def script(probes: Sequence[Probe], timeouts: Timeouts) -> str:
 
 
 def unanswered(probes: Sequence[Probe], kind: str, output: str) -> Mapping[str, str]:
-    """The targets of a kind that did not answer as expected, with what was said instead."""
+    """The targets of one kind that did not respond as expected, with the actual response or error."""
     rows = [line.split("\t") for line in output.splitlines()]
-    said = {row[0]: row[1:] for row in rows if len(row) > 1}
-    lost = output.strip()[-200:] or "no answer"
-    found = {probe.target: said.get(probe.key, ["", lost]) for probe in probes if probe.kind == kind}
-    return {target: " ".join(words[1:]) or "no answer" for target, words in found.items() if words[:1] != ["ok"]}
+    results = {row[0]: row[1:] for row in rows if len(row) > 1}
+    lost = output.strip()[-200:] or "no response"
+    found = {probe.target: results.get(probe.key, ["", lost]) for probe in probes if probe.kind == kind}
+    return {target: " ".join(words[1:]) or "no response" for target, words in found.items() if words[:1] != ["ok"]}
 
 
 @dataclass(frozen=True, slots=True)
 class Probed:
-    """What came of all requests, by host."""
+    """The probes and their output, by host."""
 
     probes: Mapping[str, Sequence[Probe]]
     output: Mapping[str, str]
 
     def failures(self, host: str, kind: str) -> Mapping[str, str]:
-        """The targets of a host's requests of a kind that did not answer, and what was said instead."""
+        """The targets of a host's failed probes of one kind, with the actual response or error."""
         if host not in self.output:
-            pytest.skip("the host cannot be reached, or its pod does not run; another test says so")
+            pytest.skip("the host is unreachable, or its pod is not running; another test reports it")
         return unanswered(self.probes[host], kind, self.output[host])
 
 
 def asked(hosts: Everywhere, probes: Mapping[str, Sequence[Probe]], timeouts: Timeouts) -> Probed:
-    """Has each host that can be reached make its requests, all at once."""
+    """Send the probes from all reachable hosts in parallel."""
     scripts = {name: script(own, timeouts) for name, own in probes.items()}
     return Probed(probes, hosts.run_each(scripts, seconds=DEADLINE_SECONDS + 30))

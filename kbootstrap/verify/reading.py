@@ -1,4 +1,4 @@
-"""Reading what commands on hosts print: pure functions from text to values."""
+"""Parsers for the output of commands on hosts, as pure functions."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -11,7 +11,7 @@ _WILDCARDS = frozenset(("*", "0.0.0.0", "[::]", "::", ""))  # noqa: S104 - read,
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """A TCP socket that is listened on, and the program that does."""
+    """A listening TCP socket and the name of its process."""
 
     address: str
     port: int
@@ -19,7 +19,7 @@ class Listener:
 
 
 def listeners(text: str) -> list[Listener]:
-    """What `ss --no-header --listening --tcp --numeric --processes` prints."""
+    """Parse the output of `ss --no-header --listening --tcp --numeric --processes`."""
     found = []
     for line in text.splitlines():
         fields = line.split()
@@ -38,7 +38,7 @@ def is_loopback(address: str) -> bool:
 
 
 def properties(text: str) -> dict[str, dict[str, str]]:
-    """What `systemctl show --property=Id,…` prints for several units, by unit."""
+    """Parse the output of `systemctl show --property=Id,…` for several units, by unit."""
     blocks = [dict(_pairs(block.splitlines())) for block in text.strip().split("\n\n")]
     return {block["Id"]: block for block in blocks if "Id" in block}
 
@@ -54,23 +54,23 @@ def flags(cmdline: str) -> dict[str, str]:
 
 
 def forwarded(text: str, service: str) -> tuple[str, dict[str, str]]:
-    """What `ipvsadm --save --numeric` says of a TCP service: how it chooses, and by real server its flag and weight."""
-    chooses, servers = "", {}
+    """Parse a TCP service from `ipvsadm --save --numeric`: scheduler options and each real server's flag and weight."""
+    scheduler, servers = "", {}
     for words in (line.split() for line in text.splitlines()):
         if words[:3] == ["-A", "-t", service]:
-            chooses = " ".join(words[3:])
+            scheduler = " ".join(words[3:])
         elif words[:4] == ["-a", "-t", service, "-r"]:
             flag = next((word for word in words if word in ("-g", "-i", "-m")), "")
             servers[words[4]] = f"{flag} {words[words.index('-w') + 1]}"
-    return chooses, servers
+    return scheduler, servers
 
 
 def statuses(text: str) -> dict[str, str]:
-    """Lines of a key and a value, as our own probes print them."""
+    """Parse lines of a key and a value, as kbootstrap's probes print them."""
     return {key: value for key, _, value in (line.partition(" ") for line in text.splitlines()) if key}
 
 
 def differing(values: Mapping[str, str]) -> dict[str, str]:
-    """Those whose value is not the most frequent one; empty when all agree."""
+    """The entries whose value is not the most frequent one; empty if all agree."""
     counted = sorted(values.values(), key=Counter(values.values()).__getitem__)
     return {key: value for key, value in values.items() if value != counted[-1]} if counted else {}

@@ -1,4 +1,4 @@
-"""What a verification found, as values: one outcome per test and subject."""
+"""The results of a verification: one outcome per test and subject."""
 
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
@@ -9,14 +9,14 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.grouping import grouped
 
 CLUSTER = "cluster"
-"""The subject of what concerns all hosts together."""
+"""The subject of the cluster-wide tests."""
 
 LIVE = "live"
-"""The subject of the checks with pods of our own."""
+"""The subject of the checks that run test pods."""
 
 
 class Verdict(StrEnum):
-    """How a test ended. Only `failed` means that the cluster is not what it should be, or could not be looked at."""
+    """The result of a test. Only `failed` means that the cluster is not as expected, or could not be checked."""
 
     PASSED = "passed"
     FAILED = "failed"
@@ -25,7 +25,7 @@ class Verdict(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """Why a test failed or was skipped, for people: no traceback, no secrets."""
+    """A readable reason why a test failed or was skipped, without tracebacks or secrets."""
 
     message: str
     expected: str | None = None
@@ -36,12 +36,12 @@ class Finding:
 
     @classmethod
     def of(cls, error: KbootstrapError) -> "Finding":
-        """What an expected error says; its host is known by the outcome."""
+        """Create a finding from an expected error; the outcome already names the host."""
         return cls(error.message, command=error.command, output=error.output, hint=error.hint)
 
     @property
     def details(self) -> tuple[tuple[str, str], ...]:
-        """Everything but the message, as far as known."""
+        """The fields other than the message that are set, with their labels."""
         named = {
             "expected": self.expected,
             "found": self.found,
@@ -59,9 +59,9 @@ class Outcome:
     subject: str
     suite: str
     test: str
-    """Stable, for machines: `test_unit[etcd.service]`."""
+    """The stable, machine-readable name: `test_unit[etcd.service]`."""
     title: str
-    """For people: `the unit is enabled and runs: etcd.service`."""
+    """The human-readable title: `The daemon is running: etcd`."""
     verdict: Verdict
     seconds: float
     finding: Finding | None = None
@@ -69,7 +69,7 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """A whole verification. `left_out` says in words what was not looked at, and why."""
+    """The results of a whole verification. `left_out` explains what was not checked, and why."""
 
     cluster: str
     outcomes: tuple[Outcome, ...]
@@ -78,7 +78,7 @@ class Report:
 
     @property
     def ok(self) -> bool:
-        """Whether everything that was looked at is as it should be. A report about nothing is not."""
+        """Whether at least one test has an outcome and none failed."""
         return bool(self.outcomes) and not self.failures
 
     @property
@@ -87,14 +87,14 @@ class Report:
 
     @property
     def by_subject(self) -> dict[str, list[Outcome]]:
-        """The outcomes, grouped; subjects are in the order in which they appear."""
+        """The outcomes grouped by subject, in order of appearance."""
         return grouped(self.outcomes, attrgetter("subject"))
 
     def count(self, verdict: Verdict) -> int:
         return sum(outcome.verdict is verdict for outcome in self.outcomes)
 
     def as_json(self) -> dict[str, object]:
-        """For machines; the keys are a promise."""
+        """The machine-readable report; its keys are a stable interface."""
         return {
             "kind": "kbootstrap-verification/v1",
             "cluster": self.cluster,
@@ -107,10 +107,10 @@ class Report:
 
 
 def failed(subject: str, suite: str, title: str, finding: Finding) -> Outcome:
-    """The outcome of something that could not even be tested."""
+    """A failed outcome for something that could not be tested at all."""
     return Outcome(subject, suite, f"test_{suite}", title, Verdict.FAILED, 0.0, finding)
 
 
 def by_suite(outcomes: Sequence[Outcome]) -> dict[str, list[Outcome]]:
-    """A subject's outcomes, grouped."""
+    """Group a subject's outcomes by suite."""
     return grouped(outcomes, attrgetter("suite"))

@@ -20,24 +20,24 @@ SUITES = Path(__file__).parent / "suites"
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """What a session is about; values only, so that it can be sent to another process."""
+    """The input of a session; plain values only, so that it can be sent to another process."""
 
     subject: str
     suites: tuple[str, ...]
-    """Below the folder of suites: `hosts/test_etcd.py`."""
+    """Paths relative to the suites directory: `hosts/test_etcd.py`."""
     cluster: Cluster
     hosts: tuple[str, ...]
     """The hosts whose connections the session uses."""
     minimum_days: int
-    """How long certificates must still be valid."""
+    """The number of days for which certificates must still be valid."""
     now: datetime
-    """When that is."""
+    """The time from which `minimum_days` is counted."""
     api: ApiAccess | str = "it was not tried"
-    """The way to the API, or why there is none."""
+    """Access to the API, or the reason why there is none."""
     image: str = ""
     """The reference of the image that live checks run."""
     image_problems: Mapping[str, str] = field(default_factory=dict)
-    """Why the image could not be brought to a host, by host."""
+    """Why the image could not be delivered to a host, by host."""
 
 
 JOB = pytest.StashKey[Job]()
@@ -45,7 +45,7 @@ REMOTES = pytest.StashKey[Mapping[str, Remote]]()
 
 
 def run_session(job: Job, remotes: Mapping[str, Remote], tell: Callable[[Outcome], None]) -> None:
-    """Runs the job's suites in this process and tells every outcome as soon as it is known."""
+    """Run the job's suites in this process and report each outcome as soon as it is known."""
     log = Log()
     watched = {name: Witness(remote, log, remember=job.subject != LIVE) for name, remote in remotes.items()}
     code = pytest.main(_arguments(job), plugins=[_Context(job, watched), Narrator(job.subject, log, tell)])
@@ -54,14 +54,14 @@ def run_session(job: Job, remotes: Mapping[str, Remote], tell: Callable[[Outcome
 
 
 def _arguments(job: Job) -> list[str]:
-    """pytest as it comes: no configuration file and no installed plugin of the user's takes part."""
+    """The pytest arguments, which ignore the user's configuration files and installed plugins."""
     unwanted = ("cacheprovider", "logging", "warnings", "faulthandler", "threadexception", "unraisableexception")
     return [
         *(f"-pno:{plugin}" for plugin in unwanted),
         "--disable-plugin-autoload",
         "--import-mode=importlib",
         "--capture=no",
-        "--tb=native",  # nobody reads tracebacks, and pytest's own take long to make
+        "--tb=native",  # tracebacks are not shown, and pytest's own are slow to generate
         f"--config-file={os.devnull}",
         f"--rootdir={SUITES}",
         f"--confcutdir={SUITES}",

@@ -1,4 +1,4 @@
-"""Where the live checks play: a namespace of their own, which is always taken away again."""
+"""The namespace of the live checks, which is always deleted afterward."""
 
 import secrets
 import time
@@ -15,10 +15,10 @@ from kbootstrap.verify.waiting import INTERVAL, still_missing
 
 GONE_SECONDS = 60.0
 PODS_SECONDS = 60.0
-"""Both before the inventory's scale."""
+"""Both timeouts are before the inventory's timeout scale."""
 
 NODES_IN_TIME = 200
-"""Both are for so many nodes, and grow with more: a controller makes 20 requests a second (--kube-api-qps)."""
+"""The node count above which the timeouts grow: a controller sends 20 requests a second (--kube-api-qps)."""
 
 AT_ONCE = 16
 
@@ -28,7 +28,7 @@ NODES = "/api/v1/nodes"
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """The pod of a node."""
+    """The test pod on a node."""
 
     name: str
     address: str
@@ -36,7 +36,7 @@ class Pod:
 
 @dataclass(frozen=True, slots=True)
 class Pods:
-    """The pods that are ready, by node; for the other nodes, why theirs is not."""
+    """The ready pods by node, and for each other node the reason why its pod is not ready."""
 
     ready: Mapping[str, Pod]
     problems: Mapping[str, str]
@@ -44,7 +44,7 @@ class Pods:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """The namespace and what is in it."""
+    """The namespace of the live checks, with the address and ports of its Services and pods."""
 
     namespace: str
     cluster_ip: str
@@ -56,15 +56,15 @@ class Stage:
 
 
 def slowed(value: float, nodes: int) -> float:
-    """A time, or its scale, for as many nodes that each get a pod or lose one."""
+    """Scale a duration or timeout factor for the number of nodes that each create or delete a pod."""
     return value * max(1.0, nodes / NODES_IN_TIME)
 
 
 @contextmanager
 def staged(api: Kube, image: str, scale: float) -> Iterator[Stage]:
-    """The objects of the live checks while open, the pods perhaps not ready yet.
+    """Create the objects of the live checks, and delete them on exit. The pods may not be ready yet.
 
-    Takes away first what killed verifications have left. Raises CheckFailed when the namespace does not go away.
+    First delete the namespaces left by killed verifications. Raises CheckFailed if deleting the namespace times out.
     """
     for stale in _stale(api):
         api.delete(f"{NAMESPACES}/{stale}")
@@ -72,7 +72,7 @@ def staged(api: Kube, image: str, scale: float) -> Iterator[Stage]:
     name: str = body["metadata"]["name"]
     try:
         api.create(NAMESPACES, body)
-        yield _filled(api, name, image)
+        yield _create_objects(api, name, image)
     finally:
         _remove(api, name, GONE_SECONDS * scale)
 
@@ -92,7 +92,7 @@ def _stale(api: Kube) -> list[str]:
     ]
 
 
-def _filled(api: Kube, namespace: str, image: str) -> Stage:
+def _create_objects(api: Kube, namespace: str, image: str) -> Stage:
     inside = f"{NAMESPACES}/{namespace}"
     daemon_sets = f"/apis/apps/v1/namespaces/{namespace}/daemonsets"
     host_port: int | None = secrets.choice(manifests.HOST_PORTS)
@@ -111,7 +111,7 @@ def _filled(api: Kube, namespace: str, image: str) -> Stage:
 
 
 def _remove(api: Kube, name: str, seconds: float) -> None:
-    """Deletes the namespace and waits until it is gone, so that "cleaned up" is true when it is said."""
+    """Delete the namespace and wait until it is gone, so that cleanup is not reported too early."""
     deadline = time.monotonic() + seconds
     try:
         api.delete(f"{NAMESPACES}/{name}")
@@ -123,28 +123,28 @@ def _remove(api: Kube, name: str, seconds: float) -> None:
             return
         raise
     raise CheckFailed(
-        f"the namespace {name} was deleted and is still there after {seconds:.0f} s",
-        hint=f"kubectl get namespace {name} --output=yaml says what it waits for",
+        f"the namespace {name} still exists {seconds:.0f} s after it was deleted",
+        hint=f"see what blocks it: kubectl get namespace {name} --output=yaml",
     )
 
 
 def of_each(pods: Pods, ask: Callable[[Pod], str]) -> dict[str, str]:
-    """What is said of every pod, side by side, by node; where there is no answer, why."""
+    """Call `ask` for every ready pod in parallel, and return the results or error messages by node."""
 
-    def answer(pod: Pod) -> str:
+    def try_query(pod: Pod) -> str:
         try:
             return ask(pod)
         except KbootstrapError as error:
             return error.message
 
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        return dict(zip(pods.ready, pool.map(answer, pods.ready.values()), strict=True))
+        return dict(zip(pods.ready, pool.map(try_query, pods.ready.values()), strict=True))
 
 
 def running_pods(api: Kube, namespace: str, nodes: Collection[str], scale: float, app: str = manifests.APP) -> Pods:
-    """Waits until the pod of every node is ready, or the deadline; not for nodes that are not ready themselves."""
+    """Wait until every node's pod is ready or the timeout expires; do not wait for nodes that are not ready."""
     deadline = time.monotonic() + PODS_SECONDS * slowed(scale, len(nodes))
-    hopeless = {node["metadata"]["name"] for node in api.items(NODES) if not is_ready(node)}
+    unready_nodes = {node["metadata"]["name"] for node in api.items(NODES) if not is_ready(node)}
     while True:
         found = api.items(f"{NAMESPACES}/{namespace}/pods", labelSelector=f"app={app}")
         pods = {_node_of(pod): pod for pod in found}
@@ -152,16 +152,16 @@ def running_pods(api: Kube, namespace: str, nodes: Collection[str], scale: float
             node: Pod(pod["metadata"]["name"], pod["status"]["podIP"]) for node, pod in pods.items() if is_ready(pod)
         }
         missing = [node for node in nodes if node not in ready]
-        if set(missing) <= hopeless or time.monotonic() > deadline:
+        if set(missing) <= unready_nodes or time.monotonic() > deadline:
             return Pods(ready, {node: _problem(api, namespace, pods.get(node)) for node in missing})
         time.sleep(slowed(INTERVAL, len(nodes)))
 
 
 def unready(api: Kube, objects: Collection[str], scale: float) -> Mapping[str, str]:
-    """Waits until objects are Ready, or the deadline; what those say that are not, by their paths."""
+    """Wait until the objects are Ready or the timeout expires; return the messages of unready ones, by path."""
 
     def waiting() -> Mapping[str, str]:
-        return {path: said for path in objects if (said := why_unready(api.get(path)))}
+        return {path: reason for path in objects if (reason := why_unready(api.get(path)))}
 
     return still_missing(waiting, PODS_SECONDS * scale)
 
@@ -175,28 +175,28 @@ def _node_of(pod: Object) -> str:
 
 
 def is_ready(item: Object) -> bool:
-    """Of a pod or a node."""
+    """Whether a pod or node is Ready."""
     conditions = item["status"].get("conditions", ())
     return any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
 
 
 def _problem(api: Kube, namespace: str, pod: Object | None) -> str:
-    """Why a pod is not ready: the latest warning about it, else what it says itself."""
+    """Why a pod is not ready: its latest warning event, else its status."""
     if pod is None:
-        return "there is no pod for it: is kube-controller-manager well?"
-    about = f"involvedObject.name={pod['metadata']['name']},type=Warning"
-    warnings = api.items(f"{NAMESPACES}/{namespace}/events", fieldSelector=about)
+        return "the node has no pod: is kube-controller-manager healthy?"
+    selector = f"involvedObject.name={pod['metadata']['name']},type=Warning"
+    warnings = api.items(f"{NAMESPACES}/{namespace}/events", fieldSelector=selector)
     return str(warnings[-1]["message"]) if warnings else state_of(pod)
 
 
 def state_of(pod: Object) -> str:
-    """What a pod that is not ready says of itself."""
+    """Why a pod is not ready, according to its status."""
     for status in pod["status"].get("containerStatuses", ()):
         state = status["state"].get("waiting") or status["state"].get("terminated")
         if state:
             return ": ".join(part for part in (state["reason"], state.get("message")) if part)
-    said = [item["message"] for item in pod["status"].get("conditions", ()) if item.get("message")]
-    if said:
-        return str(said[0])
+    messages = [item["message"] for item in pod["status"].get("conditions", ()) if item.get("message")]
+    if messages:
+        return str(messages[0])
     placed = "nodeName" in pod["spec"]
-    return f"it is {pod['status'].get('phase', 'unknown')}" if placed else "not placed yet: is kube-scheduler well?"
+    return f"it is {pod['status'].get('phase', 'unknown')}" if placed else "not scheduled: is kube-scheduler healthy?"

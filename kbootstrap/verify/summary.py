@@ -1,4 +1,4 @@
-"""A report for people, as lines in rich's markup: by subject and suite, then every failure explained."""
+"""Renders a report as lines of rich markup: results by subject and suite, then the details of each failure."""
 
 from collections.abc import Iterator, Sequence
 
@@ -9,27 +9,29 @@ from kbootstrap.verify.report import CLUSTER, LIVE, Outcome, Report, Verdict, by
 
 SHOWN_OUTPUT_LINES = 8
 
-_MARKS = {Verdict.PASSED: "[green]✓[/]", Verdict.FAILED: "[red]✗[/]", Verdict.SKIPPED: "[dim]-[/]"}
+_SYMBOLS = {Verdict.PASSED: "[green]✓[/]", Verdict.FAILED: "[red]✗[/]", Verdict.SKIPPED: "[dim]-[/]"}
 
 
 def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
-    """The report; with `verbose` every test by its name. Without it, many hosts that are alike are told together."""
+    """Render the report. `verbose` lists every test; otherwise many hosts with the same results are grouped."""
     subjects = report.by_subject
     brief = len(subjects.keys() - {CLUSTER, LIVE}) > MOST_LINES and not verbose
-    well = [name for name, its in subjects.items() if name not in (CLUSTER, LIVE) and _worst(its) is Verdict.PASSED]
-    if brief and len(well) > 1:
-        yield f"{_MARKS[Verdict.PASSED]} [bold]{len(well)} hosts[/] pass all their tests"
-        for name in well:
+    passing = [
+        name for name, tests in subjects.items() if name not in (CLUSTER, LIVE) and _worst(tests) is Verdict.PASSED
+    ]
+    if brief and len(passing) > 1:
+        yield f"{_SYMBOLS[Verdict.PASSED]} [bold]{len(passing)} hosts[/] pass all their tests"
+        for name in passing:
             del subjects[name]
     width = max(map(len, subjects), default=0)
     for names in grouped(subjects, lambda name: _suites(subjects[name]) if brief else name).values():
         outcomes = subjects[names[0]]
-        yield f"{_MARKS[_worst(outcomes)]} [bold]{escape(named(names)):<{width}}[/]  {_suites(outcomes)}"
+        yield f"{_SYMBOLS[_worst(outcomes)]} [bold]{escape(named(names)):<{width}}[/]  {_suites(outcomes)}"
         if verbose:
             yield from (_line(outcome) for outcome in outcomes)
     for first, *others in grouped(report.failures, lambda one: _what_and_where(one)[0] if brief else id(one)).values():
         yield ""
-        yield from _explained(first)
+        yield from _failure_lines(first)
         if others:
             yield f"    [dim]{'also on:':<10}[/] {escape(named(_what_and_where(other)[1] for other in others))}"
     yield ""
@@ -38,7 +40,7 @@ def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
 
 
 def _what_and_where(outcome: Outcome) -> tuple[str, str]:
-    """A test, and the host that it is about. Those of the whole cluster have the node as their parameter."""
+    """An outcome's test and the host that it concerns. Cluster-wide tests have the node as their parameter."""
     if outcome.subject not in (CLUSTER, LIVE):
         return f"{outcome.suite} {outcome.test}", outcome.subject
     function, _, parameter = outcome.test.partition("[")
@@ -54,11 +56,11 @@ def _suites(outcomes: Sequence[Outcome]) -> str:
 
 
 def _suite(suite: str, outcomes: Sequence[Outcome]) -> str:
-    looked_at = [outcome for outcome in outcomes if outcome.verdict is not Verdict.SKIPPED]
-    failures = sum(outcome.verdict is Verdict.FAILED for outcome in looked_at)
+    executed = [outcome for outcome in outcomes if outcome.verdict is not Verdict.SKIPPED]
+    failures = sum(outcome.verdict is Verdict.FAILED for outcome in executed)
     if failures:
-        return f"[red]{escape(suite)} {failures} of {len(looked_at)} failed[/]"
-    return f"{escape(suite)} [dim]{len(looked_at) or '-'}[/]"
+        return f"[red]{escape(suite)} {failures} of {len(executed)} failed[/]"
+    return f"{escape(suite)} [dim]{len(executed) or '-'}[/]"
 
 
 def _line(outcome: Outcome) -> str:
@@ -67,10 +69,10 @@ def _line(outcome: Outcome) -> str:
         if outcome.verdict is Verdict.SKIPPED and outcome.finding
         else ""
     )
-    return f"    {_MARKS[outcome.verdict]} [dim]{escape(outcome.suite)}:[/] {escape(outcome.title)}{skipped}"
+    return f"    {_SYMBOLS[outcome.verdict]} [dim]{escape(outcome.suite)}:[/] {escape(outcome.title)}{skipped}"
 
 
-def _explained(outcome: Outcome) -> Iterator[str]:
+def _failure_lines(outcome: Outcome) -> Iterator[str]:
     yield f"[red]✗[/] [bold]{escape(outcome.subject)}[/] {escape(outcome.suite)}: {escape(outcome.title)}"
     if outcome.finding is None:
         return
@@ -87,8 +89,8 @@ def _explained(outcome: Outcome) -> Iterator[str]:
 def _verdict(report: Report) -> str:
     failures, passed, skipped = (report.count(v) for v in (Verdict.FAILED, Verdict.PASSED, Verdict.SKIPPED))
     if not report.outcomes:
-        return "[red]Nothing was looked at.[/]"
-    left = f", {skipped} left out" if skipped else ""
+        return "[red]No tests were run.[/]"
+    suffix = f", {skipped} skipped" if skipped else ""
     if failures:
-        return f"[bold red]{failures} of {failures + passed} tests failed[/]{left} ({report.seconds:.1f} s)."
-    return f"[bold green]All {passed} tests passed[/]{left} ({report.seconds:.1f} s)."
+        return f"[bold red]{failures} of {failures + passed} tests failed[/]{suffix} ({report.seconds:.1f} s)."
+    return f"[bold green]All {passed} tests passed[/]{suffix} ({report.seconds:.1f} s)."

@@ -1,4 +1,4 @@
-"""A whole verification: the sessions there are, run side by side and merged into one report."""
+"""Runs all sessions of a verification in parallel and merges their outcomes into one report."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,59 +28,61 @@ SESSIONS_AT_ONCE = 16
 """Each is a process of about 60 MB, most of it shared."""
 
 TOLD_AT_ONCE = 50
-"""Failures that are told while the tests still run."""
+"""The maximum number of failures to report while the tests are still running."""
 
 MINIMUM_DAYS = 14
-"""A certificate with fewer days left is a failure; `up` renews them long before. Of short-lived ones: a third."""
+"""Certificates with fewer days left fail (short-lived ones: a third of their validity); `up` renews much earlier."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """What is looked at: the suites of these hosts, and what concerns all hosts together."""
+    """What to verify: the suites of these hosts, the cluster-wide suites and the live checks."""
 
     hosts: tuple[Host, ...]
     cluster: bool = True
     live: bool = True
     minimum_days: int = MINIMUM_DAYS
     left_out: tuple[str, ...] = ()
-    """In words, what is not looked at."""
+    """Sentences that explain what is not verified."""
 
 
 def scope(
     cluster: Cluster, limit: tuple[str, ...], *, hosts: bool = True, live: bool = True, minimum_days: int | None = None
 ) -> Scope:
-    """What the options of the command mean. Raises InvalidInput for those that contradict each other."""
+    """Convert the command's options to a Scope. Raises InvalidInput if they contradict each other."""
     if not hosts and not live:
-        raise InvalidInput("--hosts-only and --live-only leave nothing to look at")
+        raise InvalidInput("--hosts-only and --live-only together leave nothing to verify")
     if limit and not hosts:
-        raise InvalidInput("live checks are about all hosts: --live-only does not go with --limit")
+        raise InvalidInput("--live-only cannot be combined with --limit: live checks involve all hosts")
     chosen = limited(cluster, limit)
     days = min(MINIMUM_DAYS, cluster.settings.certificates.days // 3) if minimum_days is None else minimum_days
     if limit:
-        together = "With --limit, what concerns all hosts together and the live checks are left out."
+        together = "With --limit, the cluster-wide tests and the live checks are skipped."
         return Scope(chosen, cluster=False, live=False, minimum_days=days, left_out=(together,))
-    left_out = () if hosts and live else ("Live checks are left out." if hosts else "The hosts' suites are left out.",)
+    left_out = () if hosts and live else ("Live checks are skipped." if hosts else "The hosts' suites are skipped.",)
     return Scope(cluster.hosts if hosts else (), hosts, live, days, left_out)
 
 
 def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
-    """A verification over SSH; `emit` hears how it goes on. Hosts that cannot be reached are failures in the report."""
+    """Verify the cluster over SSH, sending progress to `emit`. Unreachable hosts are failures in the report."""
     everywhere = scope.cluster or scope.live
-    total = _Total(emit)
+    progress = _ProgressReporter(emit)
     with reached(cluster, None if everywhere else scope.hosts) as (connections, failures):
-        # First, because the tests load the cluster and their pods come and go.
+        # Check health first, because the tests load the cluster and create and delete pods.
         health = _health(cluster, connections) if scope.cluster else ()
         for outcome in health:
-            total(outcome)
-        report = verify(cluster, scope, connections, failures, lambda: supplied(cluster, emit), total)
+            progress(outcome)
+        report = verify(cluster, scope, connections, failures, lambda: supplied(cluster, emit), progress)
     seconds = report.seconds + sum(outcome.seconds for outcome in health[:1])
     return replace(report, outcomes=_ordered(cluster, (*health, *report.outcomes)), seconds=seconds)
 
 
 def _health(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[Outcome, ...]:
-    """The verdict of `status` on what has to work now: a failure for each problem, with the same advice."""
+    """Run the health checks of `status`: one failure for each current problem, with the same hint."""
     began = time.monotonic()
-    findings = [Finding(f"{one.where}: {one.what}", hint=one.next) for one in lasting_failures(cluster, connections)]
+    findings = [
+        Finding(f"{issue.where}: {issue.what}", hint=issue.next) for issue in lasting_failures(cluster, connections)
+    ]
     passed = Outcome(
         CLUSTER, "health", "test_health", "`status` finds no failure", Verdict.PASSED, time.monotonic() - began
     )
@@ -88,8 +90,8 @@ def _health(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[Ou
 
 
 @dataclass(slots=True)
-class _Total:
-    """Tells how many tests there were, and the first that failed: the report has all."""
+class _ProgressReporter:
+    """Reports the number of completed tests and the first failures; the report has all of them."""
 
     emit: Sink
     done: int = 0
@@ -104,8 +106,8 @@ class _Total:
 
 
 @dataclass(slots=True)
-class _Told:
-    """Everything that was told so far; from many threads."""
+class _Collector:
+    """A thread-safe collector of the outcomes reported so far."""
 
     pass_on: Callable[[Outcome], None]
     outcomes: list[Outcome] = field(default_factory=list)
@@ -125,28 +127,28 @@ def verify(
     image: Callable[[], AbstractContextManager[Image]],
     tell: Callable[[Outcome], None],
 ) -> Report:
-    """Looks at everything in scope, and tells every outcome as soon as it is known.
+    """Verify everything in scope, and report each outcome as soon as it is known.
 
-    `image` supplies what the live checks run; it is asked only where there are any. Raises KeyboardInterrupt when
-    interrupted, after everything was put back.
+    `image` provides the image of the live checks; it is called only if they run. Raises KeyboardInterrupt when
+    interrupted, after cleaning up.
     """
     began = time.monotonic()
-    told = _Told(tell)
+    collector = _Collector(tell)
     for name, error in unreachable.items():
-        told(failed(name, "ssh", "the host can be logged in to", Finding.of(error)))
+        collector(failed(name, "ssh", "SSH login to the host succeeds", Finding.of(error)))
     crew = Crew(cluster.settings.timeouts.scale)
     with ExitStack() as stack:
         together = scope.cluster or scope.live
         api = stack.enter_context(opened_api(cluster, connections)) if together else "it is not in scope"
         base = Job(LIVE, live_suites(cluster), cluster, tuple(connections), scope.minimum_days, datetime.now(UTC), api)
         pool = stack.enter_context(ThreadPoolExecutor(SESSIONS_AT_ONCE, thread_name_prefix="verify"))
-        sessions = [pool.submit(crew.run, job, connections, told) for job in _jobs(base, scope)]
+        sessions = [pool.submit(crew.run, job, connections, collector) for job in _jobs(base, scope)]
         if scope.live:
-            sessions.append(pool.submit(_live, base, crew, connections, image, told))
+            sessions.append(pool.submit(_live, base, crew, connections, image, collector))
         _wait(sessions, crew)
     for name, error in crew.lost.copy().items():  # a command of a killed session may still be under way
-        told(failed(name, "ssh", "the host answers until all tests have ended", Finding.of(error)))
-    return Report(cluster.name, _ordered(cluster, told.outcomes), time.monotonic() - began, scope.left_out)
+        collector(failed(name, "ssh", "the host stays reachable until all tests have ended", Finding.of(error)))
+    return Report(cluster.name, _ordered(cluster, collector.outcomes), time.monotonic() - began, scope.left_out)
 
 
 def _jobs(base: Job, scope: Scope) -> Iterator[Job]:
@@ -167,15 +169,15 @@ def _live(
 ) -> None:
     try:
         with supply() as image:
-            problems = _brought(image, {node.name: connections.get(node.name) for node in job.cluster.nodes})
+            problems = _deliver_image(image, {node.name: connections.get(node.name) for node in job.cluster.nodes})
     except KbootstrapError as error:
-        tell(failed(LIVE, "image", "the image of the live checks can be had", Finding.of(error)))
+        tell(failed(LIVE, "image", "the image of the live checks is available", Finding.of(error)))
         return
     crew.run(replace(job, image=image.reference, image_problems=problems), connections, tell)
 
 
-def _brought(image: Image, nodes: Mapping[str, Connection | None]) -> dict[str, str]:
-    """Brings the image to all nodes; what was in the way, by node."""
+def _deliver_image(image: Image, nodes: Mapping[str, Connection | None]) -> dict[str, str]:
+    """Deliver the image to all nodes and return the errors by node."""
     with ThreadPoolExecutor(SESSIONS_AT_ONCE, thread_name_prefix="image") as pool:
         problems = pool.map(lambda connection: _problem(image, connection), nodes.values())
         return {name: problem for name, problem in zip(nodes, problems, strict=True) if problem}
@@ -192,7 +194,7 @@ def _problem(image: Image, connection: Connection | None) -> str | None:
 
 
 def _wait(sessions: Sequence[Future[None]], crew: Crew) -> None:
-    """Until all have ended. Interrupted once, they put everything back; interrupted again, they are killed."""
+    """Wait for all sessions. On the first interrupt they clean up; on the second they are killed."""
     try:
         for session in sessions:
             session.result()
@@ -206,6 +208,6 @@ def _wait(sessions: Sequence[Future[None]], crew: Crew) -> None:
 
 
 def _ordered(cluster: Cluster, outcomes: Sequence[Outcome]) -> tuple[Outcome, ...]:
-    """By subject: the hosts as in the inventory, then the cluster, then what is live."""
+    """Sort outcomes by subject: the hosts in inventory order, then the cluster, then the live checks."""
     places = {name: place for place, name in enumerate([*(host.name for host in cluster.hosts), CLUSTER, LIVE])}
     return tuple(sorted(outcomes, key=lambda outcome: places[outcome.subject]))

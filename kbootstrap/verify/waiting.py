@@ -1,4 +1,4 @@
-"""Waiting for what a cluster brings about by itself."""
+"""Waits for the cluster to converge."""
 
 import time
 from collections.abc import Callable, Collection
@@ -6,15 +6,15 @@ from typing import Any, TypeVar
 
 INTERVAL = 0.2
 POLICIES_SECONDS = 20.0
-"""From a pod's start until its NetworkPolicies hold, before the inventory's scale; it takes a second."""
+"""Timeout for NetworkPolicies to apply to a new pod, before the inventory's timeout scale; it takes a second."""
 ELECTION_SECONDS = 20.0
-"""Until another controller-manager or scheduler leads, before the inventory's scale; it takes 16.4 s at most."""
+"""Timeout for a controller-manager or scheduler failover, before the inventory's scale; it takes 16.4 s at most."""
 
 Missing = TypeVar("Missing", bound=Collection[Any])
 
 
 def still_missing(look: Callable[[], Missing], seconds: float, interval: float = INTERVAL) -> Missing:
-    """What is missing, looked for again until nothing is, or the time is over."""
+    """Poll `look` until nothing is missing or the timeout expires, and return what is still missing."""
     deadline = time.monotonic() + seconds
     while (missing := look()) and time.monotonic() <= deadline:
         time.sleep(interval)

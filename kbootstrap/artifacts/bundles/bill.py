@@ -1,4 +1,4 @@
-"""A bundle's bill of materials, as CycloneDX 1.6 (cyclonedx.org): for scanners, and for who asks for licences."""
+"""A bundle's SBOM in CycloneDX 1.6 (cyclonedx.org), for scanners and license audits."""
 
 import json
 from collections.abc import Mapping
@@ -9,13 +9,13 @@ from kbootstrap.artifacts.artifact import ArtifactKind
 from kbootstrap.artifacts.bundles.contents import Contents, Item
 
 _TYPES: Mapping[str, str] = {ArtifactKind.IMAGE: "container", ArtifactKind.PACKAGE: "library", "wheel": "library"}
-"""What CycloneDX calls them; the others are applications."""
+"""CycloneDX component types by artifact kind; other kinds are applications."""
 
 
 def bill(contents: Contents, modules: Mapping[str, str], distribution: str) -> bytes:
-    """The bill of everything that gets onto a machine.
+    """The SBOM of everything that is installed on a machine.
 
-    `modules` are the Go modules of programs by name; `distribution` is Debian's or Ubuntu's name (`debian`).
+    `modules` maps binary names to Go modules; `distribution` is the name of Debian or Ubuntu (`debian`).
     """
     components = [_component(item, modules, distribution) for item in contents.items if item.kind != "document"]
     document = {
@@ -46,7 +46,7 @@ def _component(item: Item, modules: Mapping[str, str], distribution: str) -> dic
 
 
 def _purl(item: Item, modules: Mapping[str, str], distribution: str) -> str:
-    """The package's address (github.com/package-url), by which scanners look up what is known of it."""
+    """The package URL (github.com/package-url) that scanners use to look up the package."""
     name, version = quote(item.name), quote(item.version)
     if item.kind == ArtifactKind.PACKAGE:
         release = item.path.split("/")[1]

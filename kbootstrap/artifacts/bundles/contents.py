@@ -1,4 +1,4 @@
-"""What a bundle says of itself: the first file in it, `bundle.json`."""
+"""A bundle's manifest: `bundle.json`, the first file in the archive."""
 
 from typing import Literal
 
@@ -10,11 +10,10 @@ FORMAT = 1
 
 
 class Item(BaseModel):
-    """A file of a bundle.
+    """A file in a bundle.
 
-    `sha256` and `size` are those of the file as it is used; `packed` is its size in the bundle, and None where only an
-    earlier bundle has it. `keys` are what the cache knows it by: two releases may have the same package. Files
-    that no cache takes have none.
+    `sha256` and `size` describe the uncompressed file. `packed` is its size in the bundle, or None if it is only in an
+    earlier bundle. `keys` are its cache keys: several if releases share a package, none if it is not cached.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -33,15 +32,15 @@ class Item(BaseModel):
 
     @property
     def subject(self) -> str:
-        """What a person reads, e.g. `kubelet 1.36.4`."""
+        """The display name, e.g. `kubelet 1.36.4`."""
         return f"{self.name} {self.version}".rstrip()
 
 
 class Contents(BaseModel):
-    """Who made a bundle, for what, and what is in it.
+    """A bundle's manifest: what created it, for which cluster, and the files in it.
 
-    `kubernetes` are versions, `releases` those of the hosts' distribution (`bookworm`). `since` is the digest of the
-    list of an earlier bundle, whose files this one leaves out.
+    `kubernetes` lists versions, `releases` the hosts' distribution releases (`bookworm`). `since` is the manifest
+    digest of an earlier bundle whose files this one omits.
     """
 
     model_config = ConfigDict(frozen=True)
@@ -56,5 +55,5 @@ class Contents(BaseModel):
     items: tuple[Item, ...]
 
     def to_json(self) -> bytes:
-        """As it lies in the bundle: the same contents give the same bytes."""
+        """Serialize the manifest; the same contents give the same bytes."""
         return self.model_dump_json(indent=1, exclude_none=True).encode() + b"\n"

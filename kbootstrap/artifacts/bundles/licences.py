@@ -1,4 +1,4 @@
-"""Licences, as packages themselves name them."""
+"""Reads the licenses that packages declare."""
 
 import re
 import subprocess
@@ -7,27 +7,29 @@ import zipfile
 from email import message_from_bytes
 from pathlib import Path
 
-_OF_DEBIAN = re.compile(r"^License:[ \t]*(\S[^\n]*)", re.MULTILINE)
-"""In a machine-readable copyright file (DEP 5)."""
+_DEBIAN_LICENSE = re.compile(r"^License:[ \t]*(\S[^\n]*)", re.MULTILINE)
+"""The license field of a machine-readable copyright file (DEP 5)."""
 _CLASSIFIER = "License :: OSI Approved :: "
 _LONGEST_NAME = 60
-"""Characters: some packages have the whole text where its name belongs."""
+"""In characters: some packages put the full license text in place of its name."""
 
 
 def of_wheel(wheel: Path) -> str | None:
-    """By its metadata: the SPDX expression, else what older packages write (PEP 639)."""
+    """A wheel's license: the SPDX expression in its metadata, else the legacy fields (PEP 639)."""
     with zipfile.ZipFile(wheel) as archive:
         name = next(name for name in archive.namelist() if name.endswith(".dist-info/METADATA"))
-        about = message_from_bytes(archive.read(name))
-    stated = about["License-Expression"] or about["License"]
+        metadata = message_from_bytes(archive.read(name))
+    stated = metadata["License-Expression"] or metadata["License"]
     if stated and len(stated) <= _LONGEST_NAME:
         return str(stated)
-    classes = (str(one) for one in about.get_all("Classifier", []))
-    return next((one.removeprefix(_CLASSIFIER) for one in classes if one.startswith(_CLASSIFIER)), None)
+    classes = (str(classifier) for classifier in metadata.get_all("Classifier", []))
+    return next(
+        (classifier.removeprefix(_CLASSIFIER) for classifier in classes if classifier.startswith(_CLASSIFIER)), None
+    )
 
 
 def of_package(deb: Path) -> str | None:
-    """By its copyright file; None where that is only for people, or is in another package."""
+    """A Debian package's licenses; None if its copyright file is not machine-readable or is in another package."""
     with subprocess.Popen(["dpkg-deb", "--fsys-tarfile", deb], stdout=subprocess.PIPE) as unpacking:
         assert unpacking.stdout is not None  # noqa: S101 - it is a pipe
         text = ""
@@ -38,5 +40,5 @@ def of_package(deb: Path) -> str | None:
                     text = content.read().decode(errors="replace") if content else ""
                     break
         unpacking.kill()
-    names = dict.fromkeys(name.strip() for name in _OF_DEBIAN.findall(text))
+    names = dict.fromkeys(name.strip() for name in _DEBIAN_LICENSE.findall(text))
     return ", ".join(names) or None

@@ -1,4 +1,4 @@
-"""kbootstrap itself as wheels, with everything that it needs, for a machine that has no package index."""
+"""Packs kbootstrap and its dependencies as wheels, for a machine without a package index."""
 
 import base64
 import hashlib
@@ -19,27 +19,27 @@ from kbootstrap.errors import ArtifactError
 
 NAME = "kbootstrap"
 _DEADLINE = 900.0
-"""Seconds for pip to download some seventy packages."""
+"""Timeout in seconds for pip to download about 70 packages."""
 _GLIBC = range(17, 36)
-"""Minors of glibc 2 that wheels may be made for: the oldest supported distribution has 2.35."""
+"""The glibc 2 minor versions that wheels may target: the oldest supported distribution has 2.35."""
 _REQUIREMENT = re.compile(r"[A-Za-z0-9._-]+")
-_OF_AN_INSTALLATION = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json"})
+_ADDED_BY_PIP = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json"})
 """Files that pip adds when it installs."""
 _EPOCH = (1980, 1, 1, 0, 0, 0)
 """The oldest time that a zip file can hold."""
 
 
 def wheels(pythons: Collection[str], arch: str, work: Path) -> list[Path]:
-    """This program and the packages that it runs with here, for these versions of Python (`3.11`).
+    """Collect wheels of kbootstrap and its installed dependencies for these Python versions (`3.11`).
 
-    pip downloads them, with the settings that it has on this machine. Raises ArtifactError.
+    pip downloads them using this machine's pip configuration. Raises ArtifactError.
     """
-    folder = work / "wheels"
-    folder.mkdir()
+    directory = work / "wheels"
+    directory.mkdir()
     pip = _pip(work)
     own = _own_wheel(work, pip)
     pinned = work / "constraints.txt"
-    pinned.write_text("".join(f"{name}=={version}\n" for name, version in sorted(_running_with().items())))
+    pinned.write_text("".join(f"{name}=={version}\n" for name, version in sorted(_dependency_versions().items())))
     platforms = [f"--platform=manylinux_2_{minor}_{MACHINES[arch]}" for minor in _GLIBC]
     platforms.append(f"--platform=manylinux2014_{MACHINES[arch]}")
     for python in sorted(pythons):
@@ -51,26 +51,26 @@ def wheels(pythons: Collection[str], arch: str, work: Path) -> list[Path]:
             "--only-binary=:all:",
             *platforms,
         ]
-        _run([*command, f"--python-version={python}", f"--constraint={pinned}", f"--dest={folder}", own], work)
-    return sorted(folder.iterdir())
+        _run([*command, f"--python-version={python}", f"--constraint={pinned}", f"--dest={directory}", own], work)
+    return sorted(directory.iterdir())
 
 
 def _pip(work: Path) -> Path:
-    """A pip of its own: not every way to install kbootstrap leaves one beside it."""
-    folder = work / "pip"
+    """Install a private pip: some ways to install kbootstrap do not provide one."""
+    directory = work / "pip"
     try:
-        venv.create(folder, with_pip=True)
+        venv.create(directory, with_pip=True)
     except (OSError, subprocess.SubprocessError) as error:
         raise ArtifactError(f"kbootstrap cannot be packed: {error}", hint="install python3-venv") from error
-    return folder / "bin" / "pip"
+    return directory / "bin" / "pip"
 
 
 def _run(command: Sequence[str | Path], work: Path) -> None:
-    run_tool(command, work, os.environ, _DEADLINE, subject=NAME, doing="pip", hint="`pip download` has to work here")
+    run_tool(command, work, os.environ, _DEADLINE, subject=NAME, doing="pip", hint="check that `pip download` works")
 
 
 def _own_wheel(work: Path, pip: Path) -> Path:
-    """What is installed here, as the wheel that it came from."""
+    """Rebuild the wheel of the installed kbootstrap."""
     own = distribution(NAME)
     origin = json.loads(own.read_text("direct_url.json") or "{}")
     if origin.get("dir_info", {}).get("editable"):
@@ -91,25 +91,25 @@ def _own_wheel(work: Path, pip: Path) -> Path:
 
 
 def _files(installed: Distribution) -> Iterator[tuple[PurePath, bytes]]:
-    """What its wheel had: no commands, nothing compiled, nothing that pip has added."""
+    """The files of the original wheel: no scripts, bytecode or files added by pip."""
     for file in sorted(installed.files or ()):
-        if ".." in file.parts or "__pycache__" in file.parts or file.name in _OF_AN_INSTALLATION:
+        if ".." in file.parts or "__pycache__" in file.parts or file.name in _ADDED_BY_PIP:
             continue
         yield file, Path(str(file.locate())).read_bytes()
 
 
-def _running_with() -> dict[str, str]:
-    """The packages that this program needs, and theirs, in the versions that are installed here."""
-    found: dict[str, str] = {}
-    waiting = [NAME]
-    while waiting:
+def _dependency_versions() -> dict[str, str]:
+    """The installed versions of kbootstrap's direct and transitive dependencies."""
+    versions: dict[str, str] = {}
+    pending = [NAME]
+    while pending:
         try:
-            one = distribution(waiting.pop())
-        except ModuleNotFoundError:  # for another system, or an extra that nobody wanted
+            package = distribution(pending.pop())
+        except ModuleNotFoundError:  # for another platform, or an extra that is not installed
             continue
-        name = one.metadata["Name"]
-        if name not in found:
-            found[name] = one.version
-            waiting += [match[0] for text in one.requires or () if (match := _REQUIREMENT.match(text))]
-    del found[NAME]
-    return found
+        name = package.metadata["Name"]
+        if name not in versions:
+            versions[name] = package.version
+            pending += [match[0] for text in package.requires or () if (match := _REQUIREMENT.match(text))]
+    del versions[NAME]
+    return versions

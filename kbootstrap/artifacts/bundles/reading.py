@@ -1,4 +1,4 @@
-"""Reads a bundle: what it says of itself, whether that is true, and its files into the cache."""
+"""Reads a bundle's manifest, verifies its files and loads them into the cache."""
 
 import gzip
 import hashlib
@@ -24,17 +24,17 @@ from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import Progress, Sink
 
 _BLOCK = 512
-"""Bytes of a member's header in a tar file, and what its content is filled up to."""
+"""The tar block size in bytes: the size of a header, and the unit that content is padded to."""
 _LARGEST_LISTING = 64 << 20
 """Bytes. A thousand files take half a megabyte."""
 _LOCK_SECONDS = 600.0
-"""For another process that loads a bundle."""
-_AGAIN = "copy it again from the machine that made it"
+"""Timeout for waiting on another process that is loading a bundle."""
+_COPY_HINT = "copy it again from the machine that created it"
 
 
 @dataclass(frozen=True)
 class Bundle:
-    """A bundle whose list was read; none of its files was looked at yet."""
+    """A bundle whose manifest has been read; its files are not verified yet."""
 
     path: Path
     listing: bytes = field(repr=False)
@@ -43,35 +43,35 @@ class Bundle:
 
     @cached_property
     def digest(self) -> str:
-        """What names this bundle and no other."""
+        """The SHA-256 of the manifest, which identifies the bundle."""
         return hashlib.sha256(self.listing).hexdigest()
 
     def check(self, emit: Sink) -> None:
-        """Compares every file with its digest. Raises ArtifactError that names the first that differs."""
-        for _ in self._opened(lambda _item: True, emit):
+        """Verify every file against its digest. Raises ArtifactError for the first mismatch."""
+        for _ in self._open_files(lambda _item: True, emit):
             pass
 
     def _own_keys(self, item: Item) -> set[tuple[str, str]]:
-        """The further key of a built binary or image, with its digest."""
+        """The additional cache key of a built binary or image, with its digest."""
         is_built = any(key.startswith("build ") for key in item.keys)
         return {(bundled_key(item.name, item.version, self.contents.arch), item.sha256)} if is_built else set()
 
     def load(self, cache: Cache, emit: Sink) -> None:
-        """Puts what hosts get into the cache, as far as it is not there. Raises ArtifactError."""
+        """Load the artifacts that the cache does not have yet. Raises ArtifactError."""
         known = {(stored.key, stored.artifact.sha256) for stored in cache.contents() if stored.sound}
         missing = {
             item for item in self.contents.items if not known.issuperset((key, item.sha256) for key in item.keys)
         }
         if left_out := sorted(item.subject for item in missing if item.packed is None):
             raise ArtifactError(
-                f"{self.path} has only what is new since an earlier bundle, and this machine lacks the rest: "
+                f"{self.path} is an incremental bundle, and this machine lacks files from the earlier one: "
                 f"{', '.join(left_out)}",
                 hint="load the earlier bundle first: `kbootstrap bundle load FILE`",
             )
         missing |= {item for item in self.contents.items if item.packed and self._own_keys(item) - known}
         documents = {item for item in self.contents.items if item.path.endswith(PACKAGES)}
-        place = cache.root / "bundles" / self.digest
-        missing |= {item for item in documents if not (place / item.path).is_file()}
+        directory = cache.root / "bundles" / self.digest
+        missing |= {item for item in documents if not (directory / item.path).is_file()}
         if not missing:
             return
         waiting = Progress(f"loading {self.path.name}", 0, None, "steps")
@@ -79,7 +79,7 @@ class Bundle:
             plain_errors(self.path.name, cache.root),
             cache.workplace("bundle", _LOCK_SECONDS, lambda: emit(waiting)) as work,
         ):
-            for item, content in self._opened(missing.__contains__, emit):
+            for item, content in self._open_files(missing.__contains__, emit):
                 file = work / item.sha256
                 with file.open("wb") as written:
                     shutil.copyfileobj(content, written, 1 << 20)
@@ -88,11 +88,11 @@ class Bundle:
                     ref = ArtifactRef(item.name, item.version, ArtifactKind(item.kind))
                     cache.add(key, ref, file, reference=item.reference, made_from=item.made_from, more_keys=more)
                 else:
-                    (place / item.path).parent.mkdir(parents=True, exist_ok=True)
-                    file.replace(place / item.path)
+                    (directory / item.path).parent.mkdir(parents=True, exist_ok=True)
+                    file.replace(directory / item.path)
 
-    def _opened(self, wanted: Callable[[Item], bool], emit: Sink) -> Iterator[tuple[Item, "_Hashed"]]:
-        """The wanted files one after the other; each is hashed to its end before the next. Raises ArtifactError."""
+    def _open_files(self, wanted: Callable[[Item], bool], emit: Sink) -> Iterator[tuple[Item, "_HashingReader"]]:
+        """Yield the wanted files in turn, verifying each one's digest before the next. Raises ArtifactError."""
         items = {item.path: item for item in self.contents.items if item.packed is not None and wanted(item)}
         total, done = sum(item.size for item in items.values()), 0
         with _readable(self.path), tarfile.open(self.path, "r:") as archive:
@@ -102,7 +102,7 @@ class Bundle:
                 if item is None or packed is None:
                     continue
                 with gzip.open(packed) if item.kind in SHRINKING else packed as content:
-                    hashed = _Hashed(content, self.path, item)
+                    hashed = _HashingReader(content, self.path, item)
                     yield item, hashed
                     if hashed.finish() != item.sha256:
                         raise _damaged(self.path, f"{item.path} does not match its digest")
@@ -112,7 +112,7 @@ class Bundle:
             raise _damaged(self.path, f"it lacks {', '.join(items)}")
 
 
-class _Hashed:
+class _HashingReader:
     """A file of a bundle that is hashed while it is read."""
 
     def __init__(self, content: IO[bytes] | gzip.GzipFile, bundle: Path, item: Item) -> None:
@@ -127,60 +127,60 @@ class _Hashed:
         return chunk
 
     def finish(self) -> str:
-        """The digest of all of it, whatever was read before."""
+        """Read the rest of the file and return the digest of all of it."""
         while self.read(1 << 20):
             pass
         return self._digest.hexdigest()
 
 
 def open_bundle(path: Path) -> Bundle:
-    """Reads what a bundle says of itself. Raises InvalidInput, and ArtifactError for one that came broken."""
+    """Read a bundle's manifest. Raises InvalidInput, and ArtifactError if the bundle is damaged."""
     if not path.is_file():
         raise InvalidInput(f"there is no bundle {path}")
     with _readable(path):
-        listing, signature = _beginning(path)
+        listing, signature = _read_manifest(path)
     try:
         contents = Contents.model_validate_json(listing)
     except ValidationError as error:
         raise ArtifactError(
-            f"{path} has a damaged list of contents: {error.errors()[0]['msg']}", hint=_AGAIN
+            f"{path} has a damaged list of contents: {error.errors()[0]['msg']}", hint=_COPY_HINT
         ) from error
     if contents.format != FORMAT:
         raise InvalidInput(
             f"{path} has format {contents.format}, and this kbootstrap reads format {FORMAT}",
-            hint=f"install the one that made it, {contents.made_by}: it is in the bundle",
+            hint=f"install the version that created it, {contents.made_by}: it is in the bundle",
         )
-    _require_whole(path, len(listing), contents)
+    _require_complete(path, len(listing), contents)
     return Bundle(path, listing, signature, contents)
 
 
-def _beginning(path: Path) -> tuple[bytes, bytes | None]:
-    """The list, and its signature where it has one."""
-    foreign = InvalidInput(f"{path} is not a bundle", hint="`kbootstrap bundle create` makes one")
+def _read_manifest(path: Path) -> tuple[bytes, bytes | None]:
+    """Read the manifest and its signature, if any."""
+    not_a_bundle = InvalidInput(f"{path} is not a bundle", hint="create one with `kbootstrap bundle create`")
     try:
         with tarfile.open(path, "r:") as archive:
             first = archive.next()
             if first is None or first.name != LISTING or first.size > _LARGEST_LISTING:
-                raise foreign
+                raise not_a_bundle
             listing = archive.extractfile(first)
             second = archive.next()
             signature = archive.extractfile(second) if second and second.name == SIGNATURE else None
             return listing.read() if listing else b"", signature.read() if signature else None
     except tarfile.ReadError as error:
         with path.open("rb") as file:
-            begins_well = file.read(len(LISTING)) == LISTING.encode()
-        if begins_well:
-            raise ArtifactError(f"{path} is cut off or damaged: {error}", hint=_AGAIN) from error
-        raise foreign from error
+            starts_like_bundle = file.read(len(LISTING)) == LISTING.encode()
+        if starts_like_bundle:
+            raise ArtifactError(f"{path} is truncated or damaged: {error}", hint=_COPY_HINT) from error
+        raise not_a_bundle from error
 
 
-def _require_whole(path: Path, listing: int, contents: Contents) -> None:
-    """Says at once that the end is missing, before anything of it is read. Raises ArtifactError."""
+def _require_complete(path: Path, listing: int, contents: Contents) -> None:
+    """Detect a truncated bundle by its size, before reading any file. Raises ArtifactError."""
     sizes = [listing, *(item.packed for item in contents.items if item.packed is not None)]
     least = sum(_BLOCK + -(-size // _BLOCK) * _BLOCK for size in sizes)
     size = path.stat().st_size
     if size < least:
-        raise ArtifactError(f"{path} is cut off: it has {size:,} bytes of at least {least:,}", hint=_AGAIN)
+        raise ArtifactError(f"{path} is truncated: it has {size:,} bytes of at least {least:,}", hint=_COPY_HINT)
 
 
 @contextmanager
@@ -191,8 +191,8 @@ def _readable(path: Path, member: str = "the archive") -> Iterator[None]:
     except (tarfile.TarError, EOFError, gzip.BadGzipFile, zlib.error) as error:
         raise _damaged(path, f"{member} cannot be unpacked ({error})") from error
     except OSError as error:
-        raise ArtifactError(f"{path} cannot be read: {error.strerror or error}", hint=_AGAIN) from error
+        raise ArtifactError(f"{path} cannot be read: {error.strerror or error}", hint=_COPY_HINT) from error
 
 
 def _damaged(path: Path, detail: str) -> ArtifactError:
-    return ArtifactError(f"the bundle {path} is damaged: {detail}", hint=_AGAIN)
+    return ArtifactError(f"the bundle {path} is damaged: {detail}", hint=_COPY_HINT)

@@ -1,4 +1,4 @@
-"""Signatures of bundles, with people's SSH keys: ssh-keygen makes and checks them (ssh-keygen(1), -Y)."""
+"""Signs and verifies bundles with users' SSH keys (ssh-keygen(1), -Y)."""
 
 import re
 import subprocess
@@ -9,46 +9,46 @@ from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.private import private_folder
 
 NAMESPACE = "bundle@kbootstrap"
-"""So that nobody can pass off what the same key signed for another purpose."""
+"""Prevents reuse of a signature that the same key created for another purpose."""
 _SIGNER = "signer"
 _SECONDS = 120.0
-"""For ssh-keygen to end: somebody may have to type a passphrase, or touch a key."""
+"""Timeout for ssh-keygen: the user may have to type a passphrase or touch a security key."""
 _KEY = re.compile(r"\S+ key (?P<fingerprint>SHA256:\S+)")
 
 
 def sign(listing: bytes, key: Path) -> bytes:
-    """The signature of a bundle's list; `key` is a private key, or a public one whose other half an agent has."""
-    with private_folder() as folder:
-        file = folder / "bundle.json"
+    """Sign a bundle's manifest; `key` is a private key, or a public key whose private key is in an SSH agent."""
+    with private_folder() as directory:
+        file = directory / "bundle.json"
         file.write_bytes(listing)
         _run(["sign", "-f", key, "-n", NAMESPACE, file], "the bundle cannot be signed")
         return file.with_name(f"{file.name}.sig").read_bytes()
 
 
 def signed_by(listing: bytes, signature: bytes, trusted: Sequence[str] = ()) -> str:
-    """The fingerprint of the key that signed a bundle's list.
+    """Verify the signature of a bundle's manifest and return the fingerprint of the signing key.
 
-    `trusted` are public keys as OpenSSH writes them. Raises ArtifactError if the signature does not fit the list, or
-    is by none of these keys.
+    `trusted` are public keys in OpenSSH format. Raises ArtifactError if the signature does not match the manifest, or
+    is not from one of these keys.
     """
-    with private_folder() as folder:
-        file = folder / "signature"
+    with private_folder() as directory:
+        file = directory / "signature"
         file.write_bytes(signature)
         common: list[str | Path] = ["-n", NAMESPACE, "-s", file]
-        damaged = "its signature is of another list: somebody has changed the bundle, or it is damaged"
-        said = _run(["check-novalidate", *common], damaged, listing)
-        found = _KEY.search(said)
+        damaged = "its signature does not match its contents: the bundle was modified or is damaged"
+        output = _run(["check-novalidate", *common], damaged, listing)
+        found = _KEY.search(output)
         fingerprint = found["fingerprint"] if found else "an unknown key"
         if trusted:
-            signers = folder / "signers"
+            signers = directory / "signers"
             signers.write_text("".join(f"{_SIGNER} {key}\n" for key in trusted))
-            stranger = f"it is signed by {fingerprint}, which is not one of the signers that you trust"
-            _run(["verify", "-f", signers, "-I", _SIGNER, *common], stranger, listing)
+            untrusted = f"it is signed by {fingerprint}, which is not one of the signers that you trust"
+            _run(["verify", "-f", signers, "-I", _SIGNER, *common], untrusted, listing)
         return fingerprint
 
 
 def public_keys(file: Path | None) -> tuple[str, ...]:
-    """The keys in a `.pub` file, or in one with a key on each line; none without a file. Raises InvalidInput."""
+    """Read public keys, one per line as in a `.pub` file; empty if `file` is None. Raises InvalidInput."""
     if file is None:
         return ()
     try:
@@ -62,7 +62,7 @@ def public_keys(file: Path | None) -> tuple[str, ...]:
 
 
 def _run(command: Sequence[str | Path], failure: str, given: bytes = b"") -> str:
-    """What `ssh-keygen -Y` prints. Raises ArtifactError with `failure` and what it says."""
+    """Run `ssh-keygen -Y` and return its output. Raises ArtifactError with `failure` and the error output."""
     try:
         done = subprocess.run(
             ["ssh-keygen", "-Y", *command], input=given, capture_output=True, timeout=_SECONDS, check=False

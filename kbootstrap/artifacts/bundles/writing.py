@@ -1,4 +1,4 @@
-"""Writes a bundle: a tar file whose first members say what is in it. The same files give the same bytes."""
+"""Writes a bundle: a reproducible tar file that starts with its manifest."""
 
 import gzip
 import io
@@ -18,7 +18,7 @@ from kbootstrap.events import Progress, Sink
 LISTING = "bundle.json"
 SIGNATURE = f"{LISTING}.sig"
 SHRINKING = frozenset({ArtifactKind.BINARY, ArtifactKind.IMAGE})
-"""What is packed with gzip; everything else is small, or packed already."""
+"""The kinds that are compressed with gzip; the others are small or already compressed."""
 _LEVEL = 6
 _MODE = 0o644
 
@@ -26,10 +26,10 @@ _MODE = 0o644
 def write(
     target: Path, contents: Contents, files: Mapping[str, Path], work: Path, emit: Sink, key: Path | None = None
 ) -> Contents:
-    """Writes the files, by their place in the bundle, to `target`, and answers the list that is in it.
+    """Write `files`, keyed by their path in the bundle, to `target` and return the manifest.
 
-    Items without a file are those that an earlier bundle has. `work` is a folder for packed files, `key` what signs the
-    list. A `target` that is there is replaced when the new one is whole. Raises ArtifactError.
+    Items without a file are in an earlier bundle. `work` is a directory for compressed files; `key` signs the manifest.
+    An existing `target` is replaced only when the new bundle is complete. Raises ArtifactError.
     """
     packed = _pack(contents, files, work, emit)
     sizes = {path: file.stat().st_size for path, file in packed.items()}
@@ -54,7 +54,7 @@ def write(
 
 
 def _pack(contents: Contents, files: Mapping[str, Path], work: Path, emit: Sink) -> dict[str, Path]:
-    """The files as they lie in the bundle, in its order."""
+    """Compress the files where needed and return them in manifest order."""
     wanted = [item for item in contents.items if item.path in files]
     total, done = sum(item.size for item in wanted), 0
     with ThreadPoolExecutor(os.cpu_count()) as pool:
@@ -72,10 +72,10 @@ def _packed(item: Item, file: Path, work: Path) -> Path:
     with (
         file.open("rb") as content,
         target.open("wb") as written,
-        # Without a name and a time, so that the same content gives the same bytes.
-        gzip.GzipFile("", "wb", _LEVEL, written, mtime=0) as squeezed,
+        # Omit the name and timestamp to keep the output reproducible.
+        gzip.GzipFile("", "wb", _LEVEL, written, mtime=0) as compressed,
     ):
-        shutil.copyfileobj(content, squeezed, 1 << 20)
+        shutil.copyfileobj(content, compressed, 1 << 20)
     return target
 
 

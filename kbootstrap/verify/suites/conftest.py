@@ -1,9 +1,9 @@
-"""What all suites may ask for: the cluster as the inventory has it, its hosts, its API.
+"""Fixtures for all suites: the cluster as defined in the inventory, its hosts and its API.
 
 To add a test:
-1. Write it into a suite. The first line of its docstring is its title. `assert found == expected, "what to do"` is
-   enough for a good message. Ask for many things with one command: it runs once.
-2. Record what a healthy cluster answers, with a lab: `python -m tests.unit.verify.record INVENTORY`.
+1. Add it to a suite. The first line of its docstring is its title. `assert found == expected, "what to do"` is
+   enough for a good message. Query many things with one command: each distinct command runs only once.
+2. Record the responses of a healthy cluster in a lab: `python -m tests.unit.verify.record INVENTORY`.
 3. Break the recording in `tests/unit/verify`, where a test that has never failed is an error.
 """
 
@@ -21,7 +21,7 @@ from kbootstrap.verify.session import JOB, REMOTES
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """A test that asks for `node`, `control_plane` or `application` runs once for each."""
+    """Run a test with a `node`, `control_plane` or `application` parameter once for each of them."""
     cluster = metafunc.config.stash[JOB].cluster
     for name, hosts in (("node", cluster.nodes), ("control_plane", cluster.control_planes)):
         if name in metafunc.fixturenames:
@@ -37,13 +37,13 @@ def cluster(request: pytest.FixtureRequest) -> Cluster:
 
 @pytest.fixture(scope="session")
 def minimum_days(request: pytest.FixtureRequest) -> int:
-    """How long certificates must still be valid."""
+    """The number of days for which certificates must still be valid."""
     return request.config.stash[JOB].minimum_days
 
 
 @pytest.fixture(scope="session")
 def now(request: pytest.FixtureRequest) -> datetime:
-    """When the verification takes place, by this machine's clock."""
+    """The time of the verification, by this machine's clock."""
     return request.config.stash[JOB].now
 
 
@@ -56,14 +56,14 @@ def hosts(request: pytest.FixtureRequest, cluster: Cluster) -> Everywhere:
 
 @pytest.fixture(scope="session")
 def access(request: pytest.FixtureRequest) -> ApiAccess | str:
-    """The way to the API, or why there is none."""
+    """Access to the API, or the reason why there is none."""
     return request.config.stash[JOB].api
 
 
 @pytest.fixture(scope="session")
 def api(access: ApiAccess | str, cluster: Cluster) -> Iterator[Kube]:
-    """The API; one test tells why it is not there, the others are left out."""
+    """The API client. Without access, one test reports the reason and the others are skipped."""
     if isinstance(access, str):
-        pytest.skip("there is no way to the API")
+        pytest.skip("the API is not accessible")
     with kube.opened(access, cluster.settings.timeouts.scale) as api:
         yield api

@@ -1,4 +1,4 @@
-"""What only the suites about all hosts together ask for."""
+"""Fixtures for the cluster-wide suites."""
 
 import pytest
 
@@ -9,5 +9,5 @@ from kbootstrap.verify.everywhere import Everywhere
 
 @pytest.fixture(scope="session")
 def etcd(hosts: Everywhere, cluster: Cluster) -> EtcdCluster:
-    """etcd as its members see it."""
+    """The state of etcd as reported by its members."""
     return ask(hosts, cluster)

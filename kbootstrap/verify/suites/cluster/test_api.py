@@ -1,4 +1,4 @@
-"""The API as its clients find it."""
+"""The API from a client's point of view."""
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.api import ApiAccess
@@ -6,20 +6,20 @@ from kbootstrap.verify.kube import Kube
 
 
 def test_access(access: ApiAccess | str) -> None:
-    """An administrator finds a way to the API."""
-    assert not isinstance(access, str), f"no control-plane host lets us: {access}"
+    """An administrator can access the API."""
+    assert not isinstance(access, str), f"no access through any control-plane host: {access}"
 
 
 def test_services(api: Kube) -> None:
-    """Every part of the API is available, also those that pods answer for. Without one no namespace can be deleted."""
-    dead = {}
+    """Every APIService is available, including aggregated ones; an unavailable one blocks namespace deletion."""
+    unavailable = {}
     for service in api.items("/apis/apiregistration.k8s.io/v1/apiservices"):
         for condition in service.get("status", {}).get("conditions", ()):
             if condition["type"] == "Available" and condition["status"] != "True":
-                dead[service["metadata"]["name"]] = condition.get("message", "")
-    assert dead == {}, "mend what serves these, or `kubectl delete apiservice` where nothing does any more"
+                unavailable[service["metadata"]["name"]] = condition.get("message", "")
+    assert unavailable == {}, "repair their backends, or `kubectl delete apiservice` if a backend no longer exists"
 
 
 def test_version(api: Kube, cluster: Cluster) -> None:
-    """The API is of the inventory's version."""
-    assert api.get("/version")["gitVersion"] == f"v{cluster.kubernetes}", "an apiserver of another version answers"
+    """The API version matches the inventory."""
+    assert api.get("/version")["gitVersion"] == f"v{cluster.kubernetes}", "an apiserver has the wrong version"

@@ -1,4 +1,4 @@
-"""What clients reach of the applications at the virtual IPs, asked for from hosts of the cluster."""
+"""Applications at the virtual IPs, requested from the cluster's hosts as a client would."""
 
 import base64
 import hashlib
@@ -19,40 +19,40 @@ from kbootstrap.verify.queries import ANSWER_SECONDS
 
 MOVED = "308"
 NOBODY = ("502", "504")
-"""What Nginx says when no worker accepts a connection, or none answers (its ngx_http_proxy_module)."""
+"""The statuses that nginx returns if no worker accepts the connection or responds (ngx_http_proxy_module)."""
 TROUBLE = {
-    "7": "nobody listens there",
-    "28": "no answer in time",
-    "35": "TLS is refused",
-    "90": "it has another key than the inventory's certificate",
+    "7": "nothing is listening",
+    "28": "timed out",
+    "35": "the TLS handshake failed",
+    "90": "its key does not match the inventory's certificate",
 }
-"""By what curl ended with (its manual, exit codes)."""
+"""Descriptions of curl's exit codes (see its manual)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A command that prints the status of an answer; which one is wanted, where only one is right."""
+    """A command that prints the status of a response, and the expected status if only one is right."""
 
     command: str
     wanted: str = ""
 
 
 def test_answers(hosts: Everywhere, cluster: Cluster, application: str) -> None:
-    """The application answers at every virtual IP, with the inventory's key."""
-    asked = dict(_requests(cluster, cluster.settings.applications[application]))
+    """The application responds at every virtual IP, with the inventory's key."""
+    requests = dict(_requests(cluster, cluster.settings.applications[application]))
     script = "\n".join(
         f"said=$({request.command}); printf '%s\\t%s %s\\n' {quote(label)} \"$said\" $?"
-        for label, request in asked.items()
+        for label, request in requests.items()
     )
-    # Those that LVS hands connections on to would reach themselves.
+    # LVS real servers have the virtual IP themselves, so they would only reach themselves.
     outside = [host.name for host in cluster.hosts if not is_real_server(cluster, host)]
     wrong = {
-        f"{label} ({host})": trouble
-        for host, said in hosts.run(script, outside).items()
-        for label, trouble in _troubles(said, asked)
+        f"{label} ({host})": problem
+        for host, output in hosts.run(script, outside).items()
+        for label, problem in _problems(output, requests)
     }
     assert wrong == {}, (
-        "on a load balancer: journalctl -u kube-edge-nginx; in the cluster: is the NodePort's Service there?"
+        "on a load balancer: journalctl -u kube-edge-nginx; in the cluster: does the NodePort's Service exist?"
     )
 
 
@@ -81,23 +81,23 @@ def _curl(seconds: int, scheme: str, host: str, vip: object, port: int, *options
 
 
 def _pinned(application: Application) -> tuple[str, ...]:
-    """Hosts may not know who issued it: `validate` and `up` look at the chain. The key must be right."""
+    """The curl options that pin the key. Hosts may not trust the issuer; `validate` and `up` check the chain."""
     assert application.certificate is not None
     certificate = x509.load_pem_x509_certificate(application.certificate.read_bytes())
     key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     return "--insecure", "--pinnedpubkey", f"sha256//{base64.b64encode(hashlib.sha256(key).digest()).decode()}"
 
 
-def _troubles(said: str, asked: dict[str, Request]) -> Iterator[tuple[str, str]]:
-    answers = dict(line.split("\t", 1) for line in said.splitlines() if "\t" in line)
-    if not answers:
-        yield next(iter(asked)), said
-    for label, answer in answers.items():
-        status, _, ended = answer.rpartition(" ")
-        wanted = asked[label].wanted
-        if ended != "0":
-            yield label, TROUBLE.get(ended, f"the question ended with {ended}")
+def _problems(output: str, requests: dict[str, Request]) -> Iterator[tuple[str, str]]:
+    results = dict(line.split("\t", 1) for line in output.splitlines() if "\t" in line)
+    if not results:
+        yield next(iter(requests)), output
+    for label, result in results.items():
+        status, _, exit_code = result.rpartition(" ")
+        wanted = requests[label].wanted
+        if exit_code != "0":
+            yield label, TROUBLE.get(exit_code, f"the request failed with exit code {exit_code}")
         elif status in NOBODY:
-            yield label, f"{status}: no worker answers for it"
+            yield label, f"{status}: no worker responds"
         elif wanted and status != wanted:
             yield label, f"{status} instead of {wanted}"

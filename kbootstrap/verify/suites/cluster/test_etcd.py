@@ -1,4 +1,4 @@
-"""etcd as a whole: all members there, one leader, one history."""
+"""The etcd cluster: all members present, one leader, one history."""
 
 import pytest
 
@@ -9,40 +9,40 @@ from kbootstrap.verify.etcd import EtcdCluster, MemberStatus
 Statuses = tuple[MemberStatus, ...]
 
 REVISIONS_APART = 200
-"""Members are asked one after the other while others write: a handful of writes may lie between. A member that
-lags is thousands behind."""
+"""The allowed revision difference. Members are queried in turn, so a few writes may happen in between; a lagging member
+is thousands behind."""
 
 SPACE = 0.8
-"""Of the quota; etcd refuses all writes at 1."""
+"""The maximum fraction of the quota in use; etcd rejects all writes at 1."""
 
 
 @pytest.fixture(scope="module")
 def answers(etcd: EtcdCluster) -> Statuses:
-    """What the members say of themselves."""
+    """The statuses that the members report."""
     if not etcd.statuses:
-        pytest.skip("no member answers; another test says so")
+        pytest.skip("no member responds; another test reports it")
     return etcd.statuses
 
 
 def test_all_answer(etcd: EtcdCluster) -> None:
-    """Every member answers."""
+    """Every member responds."""
     assert etcd.problems == {}, "on these hosts: journalctl -u etcd"
 
 
 def test_members(etcd: EtcdCluster, cluster: Cluster) -> None:
     """The members are the inventory's hosts, all started, none a learner."""
     if not etcd.members:
-        pytest.skip("no member answers; another test says so")
+        pytest.skip("no member responds; another test reports it")
     members = {member.name or "(never started)" for member in etcd.members}
     assert members == {host.name for host in cluster.etcd_members}, "members"
     learners = [member.name for member in etcd.members if member.learner]
-    assert learners == [], "these have no vote yet"
+    assert learners == [], "these members are still learners"
 
 
 def test_one_list(etcd: EtcdCluster) -> None:
-    """All members count on the same members."""
+    """All members have the same member list."""
     others = astray({host: [member.id for member in members] for host, members in etcd.lists.items()})
-    assert others == (), "counts on members that are gone: `kbootstrap node replace HOST --force`"
+    assert others == (), "their lists include removed members: `kbootstrap node replace HOST --force`"
 
 
 def test_one_leader(answers: Statuses) -> None:
@@ -61,14 +61,14 @@ def test_one_cluster(answers: Statuses) -> None:
 def test_one_history(answers: Statuses) -> None:
     """All members are at the same revision, within a few writes."""
     revisions = [status.revision for status in answers]
-    apart = max(revisions, default=0) - min(revisions, default=0)
-    assert apart <= REVISIONS_APART, "a member lags behind (revisions)"
+    lag = max(revisions, default=0) - min(revisions, default=0)
+    assert lag <= REVISIONS_APART, "a member lags behind (revisions)"
 
 
 def test_one_version(answers: Statuses) -> None:
-    """All members are of the same version."""
+    """All members have the same version."""
     versions = {status.name: status.version for status in answers}
-    assert len(set(versions.values())) == 1, f"members are of different versions: {versions}"
+    assert len(set(versions.values())) == 1, f"members have different versions: {versions}"
 
 
 def test_alarms(answers: Statuses) -> None:
@@ -78,7 +78,7 @@ def test_alarms(answers: Statuses) -> None:
 
 
 def test_space(answers: Statuses, cluster: Cluster) -> None:
-    """The databases have room to grow."""
+    """The databases are well below their quota."""
     limit = round(cluster.settings.etcd.quota_bytes * SPACE)
     largest = max((status.size for status in answers), default=0)
-    assert largest <= limit, "bytes; etcd refuses all writes at its quota"
+    assert largest <= limit, "database size (bytes); etcd rejects all writes at its quota"

@@ -17,7 +17,7 @@ def test_console(api: Kube) -> None:
 
 
 def test_permissions(api: Kube) -> None:
-    """Headlamp's pods have no permissions, the viewer reads but no Secrets, and the administrator may do anything."""
+    """Headlamp's pods have no permissions, the viewer can read but not Secrets, and the administrator has them all."""
     wanted = {ADDON.name: (), PAGE.viewer: READ, PAGE.admin: READ + PRIVILEGED}
     wrong = [
         f"{account} {'cannot' if action in allowed else 'can'} {action}"

@@ -13,7 +13,7 @@ SHARED = (paths.CA_KEY, paths.ETCD_CA_KEY, paths.FRONT_PROXY_CA_KEY, paths.SERVI
 
 @pytest.mark.parametrize("path", AUTHORITIES, ids=str)
 def test_authority(hosts: Everywhere, path: object) -> None:
-    """All hosts trust the same authority."""
+    """All hosts trust the same CA."""
     assert differing(hosts.run(f"sha256sum <{path}")) == {}, f"{path} differs on these hosts, or cannot be read"
 
 
@@ -29,4 +29,4 @@ def test_clocks(hosts: Everywhere, cluster: Cluster) -> None:
     """The hosts' clocks agree."""
     spread = hosts.clock_spread()
     limit = cluster.settings.host.max_clock_skew_seconds
-    assert spread <= limit, "clocks are apart (seconds); etcd warns at 1 s, certificates and leases suffer"
+    assert spread <= limit, "clock skew (seconds); etcd warns at 1 s, and certificates and leases are affected"

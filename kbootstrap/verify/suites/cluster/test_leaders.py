@@ -1,4 +1,4 @@
-"""Of the daemons that work one at a time, exactly one does."""
+"""Leader election: exactly one instance of each daemon is the leader."""
 
 from datetime import UTC, datetime
 
@@ -16,9 +16,9 @@ PAUSE = 2.0
 
 @pytest.mark.parametrize("daemon", PORTS)
 def test_leader(api: Kube, hosts: Everywhere, cluster: Cluster, daemon: str) -> None:
-    """One of the control-plane hosts leads, and renews its lease."""
-    # The lease has the name that the leader's host had when it began: no inventory's, and not always one of a kind.
-    ask = (
+    """One control-plane host is the leader and renews its lease."""
+    # The lease holds the leader's hostname at startup, which may differ from the inventory and may not be unique.
+    query = (
         f"/usr/local/bin/kubectl --request-timeout={cluster.settings.timeouts.scaled(ANSWER_SECONDS)}s"
         f" --server=https://127.0.0.1:{PORTS[daemon]} --insecure-skip-tls-verify get --raw /metrics"
         " | grep --count '^leader_election_master_status{.*} 1$' || :"
@@ -30,12 +30,12 @@ def test_leader(api: Kube, hosts: Everywhere, cluster: Cluster, daemon: str) -> 
         return all(name in hosts.remotes for name in names)
 
     def candidates() -> list[str]:
-        leading[:] = [name for name, said in hosts.run(ask, names).items() if said == "1"]
+        leading[:] = [name for name, output in hosts.run(query, names).items() if output == "1"]
         return names if all_reached() and not leading else []
 
     waiting.still_missing(candidates, waiting.ELECTION_SECONDS * hosts.scale, PAUSE)
     if all_reached():
-        assert len(leading) == 1, f"it leads on {', '.join(leading) or 'none of them'}"
+        assert len(leading) == 1, f"leaders: {', '.join(leading) or 'none'}"
     lease = api.get(f"/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}")["spec"]
     age = (datetime.now(UTC) - datetime.fromisoformat(lease["renewTime"])).total_seconds()
     allowed = lease["leaseDurationSeconds"] + cluster.settings.host.max_clock_skew_seconds

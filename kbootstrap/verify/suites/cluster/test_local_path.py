@@ -1,4 +1,4 @@
-"""The add-on local-path: its StorageClass, and the folder of its volumes."""
+"""The add-on local-path: its StorageClass and the directory of its volumes."""
 
 from shlex import quote
 
@@ -13,7 +13,7 @@ IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
 
 
 def test_default_class(api: Kube, cluster: Cluster) -> None:
-    """Claims that name no StorageClass get one of this add-on's volumes; where there are two, they get the newer's."""
+    """local-path is the only default StorageClass; with two defaults, claims use the newer one."""
     if not getattr(cluster.settings.addons, "local-path").default_class:
         pytest.skip("the inventory has default_class: false")
     marked = [
@@ -21,17 +21,17 @@ def test_default_class(api: Kube, cluster: Cluster) -> None:
         for item in api.items(CLASSES)
         if item["metadata"].get("annotations", {}).get(IS_DEFAULT) == "true"
     ]
-    assert marked == ["local-path"], "kubectl get storageclass; one is the default, or set default_class: false"
+    assert marked == ["local-path"], "kubectl get storageclass; keep only one default, or set default_class: false"
 
 
 def test_shared_folder(hosts: Everywhere, cluster: Cluster) -> None:
-    """A folder that is said to be shared is on the same file system on all nodes, and not on their own disks."""
+    """A shared directory is on the same file system on all nodes, not on their own disks."""
     settings = getattr(cluster.settings.addons, "local-path")
     if not settings.shared:
         pytest.skip("each node has its own volumes")
-    look = f"findmnt --noheadings --output SOURCE,TARGET --target {quote(str(settings.path))} || echo none /"
-    found = hosts.run(look, [node.name for node in cluster.nodes])
-    sources = {name: said.split()[0] for name, said in found.items() if said.split()[1:] != ["/"]}
-    apart = {name: said for name, said in found.items() if name not in sources}
-    assert apart == {}, f"nothing is mounted at {settings.path} on these nodes"
+    command = f"findmnt --noheadings --output SOURCE,TARGET --target {quote(str(settings.path))} || echo none /"
+    found = hosts.run(command, [node.name for node in cluster.nodes])
+    sources = {name: output.split()[0] for name, output in found.items() if output.split()[1:] != ["/"]}
+    unmounted = {name: output for name, output in found.items() if name not in sources}
+    assert unmounted == {}, f"nothing is mounted at {settings.path} on these nodes"
     assert len(set(sources.values())) == 1, f"several file systems: {sources}"

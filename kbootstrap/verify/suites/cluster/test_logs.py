@@ -1,4 +1,4 @@
-"""The add-on logs: every pod that has all logs has those of hosts and pods."""
+"""The add-on logs: every log storage pod has the logs of hosts and pods."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -11,15 +11,15 @@ from kbootstrap.verify.kube import Kube
 from kbootstrap.verify.waiting import still_missing
 
 FIRST_SECONDS = 60.0
-"""From the start of what sends logs to the first ones, before the inventory's scale."""
+"""Timeout for the first logs after a log shipper starts, before the inventory's timeout scale."""
 PAUSE = 2.0
 OF_HOSTS, OF_PODS = "_HOSTNAME", "kubernetes.pod_node_name"
-"""The fields that say where an entry is from."""
+"""The fields that identify the source of an entry."""
 
 
 def test_logs(api: Kube, cluster: Cluster, hosts: Everywhere) -> None:
     """There are entries from every host's journal, and from pods on every node."""
-    names = {said: name for name, said in hosts.run("hostname").items()}
+    names = {hostname: name for name, hostname in hosts.run("hostname").items()}
     seconds = FIRST_SECONDS * cluster.settings.timeouts.scale
     missing = still_missing(lambda: sorted(_missing(api, cluster, names)), seconds, PAUSE)
     assert missing == [], "on the host: journalctl -u journal-upload; kubectl -n logs logs daemonset/agent"
@@ -27,12 +27,14 @@ def test_logs(api: Kube, cluster: Cluster, hosts: Everywhere) -> None:
 
 def _missing(api: Kube, cluster: Cluster, names: Mapping[str, str]) -> Iterator[str]:
     for pod in gatherers(cluster, ADDON, GATHERING_PORT):
-        yield from (f"{name}: journal" for said, name in names.items() if said not in _told(api, pod, OF_HOSTS))
-        of_pods = _told(api, pod, OF_PODS)
+        yield from (
+            f"{name}: journal" for hostname, name in names.items() if hostname not in _values(api, pod, OF_HOSTS)
+        )
+        of_pods = _values(api, pod, OF_PODS)
         yield from (f"{node.name}: pods" for node in cluster.nodes if node.name not in of_pods)
 
 
-def _told(api: Kube, pod: str, field: str) -> set[str]:
-    """What a field has been within the last day."""
+def _values(api: Kube, pod: str, field: str) -> set[str]:
+    """The values of a field within the last day."""
     lines = api.text(f"{pod}/select/logsql/query?query=_time:1d%20%7C%20uniq%20by%20({field})").splitlines()
     return {json.loads(line).get(field, "") for line in lines}

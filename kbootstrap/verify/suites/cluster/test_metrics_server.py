@@ -1,4 +1,4 @@
-"""The add-on metrics-server, asked as `kubectl top` and autoscalers ask it."""
+"""The add-on metrics-server, queried as `kubectl top` and autoscalers do."""
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.kube import Kube
@@ -6,15 +6,15 @@ from kbootstrap.verify.waiting import still_missing
 
 METRICS = "/apis/metrics.k8s.io/v1beta1"
 FIRST_SECONDS = 60.0
-"""From a node's first minute to its first figures, which need two looks 15 s apart; before the inventory's scale."""
+"""Timeout for a new node's first metrics, which need two scrapes 15 s apart; before the inventory's timeout scale."""
 
 
 def test_nodes(api: Kube, cluster: Cluster) -> None:
-    """The API has figures of every node."""
+    """The API has metrics for every node."""
 
-    def silent() -> set[str]:
-        told = {node["metadata"]["name"] for node in api.items(f"{METRICS}/nodes") if node["usage"]["cpu"]}
-        return {host.name for host in cluster.nodes} - told
+    def without_metrics() -> set[str]:
+        reporting = {node["metadata"]["name"] for node in api.items(f"{METRICS}/nodes") if node["usage"]["cpu"]}
+        return {host.name for host in cluster.nodes} - reporting
 
-    missing = still_missing(silent, FIRST_SECONDS * cluster.settings.timeouts.scale)
-    assert missing == set(), "nodes without figures; kubectl -n kube-system logs deployment/metrics-server"
+    missing = still_missing(without_metrics, FIRST_SECONDS * cluster.settings.timeouts.scale)
+    assert missing == set(), "nodes without metrics; kubectl -n kube-system logs deployment/metrics-server"

@@ -1,4 +1,4 @@
-"""The add-on monitoring: every pod that gathers metrics has those of all hosts, and finds alerts in them."""
+"""The add-on monitoring: every metrics storage pod has the metrics of all hosts and evaluates alerts on them."""
 
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -12,19 +12,19 @@ from kbootstrap.verify.kube import Kube
 from kbootstrap.verify.waiting import still_missing
 
 FIRST_SECONDS = 90.0
-"""From the start of a host's agent to its first metrics of everything, before the inventory's scale."""
+"""Timeout for the first complete metrics after a host's agent starts, before the inventory's timeout scale."""
 PAUSE = 2.0
 OWN_ALERTS = service(ADDON, "own-alerts", 8880)
 
 
 @pytest.fixture
 def pods(cluster: Cluster) -> Sequence[str]:
-    """The pods that gather metrics, as paths of the API."""
+    """The API paths of the pods that store metrics."""
     return gatherers(cluster, ADDON, GATHERING_PORT)
 
 
 def test_metrics(api: Kube, cluster: Cluster, pods: Sequence[str]) -> None:
-    """There are fresh metrics of every host, and each daemon on it tells its own."""
+    """There are recent metrics from every host and from each of its daemons."""
     seconds = FIRST_SECONDS * cluster.settings.timeouts.scale
     missing = still_missing(lambda: sorted(_missing(api, cluster, pods)), seconds, PAUSE)
     assert missing == [], "on the host: journalctl -u vmagent, and curl http://127.0.0.1:8429/targets"

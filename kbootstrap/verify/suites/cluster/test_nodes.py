@@ -1,4 +1,4 @@
-"""The nodes and the cluster's DNS, as the API knows them."""
+"""The nodes and the cluster DNS, as reported by the API."""
 
 from ipaddress import IPv4Network
 
@@ -27,31 +27,31 @@ def test_ready(nodes: dict[str, Object], node: Host) -> None:
     """The node is ready, and under no pressure."""
     has = _node(nodes, node)
     conditions = {condition["type"]: condition for condition in has["status"].get("conditions", ())}
-    ready = conditions.get("Ready", {"status": "unknown", "message": "kubelet has not said so yet"})
+    ready = conditions.get("Ready", {"status": "unknown", "message": "kubelet has not reported its status yet"})
     state = "ready" if ready["status"] == "True" else f"{ready['status']}: {ready['message']}"
     assert state == "ready", f"on {node.name}: journalctl -u kubelet"
-    pressed = {name for name, condition in conditions.items() if name in PRESSURES and condition["status"] == "True"}
-    assert pressed == set(), "the node is in trouble"
+    pressures = {name for name, condition in conditions.items() if name in PRESSURES and condition["status"] == "True"}
+    assert pressures == set(), "the node has these problem conditions"
     assert CORDONED not in has["metadata"].get("annotations", {}), "a run has left it cordoned: kbootstrap up"
     if has["spec"].get("unschedulable"):
-        pytest.skip(f"it is ready, and somebody has cordoned it: kubectl uncordon {node.name}")
+        pytest.skip(f"it is ready, but a user has cordoned it: kubectl uncordon {node.name}")
 
 
 def test_version(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:
-    """The node's kubelet is of the inventory's version."""
+    """The node's kubelet version matches the inventory."""
     info = _node(nodes, node)["status"]["nodeInfo"]
-    assert info["kubeletVersion"] == f"v{cluster.kubernetes}", "kubelet is of another version"
-    assert info["containerRuntimeVersion"].partition(":")[0] == "containerd", "it has another container runtime"
+    assert info["kubeletVersion"] == f"v{cluster.kubernetes}", "kubelet has the wrong version"
+    assert info["containerRuntimeVersion"].partition(":")[0] == "containerd", "it has the wrong container runtime"
 
 
 def test_address(nodes: dict[str, Object], node: Host) -> None:
     """The node has the host's address."""
     addresses = {item["type"]: item["address"] for item in _node(nodes, node)["status"].get("addresses", ())}
-    assert addresses.get("InternalIP", "none") == str(node.address), "logs and exec go there"
+    assert addresses.get("InternalIP", "none") == str(node.address), "logs and exec use this address"
 
 
 def test_labels(nodes: dict[str, Object], node: Host) -> None:
-    """The node has its labels, and none that the inventory had before."""
+    """The node has its labels, and none that were removed from the inventory."""
     wanted, has = labels_of(node), marks(_node(nodes, node))
     wrong = {name: has.labels.get(name, "(none)") for name, value in wanted.items() if has.labels.get(name) != value}
     assert wrong == {}, "labels are missing or different"
@@ -59,40 +59,40 @@ def test_labels(nodes: dict[str, Object], node: Host) -> None:
 
 
 def test_taints(nodes: dict[str, Object], node: Host) -> None:
-    """The node has its taints, and none that the inventory had before; others' are their own affair."""
+    """The node has its taints, and none that were removed from the inventory; other taints are ignored."""
     wanted, has = taints(node), marks(_node(nodes, node))
     assert {*map(str, wanted)} <= {*map(str, has.taints)}, "taints are missing"
     assert has.left_taints(wanted) == [], "taints that the inventory no longer has: kbootstrap up"
 
 
 def test_pod_ranges(nodes: dict[str, Object], cluster: Cluster) -> None:
-    """Every node has a range of pod addresses of its own."""
-    ranges = {name: node["spec"].get("podCIDR", "") for name, node in nodes.items()}
-    without = {name for name, network in ranges.items() if not network}
-    assert without == set(), "nodes without a range"
-    assert len(set(ranges.values())) == len(nodes), f"nodes share a range: {ranges}"
+    """Every node has its own pod CIDR."""
+    cidrs = {name: node["spec"].get("podCIDR", "") for name, node in nodes.items()}
+    without = {name for name, network in cidrs.items() if not network}
+    assert without == set(), "nodes without a pod CIDR"
+    assert len(set(cidrs.values())) == len(nodes), f"nodes share a pod CIDR: {cidrs}"
     pods = cluster.settings.network.pods
-    outside = {name: network for name, network in ranges.items() if not IPv4Network(network).subnet_of(pods)}
+    outside = {name: network for name, network in cidrs.items() if not IPv4Network(network).subnet_of(pods)}
     assert outside == {}, f"outside of {pods}"
 
 
 def test_dns(api: Kube, cluster: Cluster) -> None:
-    """The cluster's DNS runs, at its address, and the loss of one host is not its loss."""
+    """The cluster DNS runs at its address and survives the loss of one host."""
     deployment = api.get("/apis/apps/v1/namespaces/kube-system/deployments/coredns")
     wanted, ready = deployment["spec"]["replicas"], deployment["status"].get("readyReplicas", 0)
-    assert ready == wanted, "pods of CoreDNS that are ready; kubectl -n kube-system describe deployment/coredns"
+    assert ready == wanted, "ready CoreDNS pods; kubectl -n kube-system describe deployment/coredns"
     service = api.get("/api/v1/namespaces/kube-system/services/kube-dns")
-    assert service["spec"]["clusterIP"] == str(cluster.dns_addresses[0]), "pods ask another address"
+    assert service["spec"]["clusterIP"] == str(cluster.dns_addresses[0]), "pods use a different DNS address"
     former = {str(address) for address in cluster.dns_addresses[1:]}
     beside = api.items("/api/v1/namespaces/kube-system/services", labelSelector=BESIDE) if former else []
-    answered = {address for one in beside for address in one["spec"].get("externalIPs", ())}
-    assert answered == former, "former addresses, which older pods ask: kbootstrap up"
+    served = {address for one in beside for address in one["spec"].get("externalIPs", ())}
+    assert served == former, "former DNS addresses, which older pods still use: kbootstrap up"
     pods = api.items("/api/v1/namespaces/kube-system/pods", labelSelector="k8s-app=kube-dns")
-    places = {pod["spec"].get("nodeName", "") for pod in pods if pod["status"]["phase"] == "Running"}
-    assert len(places) >= min(2, wanted, len(cluster.nodes)), f"all of its pods are on {', '.join(places)}"
+    node_names = {pod["spec"].get("nodeName", "") for pod in pods if pod["status"]["phase"] == "Running"}
+    assert len(node_names) >= min(2, wanted, len(cluster.nodes)), f"all of its pods are on {', '.join(node_names)}"
 
 
 def _node(nodes: dict[str, Object], host: Host) -> Object:
     if host.name not in nodes:
-        pytest.skip("there is no such node; another test says so")
+        pytest.skip("there is no such node; another test reports it")
     return nodes[host.name]

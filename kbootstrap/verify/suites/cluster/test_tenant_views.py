@@ -1,4 +1,4 @@
-"""The add-on tenant-views: each namespace's view responds, with the data of that namespace alone."""
+"""The add-on tenant-views: each namespace's view responds with the data of that namespace only."""
 
 import json
 from urllib.parse import quote

@@ -15,7 +15,7 @@ REFUSED = (HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY)
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """A test runs once for each tenant."""
+    """Run each test once per tenant."""
     if "tenant" in metafunc.fixturenames:
         metafunc.parametrize("tenant", list(metafunc.config.stash[JOB].cluster.settings.tenants))
 
@@ -77,7 +77,7 @@ def _is_allowed(member: Kube, attempt: intrusions.Intrusion, namespace: str) -> 
 
 
 def test_hostnames(cluster: Cluster, tenant: str, in_use: dict[str, set[str]]) -> None:
-    """No Ingress of the tenant has a hostname of another tenant, as one that is older than the policies may."""
+    """No Ingress of the tenant uses another tenant's hostname, as one that predates the policies might."""
     tenants = cluster.settings.tenants
     theirs = {
         name for other, one in tenants.items() if other != tenant for name in (*one.hostnames, *in_use.get(other, ()))

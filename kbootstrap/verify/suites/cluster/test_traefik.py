@@ -1,4 +1,4 @@
-"""The add-on traefik, asked where load balancers ask it."""
+"""The add-on traefik, queried at the NodePort that load balancers use."""
 
 import pytest
 
@@ -10,17 +10,17 @@ from kbootstrap.verify.session import JOB
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """A test runs once for each instance."""
+    """Run each test once per instance."""
     addons = metafunc.config.stash[JOB].cluster.settings.addons
     instances = [one for one in chosen(addons) if one.addon.name == "traefik"]
     metafunc.parametrize("instance", instances, ids=[one.name for one in instances])
 
 
 def test_nodes(hosts: Everywhere, cluster: Cluster, instance: Chosen) -> None:
-    """Its NodePort answers on every node, and leads to an Ingress by its name."""
+    """The NodePort responds on every node and routes to an Ingress by hostname."""
     port, namespace = ingress_controllers(cluster.settings.addons)[instance.name].node_port, instance.addon.namespace
-    ask = f"{status_code(cluster)} --header 'Host: traefik.{namespace}'"
+    command = f"{status_code(cluster)} --header 'Host: traefik.{namespace}'"
     nodes = {node.name: node.address for node in cluster.nodes}
-    answers = hosts.run_each({name: f"{ask} http://{address}:{port}/ping" for name, address in nodes.items()})
-    wrong = {name: said for name, said in answers.items() if said != "200"}
+    codes = hosts.run_each({name: f"{command} http://{address}:{port}/ping" for name, address in nodes.items()})
+    wrong = {name: code for name, code in codes.items() if code != "200"}
     assert wrong == {}, f"kubectl -n {namespace} logs deployment/traefik"

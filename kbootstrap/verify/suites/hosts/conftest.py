@@ -1,4 +1,4 @@
-"""What the suites of one host ask for: the host, and what must be on it."""
+"""Fixtures for the suites of one host: the host and its expected state."""
 
 from typing import Any
 
@@ -25,7 +25,7 @@ EXPECTATIONS: dict[str, Any] = {
     "apiserver_flag": layout.apiserver_flags,
     "real_server": layout.real_servers,
 }
-"""A test that asks for one of these runs once for each that the host should have."""
+"""A test with one of these parameters runs once for each item that the host should have."""
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -37,13 +37,13 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture(scope="session")
 def subject(request: pytest.FixtureRequest) -> Host:
-    """The host as the inventory has it."""
+    """The host as defined in the inventory."""
     job = request.config.stash[JOB]
     return job.cluster.host(job.subject)
 
 
 @pytest.fixture(scope="session")
 def host(request: pytest.FixtureRequest) -> Remote:
-    """The host as testinfra has it."""
+    """The testinfra host."""
     job = request.config.stash[JOB]
     return host_over(request.config.stash[REMOTES][job.subject], job.cluster.settings.timeouts.scale)

@@ -1,6 +1,6 @@
-"""Certificates: signed by the right authority, good for a while yet, and saying what their users need.
+"""Certificates: signed by the right CA, not about to expire, and with the required names and usages.
 
-Only what is public is read: keys stay where they are, also when a test fails and shows what it read.
+Only public data is read, so a failing test cannot reveal a private key.
 """
 
 from datetime import datetime, timedelta
@@ -13,36 +13,36 @@ from kbootstrap.pki.kubeconfig import embedded
 from kbootstrap.verify.layout import CertificateFile
 
 CLOCK_SKEW = timedelta(minutes=5)
-"""A certificate that was issued a moment ago by a machine whose clock is ahead is no fault."""
+"""Tolerance for a certificate that was just issued by a machine whose clock is ahead."""
 
 AUTHORITY_DAYS = 90
-"""An authority's end is a project, not a command: there must be time for it."""
+"""The minimum days left for a CA: replacing one takes planning, not just a command."""
 
 
 def test_certificate(host: Remote, certificate: CertificateFile, now: datetime, minimum_days: int) -> None:
-    """The certificate is good."""
+    """The certificate is valid."""
     pem = _read(host, certificate.path)
-    _check_good(pem, _read(host, certificate.authority), certificate.authority, now, minimum_days)
-    _check_says(inspect(pem), certificate)
+    _check_valid(pem, _read(host, certificate.authority), certificate.authority, now, minimum_days)
+    _check_attributes(inspect(pem), certificate)
 
 
 def test_kubeconfig(host: Remote, kubeconfig: CertificateFile, now: datetime, minimum_days: int) -> None:
-    """The kubeconfig's certificate is good, and it trusts the cluster's authority."""
+    """The kubeconfig has a valid certificate and trusts the cluster's CA."""
     public = host.check_output(
         "grep --extended-regexp '^ +(server|certificate-authority-data|client-certificate-data):' %s", kubeconfig.path
     )
-    has = embedded(public.encode())
-    authority = _read(host, kubeconfig.authority)
-    same = has.authority.strip() == authority.strip()
-    assert same, f"{kubeconfig.path} trusts another authority than {kubeconfig.authority}"
-    _check_good(has.certificate, authority, kubeconfig.authority, now, minimum_days)
-    _check_says(inspect(has.certificate), kubeconfig)
+    credentials = embedded(public.encode())
+    ca = _read(host, kubeconfig.authority)
+    same = credentials.authority.strip() == ca.strip()
+    assert same, f"{kubeconfig.path} trusts a CA other than {kubeconfig.authority}"
+    _check_valid(credentials.certificate, ca, kubeconfig.authority, now, minimum_days)
+    _check_attributes(inspect(credentials.certificate), kubeconfig)
 
 
 def test_authority(host: Remote, authority: str, now: datetime) -> None:
-    """The authority is good for a while yet."""
+    """The CA is not about to expire."""
     left = days_left(inspect(_read(host, authority)).not_after, now)
-    assert left >= AUTHORITY_DAYS, f"the authority {authority} ends soon (days left)"
+    assert left >= AUTHORITY_DAYS, f"the CA {authority} expires soon (days left)"
 
 
 def _read(host: Remote, path: str) -> bytes:
@@ -52,18 +52,18 @@ def _read(host: Remote, path: str) -> bytes:
     return content
 
 
-def _check_good(pem: bytes, authority: bytes, authority_path: str, now: datetime, minimum_days: int) -> None:
-    said = inspect(pem)
-    assert said.not_before <= now + CLOCK_SKEW, "it is not valid yet"
-    assert days_left(said.not_after, now) >= minimum_days, "it ends soon (days left); `kbootstrap up` renews it"
-    assert issued_by(pem, Authority(authority, b"")), f"it is not signed by {authority_path} but by {said.issuer}"
+def _check_valid(pem: bytes, ca: bytes, ca_path: str, now: datetime, minimum_days: int) -> None:
+    facts = inspect(pem)
+    assert facts.not_before <= now + CLOCK_SKEW, "it is not valid yet"
+    assert days_left(facts.not_after, now) >= minimum_days, "it expires soon (days left); `kbootstrap up` renews it"
+    assert issued_by(pem, Authority(ca, b"")), f"it is not signed by {ca_path} but by {facts.issuer}"
 
 
-def _check_says(said: CertificateFacts, wanted: CertificateFile) -> None:
-    spec = said.spec
-    assert (spec.common_name, spec.organizations) == (wanted.common_name, wanted.organizations), "it is for another"
+def _check_attributes(facts: CertificateFacts, wanted: CertificateFile) -> None:
+    spec = facts.spec
+    assert (spec.common_name, spec.organizations) == (wanted.common_name, wanted.organizations), "wrong subject"
     missing = {*wanted.names, *wanted.addresses} - {*spec.names, *spec.addresses}
-    assert missing == set(), "names and addresses are missing in it"
+    assert missing == set(), "it lacks these names and addresses"
     usages = {usage for usage in ("server", "client") if getattr(spec, usage)}
     expected = {usage for usage in ("server", "client") if getattr(wanted, usage)}
-    assert usages == expected, "it is for other uses"
+    assert usages == expected, "wrong key usages"

@@ -19,52 +19,52 @@ REFUSED = ("401", "403")
 def test_ready(host: Remote, subject: Host, cluster: Cluster) -> None:
     """The apiserver is ready at the host's own address."""
     url = f"https://{subject.address}:{cluster.settings.endpoint.port}/readyz?verbose"
-    answer = host.run(f"{CURL} --show-error {limit(cluster)} --cacert {paths.CA_CERTIFICATE} '{url}'")
-    assert answer.succeeded, "it does not answer; on the host: journalctl -u kube-apiserver"
-    failing = [line for line in answer.stdout.splitlines() if line.startswith("[-]")]
+    result = host.run(f"{CURL} --show-error {limit(cluster)} --cacert {paths.CA_CERTIFICATE} '{url}'")
+    assert result.succeeded, "it does not respond; on the host: journalctl -u kube-apiserver"
+    failing = [line for line in result.stdout.splitlines() if line.startswith("[-]")]
     assert failing == [], "it is not ready"
-    assert answer.stdout.rstrip().endswith("readyz check passed"), "it is not ready"
+    assert result.stdout.rstrip().endswith("readyz check passed"), "it is not ready"
 
 
 def test_anonymous(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """The apiserver tells strangers whether it is well, and nothing else."""
+    """The apiserver allows anonymous requests only to its health endpoints."""
     base = f"https://{subject.address}:{cluster.settings.endpoint.port}"
-    answers = _codes(host, cluster, {path: f"{base}{path}" for path in (*HEALTH, *FORBIDDEN)})
-    silent = {path: answers[path] for path in HEALTH if answers[path] in (*REFUSED, "000")}
-    assert silent == {}, "load balancers cannot ask whether it is well"
-    open_paths = {path: answers[path] for path in FORBIDDEN if answers[path] not in REFUSED}
-    assert open_paths == {}, "strangers are let in"
+    codes = _codes(host, cluster, {path: f"{base}{path}" for path in (*HEALTH, *FORBIDDEN)})
+    blocked = {path: codes[path] for path in HEALTH if codes[path] in (*REFUSED, "000")}
+    assert blocked == {}, "load balancers cannot check its health"
+    open_paths = {path: codes[path] for path in FORBIDDEN if codes[path] not in REFUSED}
+    assert open_paths == {}, "anonymous requests are allowed"
 
 
 @pytest.mark.parametrize("daemon", ["kube-controller-manager", "kube-scheduler"])
 def test_daemon(host: Remote, cluster: Cluster, daemon: str) -> None:
-    """The daemon is well, and tells strangers nothing."""
+    """The daemon is healthy and rejects anonymous requests for metrics."""
     port = {"kube-controller-manager": 10257, "kube-scheduler": 10259}[daemon]
     base = f"https://127.0.0.1:{port}"
-    answers = _codes(host, cluster, {"/healthz": f"{base}/healthz", "/metrics": f"{base}/metrics"})
-    assert answers["/healthz"] == "200", f"on the host: journalctl -u {daemon}"
-    assert answers["/metrics"] in REFUSED, "its metrics, asked for by a stranger"
+    codes = _codes(host, cluster, {"/healthz": f"{base}/healthz", "/metrics": f"{base}/metrics"})
+    assert codes["/healthz"] == "200", f"on the host: journalctl -u {daemon}"
+    assert codes["/metrics"] in REFUSED, "the status of an anonymous request for its metrics"
 
 
 def test_flag(host: Remote, apiserver_flag: Flag) -> None:
     """The apiserver runs with the flag."""
     cmdline = host.run("cat /proc/$(systemctl show --value --property=MainPID kube-apiserver)/cmdline")
     if cmdline.failed:
-        pytest.skip("it does not run; another test says so")
-    has = flags(cmdline.stdout)
-    assert has.get(apiserver_flag.name, "") == apiserver_flag.value, f"{apiserver_flag} has another value"
+        pytest.skip("it is not running; another test reports it")
+    actual = flags(cmdline.stdout)
+    assert actual.get(apiserver_flag.name, "") == apiserver_flag.value, f"{apiserver_flag} has the wrong value"
 
 
 def test_audit_log(host: Remote, cluster: Cluster) -> None:
     """The audit log is written."""
     if cluster.settings.kube_apiserver.audit_log_days == 0:
-        pytest.skip("the inventory turns it off")
+        pytest.skip("disabled in the inventory")
     file = host.file("/var/log/kubernetes/audit/audit.log")
-    assert file.exists, "there is none"
-    assert f"{file.user} {file.mode:04o}" == "root 0600", "it can be read too widely"
+    assert file.exists, "the file does not exist"
+    assert f"{file.user} {file.mode:04o}" == "root 0600", "wrong owner or mode"
 
 
 def _codes(host: Remote, cluster: Cluster, urls: dict[str, str]) -> dict[str, str]:
-    """The HTTP status by key; 000 where there was no answer."""
+    """The HTTP status of each URL, by key; 000 if there was no response."""
     probes = "\n".join(f"{status_code(cluster)} --insecure '{url}'; echo" for url in urls.values())
     return dict(zip(urls, host.run(probes).stdout.split(), strict=True))

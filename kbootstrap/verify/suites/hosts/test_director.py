@@ -1,4 +1,4 @@
-"""The way of connections from a director, whose kernel hands them on, to the proxies behind it."""
+"""LVS forwarding from a director to the proxies behind it."""
 
 from testinfra.host import Host as Remote
 
@@ -15,36 +15,36 @@ for try in 1 2 3 4 5 6 7 8 9 10; do
 done
 printf '%s\\n' "$table"
 """
-"""The kernel's table. A proxy that was slow to answer once is in it again within seconds."""
+"""Prints the IPVS table. It retries, because a proxy that responded slowly once is added back within seconds."""
 
 
 def test_service(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """The kernel hands connections to the API on, to nobody but the control-plane hosts."""
+    """The kernel forwards API connections to the control-plane hosts only."""
     assert cluster.lvs is not None
-    chooses, servers = _forwarded(host, subject, cluster)
-    kept = f" -p {cluster.lvs.persistence_seconds}" if cluster.lvs.persistence_seconds else ""
+    scheduler, servers = _forwarded(host, subject, cluster)
+    persistence = f" -p {cluster.lvs.persistence_seconds}" if cluster.lvs.persistence_seconds else ""
     hint = "on the host: ipvsadm -L -n; journalctl -u kube-endpoint-keepalived"
-    assert chooses == f"-s {cluster.lvs.scheduler}{kept}", hint
-    strangers = sorted(servers.keys() - {one.address for one in real_servers(cluster, subject)})
-    assert strangers == [], hint
+    assert scheduler == f"-s {cluster.lvs.scheduler}{persistence}", hint
+    unknown = sorted(servers.keys() - {server.address for server in real_servers(cluster, subject)})
+    assert unknown == [], hint
 
 
 def test_real_server(host: Remote, subject: Host, cluster: Cluster, real_server: RealServer) -> None:
-    """The control-plane host is given connections, in the inventory's way."""
+    """Connections are forwarded to the control-plane host with the inventory's method."""
     _, servers = _forwarded(host, subject, cluster)
-    hint = "is its proxy well, and is it out for planned work? On the host: ipvsadm -L -n"
-    assert servers.get(real_server.address, "not there") == real_server.terms, hint
+    hint = "is its proxy unhealthy, or is it in maintenance? On the host: ipvsadm -L -n"
+    assert servers.get(real_server.address, "missing") == real_server.terms, hint
 
 
 def test_proxy(host: Remote, subject: Host, cluster: Cluster, control_plane: Host) -> None:
-    """The proxy of a control-plane host leads to an apiserver that is ready.
+    """The proxy of a control-plane host reaches a ready apiserver.
 
-    At a port of its own: the holder of the virtual IP reaches nobody at that address but itself.
+    This uses a separate port: the holder of the virtual IP can reach only itself at that address.
     """
-    # Whichever apiserver is behind the proxy: its certificate has the endpoint's name, and not that of other hosts.
+    # Any apiserver may respond: its certificate has the endpoint's name, but not the names of other hosts.
     through = f"--connect-to ::{control_plane.address}:{BALANCED}"
-    answer = readyz(host, cluster, cluster.api_server_for(subject), through)
-    assert answer == "ok", f"on {control_plane.name}: journalctl -u kube-endpoint-nginx"
+    response = readyz(host, cluster, cluster.api_server_for(subject), through)
+    assert response == "ok", f"on {control_plane.name}: journalctl -u kube-endpoint-nginx"
 
 
 def _forwarded(host: Remote, subject: Host, cluster: Cluster) -> tuple[str, dict[str, str]]:

@@ -1,4 +1,4 @@
-"""The way from the host to the API, as its daemons go it."""
+"""The path from the host's daemons to the API."""
 
 import pytest
 from testinfra.host import Host as Remote
@@ -16,28 +16,28 @@ for try in 1 2 3 4 5 6 7 8 9 10; do
 done
 echo "$shown"
 """
-"""What the proxy does with each apiserver. One that was slow and responds again counts as in: a busy host is not
-broken. What is out for planned work stays out.
+"""Prints the proxy's state of each apiserver. One that was slow and responds again counts as in: a busy host is not
+broken. One in maintenance stays out.
 """
 
 
 def test_endpoint(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """The API answers where the host's daemons look for it."""
-    assert readyz(host, cluster, cluster.api_server_for(subject)) == "ok", "see `kbootstrap status`: who holds the VIP?"
+    """The API responds at the endpoint that the host's daemons use."""
+    assert readyz(host, cluster, cluster.api_server_for(subject)) == "ok", "check the VIP holder: `kbootstrap status`"
 
 
 def test_proxy(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """The host's own proxy leads to an apiserver that is ready."""
+    """The host's own proxy reaches a ready apiserver."""
     if not has_proxy(cluster, subject):
-        pytest.skip("the host has none")
-    answer = readyz(host, cluster, f"127.0.0.1:{cluster.settings.endpoint.port}")
-    assert answer == "ok", "on the host: journalctl -u kube-endpoint-nginx"
+        pytest.skip("the host has no proxy")
+    response = readyz(host, cluster, f"127.0.0.1:{cluster.settings.endpoint.port}")
+    assert response == "ok", "on the host: journalctl -u kube-endpoint-nginx"
 
 
 def test_proxied(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """The host's own proxy gives connections to every apiserver: all are ready, and none is out for planned work."""
+    """The host's own proxy uses every apiserver: all are ready, and none is in maintenance."""
     if not has_proxy(cluster, subject):
-        pytest.skip("the host has none")
+        pytest.skip("the host has no proxy")
     wanted = {str(member.address): "in" for member in cluster.control_planes}
     shown = host.run(SHOW).stdout.splitlines()
     states = dict(line.split("\t")[:2] for line in shown)

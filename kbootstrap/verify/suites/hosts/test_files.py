@@ -1,4 +1,4 @@
-"""Files and folders: private where they hold secrets, and only root's to change where daemons obey them."""
+"""File permissions: secrets are private, and only root can change the daemons' configuration."""
 
 from collections.abc import Iterable
 
@@ -14,10 +14,10 @@ KEY_PLACES = (
     "/root/.kube /home/*/.kube /home/*/.ssh /tmp /var/tmp"
 )
 DEPTH = 6
-"""How deep they are searched: people keep whole trees in /tmp."""
+"""The maximum search depth: users keep whole trees in /tmp."""
 
 KEY = '^-----BEGIN .*PRIVATE KEY-----|^ *client-key-data:|"secret": *"[A-Za-z0-9+/]{43}="'
-"""Of a certificate, of a kubeconfig, of encryption at rest; for grep."""
+"""A grep pattern for the key of a certificate, of a kubeconfig or of encryption at rest."""
 
 OBEYED = (
     "/etc/kubernetes /etc/containerd /etc/cni /etc/crictl.yaml /etc/etcd /etc/flannel /etc/kbootstrap "
@@ -27,36 +27,36 @@ OBEYED = (
 
 
 def test_secret(host: Remote, subject: Host, cluster: Cluster, secret: Private) -> None:
-    """The secret is its owner's alone."""
+    """Only the owner can access the secret."""
     found = _owners_and_modes(host, layout.secrets(cluster, subject))
-    assert found.get(secret.path, "nothing there") == f"{secret.owner} 600", f"{secret.path} can be read too widely"
+    assert found.get(secret.path, "missing") == f"{secret.owner} 600", f"{secret.path} has the wrong owner or mode"
 
 
 def test_folder(host: Remote, subject: Host, cluster: Cluster, folder: Private) -> None:
-    """The folder is its owner's alone."""
+    """Only the owner can access the directory."""
     found = _owners_and_modes(host, layout.folders(cluster, subject))
-    assert found.get(folder.path, "nothing there") == f"{folder.owner} 700", f"{folder.path} can be looked into"
+    assert found.get(folder.path, "missing") == f"{folder.owner} 700", f"{folder.path} has the wrong owner or mode"
 
 
 def test_no_world_readable_key(host: Remote) -> None:
-    """No private key anywhere can be read by everybody."""
+    """No private key is world-readable."""
     found = host.run(
         f"find -H {KEY_PLACES} -maxdepth {DEPTH} -xdev -type f -perm /o=r -size -1024k "
         f"-exec grep --files-with-matches --no-messages --extended-regexp '{KEY}' {{}} + 2>/dev/null"
     )
-    assert found.stdout.splitlines() == [], "private keys that everybody can read"
+    assert found.stdout.splitlines() == [], "these private keys are world-readable"
 
 
 def test_only_root_changes_configuration(host: Remote) -> None:
-    """What daemons obey can be changed by root alone."""
+    """Only root can change the daemons' configuration."""
     found = host.run(
         f"find -H {OBEYED} -xdev ! -type l \\( -perm /g=w,o=w -o ! -user root ! -path '/etc/kubernetes/pki/etcd/*' \\) "
         "2>/dev/null"
     )
-    assert found.stdout.splitlines() == [], "others than root can change these"
+    assert found.stdout.splitlines() == [], "users other than root can change these"
 
 
 def _owners_and_modes(host: Remote, paths: Iterable[Private]) -> dict[str, str]:
-    """All with one command: `etcd 600` by path, for those that are there."""
+    """The owner and mode (`etcd 600`) of each path that exists, read with one command."""
     names = " ".join(entry.path for entry in paths)
     return statuses(host.run(f"stat --dereference --format='%n %U %a' {names}").stdout)

@@ -1,4 +1,4 @@
-"""What makes the host a node: container runtime, kubelet, kube-proxy, pod network."""
+"""The node components: container runtime, kubelet, kube-proxy and pod network."""
 
 import json
 from ipaddress import IPv4Network
@@ -12,7 +12,7 @@ from kbootstrap.verify.queries import status_code
 from kbootstrap.verify.reading import is_loopback
 
 RUNTIME_SECONDS = 10
-"""For crictl, before the inventory's scale: it asks containerd, and that its CNI plugins."""
+"""Timeout for crictl, before the inventory's timeout scale: it queries containerd, which queries its CNI plugins."""
 
 
 def test_runtime(host: Remote, cluster: Cluster) -> None:
@@ -25,19 +25,19 @@ def test_runtime(host: Remote, cluster: Cluster) -> None:
 
 
 def test_kubelet(host: Remote, cluster: Cluster) -> None:
-    """kubelet is well."""
+    """kubelet is healthy."""
     code = host.run(f"{status_code(cluster)} http://127.0.0.1:10248/healthz").stdout
     assert code == "200", "on the host: journalctl -u kubelet"
 
 
 def test_kubelet_refuses_strangers(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """kubelet tells strangers nothing."""
+    """kubelet rejects anonymous requests."""
     paths = ("/pods", "/metrics", "/configz", "/logs/")
     probes = "\n".join(
         f"{status_code(cluster)} --insecure https://{subject.address}:10250{path}; echo" for path in paths
     )
-    answers = dict(zip(paths, host.run(probes).stdout.split(), strict=True))
-    assert answers == dict.fromkeys(paths, "401"), "strangers are let in, or it does not answer"
+    codes = dict(zip(paths, host.run(probes).stdout.split(), strict=True))
+    assert codes == dict.fromkeys(paths, "401"), "anonymous requests are allowed, or it does not respond"
 
 
 def test_kube_proxy(host: Remote, cluster: Cluster) -> None:
@@ -47,25 +47,25 @@ def test_kube_proxy(host: Remote, cluster: Cluster) -> None:
 
 
 def test_name_servers(host: Remote, cluster: Cluster) -> None:
-    """Pods are told of a name server that they reach."""
+    """Pods are configured with a name server that they can reach."""
     path = cluster.settings.kubelet.config.get("resolvConf", "/etc/kubernetes/resolv.conf")
     lines = [line.split() for line in host.check_output("cat %s", path).splitlines()]
     servers = [words[1] for words in lines if words[:1] == ["nameserver"] and len(words) > 1]
-    lost = [] if any(not is_loopback(server) for server in servers) else servers or ["no server"]
-    assert lost == [], f"all that {path} names; `kbootstrap up` writes it"
+    unusable = [] if any(not is_loopback(server) for server in servers) else servers or ["no server"]
+    assert unusable == [], f"{path} has no usable name server; `kbootstrap up` writes it"
 
 
 def test_pod_network(host: Remote, cluster: Cluster) -> None:
-    """The host has a range of pod addresses."""
+    """The host has a pod CIDR."""
     if cluster.settings.network.cni != "flannel":
-        pytest.skip("the pod network is not ours")
+        pytest.skip("kbootstrap does not manage the pod network")
     written = host.check_output("cat /run/flannel/subnet.env")
     subnet = next((line.partition("=")[2] for line in written.splitlines() if line.startswith("FLANNEL_SUBNET=")), "")
-    assert subnet != "", "flannel has no range for this host; on the host: journalctl -u flanneld"
+    assert subnet != "", "flannel has no CIDR for this host; on the host: journalctl -u flanneld"
     network = cluster.settings.network
-    inside = any(IPv4Network(subnet, strict=False).subnet_of(one) for one in (network.pods, *network.former_pods))
+    inside = any(IPv4Network(subnet, strict=False).subnet_of(cidr) for cidr in (network.pods, *network.former_pods))
     assert inside, f"{subnet} is outside of {network.pods}"
-    assert host.file("/etc/cni/net.d/10-flannel.conflist").is_file, "the container runtime was not told of it"
+    assert host.file("/etc/cni/net.d/10-flannel.conflist").is_file, "flannel's CNI configuration is missing"
 
 
 def _condition(condition: dict[str, Any] | None) -> str:

@@ -1,4 +1,4 @@
-"""Sockets: listened on at the right addresses, and at no others."""
+"""Sockets: listening on the right addresses and on no others."""
 
 from testinfra.host import Host as Remote
 
@@ -22,17 +22,17 @@ OURS = (
     "nginx",
     "keepalived",
 )
-"""Programs as the kernel has their names: cut after 15 characters."""
+"""Process names as the kernel reports them, truncated to 15 characters."""
 
 
 def test_port(host: Remote, port: Port) -> None:
-    """The port is listened on where it should be, and nowhere else."""
+    """The port is open on the expected addresses only."""
     found = {listener.address for listener in _listeners(host) if listener.port == port.number}
     assert found == set(port.addresses), f"port {port.number} of {port.owner}"
 
 
 def test_nothing_else(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """Our daemons listen on no other port that the network can reach."""
+    """The cluster's daemons expose no other port to the network."""
     known = {port.number for port in layout.ports(cluster, subject)}
     more = {
         f"{listener.program} at {listener.address}, port {listener.port}"

@@ -1,4 +1,4 @@
-"""The operating system under everything: packages, modules, kernel parameters, swap, names."""
+"""The operating system: packages, modules, kernel parameters, swap and name resolution."""
 
 import pytest
 from testinfra.host import Host as Remote
@@ -8,7 +8,7 @@ from kbootstrap.verify.layout import Package, Sysctl
 
 TRACKED = "/proc/sys/net/netfilter/nf_conntrack_"
 TRACKED_SHARE = 0.8
-"""Of the connections that a kernel has room to remember. When all of it is taken, it drops new ones."""
+"""The maximum usage of the conntrack table. When it is full, the kernel drops new connections."""
 
 
 def test_package(host: Remote, package: Package) -> None:
@@ -17,28 +17,28 @@ def test_package(host: Remote, package: Package) -> None:
 
 
 def test_module(host: Remote, module: str) -> None:
-    """The kernel module is there."""
+    """The kernel module is loaded."""
     if host.run("systemd-detect-virt --quiet --container").succeeded:
-        pytest.skip("a container has the modules of the machine under it")
+        pytest.skip("a container uses the modules of its host")
     loaded = host.file(f"/sys/module/{module}").is_directory
     built_in = host.run(f"grep -qs '/{module}\\.ko' /lib/modules/$(uname -r)/modules.builtin").succeeded
     assert loaded or built_in, f"the module {module} is not loaded"
 
 
 def test_sysctl(host: Remote, sysctl: Sysctl) -> None:
-    """The kernel parameter has its value."""
+    """The kernel parameter has the expected value."""
     value = host.check_output("sysctl --values %s", sysctl.name)
-    assert value.split() == sysctl.value.split(), f"{sysctl} has another value"
+    assert value.split() == sysctl.value.split(), f"{sysctl} has the wrong value"
 
 
 def test_tracked_connections(host: Remote) -> None:
-    """The kernel has room for more connections than it remembers now."""
-    said = host.run(f"cat {TRACKED}count {TRACKED}max").stdout.split()
-    if not said:
-        pytest.skip("nothing on this host remembers connections")
-    count, room = map(int, said)
-    hint = f"{count} of {room}: have room for more with `host: {{sysctls: {{net.netfilter.nf_conntrack_max: …}}}}`"
-    assert count < TRACKED_SHARE * room, hint
+    """The conntrack table has spare capacity."""
+    values = host.run(f"cat {TRACKED}count {TRACKED}max").stdout.split()
+    if not values:
+        pytest.skip("the host does not track connections")
+    count, maximum = map(int, values)
+    hint = f"{count} of {maximum}: raise the limit with `host: {{sysctls: {{net.netfilter.nf_conntrack_max: …}}}}`"
+    assert count < TRACKED_SHARE * maximum, hint
 
 
 def test_swap(host: Remote, cluster: Cluster) -> None:
@@ -46,19 +46,19 @@ def test_swap(host: Remote, cluster: Cluster) -> None:
     if cluster.settings.host.swap == "allow":
         pytest.skip("the inventory allows swap")
     swaps = host.check_output("tail --lines=+2 /proc/swaps").splitlines()
-    assert swaps == [], "swap is on, and kubelet's memory limits do not hold"
+    assert swaps == [], "swap is on, so kubelet's memory limits are not enforced"
 
 
 def test_names(host: Remote, subject: Host, cluster: Cluster) -> None:
-    """The other hosts' names lead to their addresses.
+    """The other hosts' names resolve to their addresses.
 
-    Where a host's own name leads does not matter: its distribution may say 127.0.1.1, and daemons go by addresses.
+    The host's own name is not checked: its distribution may map it to 127.0.1.1, and the daemons use addresses.
     """
     if not cluster.settings.host.manage_hosts_file:
-        pytest.skip("the inventory leaves names to others")
+        pytest.skip("the inventory disables managing the hosts file")
     wanted = {other.name: str(other.address) for other in cluster.peers(subject)}
     script = f"for name in {' '.join(wanted)}; do echo $name $(getent ahostsv4 $name | head -1); done"
-    answers = [line.split() for line in host.run(script).stdout.splitlines()]
-    found = {name: rest[0] if rest else "no address" for name, *rest in answers}
-    wrong = {name: found.get(name, "no answer") for name, address in wanted.items() if found.get(name) != address}
-    assert wrong == {}, "names lead elsewhere"
+    rows = [line.split() for line in host.run(script).stdout.splitlines()]
+    found = {name: rest[0] if rest else "no address" for name, *rest in rows}
+    wrong = {name: found.get(name, "no response") for name, address in wanted.items() if found.get(name) != address}
+    assert wrong == {}, "these names do not resolve to their hosts' addresses"

@@ -1,4 +1,4 @@
-"""What the live checks share: the stage, its pods, and one round of requests from every node to its peers."""
+"""Fixtures for the live checks: the namespace, its pods, and one round of probes from every node to its peers."""
 
 from collections.abc import Iterator, Mapping
 
@@ -18,13 +18,13 @@ PORT = manifests.PORT
 
 @pytest.fixture(scope="session")
 def image_problems(request: pytest.FixtureRequest) -> Mapping[str, str]:
-    """Why the image could not be brought to a node, by node."""
+    """Why the image could not be delivered to a node, by node."""
     return request.config.stash[JOB].image_problems
 
 
 @pytest.fixture(scope="session")
 def stage(api: Kube, cluster: Cluster, request: pytest.FixtureRequest) -> Iterator[Stage]:
-    """The namespace of the checks; taken away when they end, however they end."""
+    """The namespace of the checks; always deleted when they end."""
     scale = slowed(cluster.settings.timeouts.scale, len(cluster.nodes))
     with staged(api, request.config.stash[JOB].image, scale) as stage:
         yield stage
@@ -45,7 +45,7 @@ def logs(api: Kube, stage: Stage, pods: Pods) -> Mapping[str, str]:
 
 @pytest.fixture(scope="session")
 def executions(api: Kube, stage: Stage, cluster: Cluster, pods: Pods) -> Mapping[str, str]:
-    """How a command ended that connects to the API by its name, in every pod, by node."""
+    """The result of connecting to the API by its DNS name from each pod, by node."""
     limit = f"--timeout={cluster.settings.timeouts.scaled(ANSWER_SECONDS)}s"
     find = ("/agnhost", "connect", limit, "kubernetes.default.svc:443")
     return of_each(pods, lambda pod: api.run(stage.namespace, pod.name, find))
@@ -53,7 +53,7 @@ def executions(api: Kube, stage: Stage, cluster: Cluster, pods: Pods) -> Mapping
 
 @pytest.fixture(scope="session")
 def probed(cluster: Cluster, stage: Stage, pods: Pods, hosts: Everywhere) -> Probed:
-    """All requests, from all hosts at once."""
+    """The results of all probes, sent from all hosts in parallel."""
     probes = {
         name: _probes(cluster, stage, pods.ready, cluster.host(name)) for name in hosts.remotes if name in pods.ready
     }
@@ -62,19 +62,19 @@ def probed(cluster: Cluster, stage: Stage, pods: Pods, hosts: Everywhere) -> Pro
 
 @pytest.fixture(scope="session")
 def outside(api: Kube, cluster: Cluster, hosts: Everywhere, request: pytest.FixtureRequest) -> Mapping[str, str]:
-    """What each pod of the cluster's DNS says of names that its host finds; none where the host finds none."""
+    """Each cluster DNS pod's result for names that its host resolves; omits pods whose host resolves none."""
     items = api.items("/api/v1/namespaces/kube-system/pods", labelSelector="k8s-app=kube-dns")
     pods = {item["spec"]["nodeName"]: item for item in items if is_ready(item)}
     timeouts = cluster.settings.timeouts
     registry = request.config.stash[JOB].image.partition("/")[0]
-    known = {node: names.found(said) for node, said in hosts.run(names.finding([registry], timeouts), pods).items()}
+    known = {node: names.found(text) for node, text in hosts.run(names.finding([registry], timeouts), pods).items()}
     scripts = {
         node: names.asking(pods[node]["status"]["podIP"], _dns_port(pods[node]), found, timeouts)
         for node, found in known.items()
         if found
     }
-    answers = hosts.run_each(scripts) if scripts else {}
-    return {f"{pods[node]['metadata']['name']} on {node}": names.answer(said) for node, said in answers.items()}
+    outputs = hosts.run_each(scripts) if scripts else {}
+    return {f"{pods[node]['metadata']['name']} on {node}": names.answer(output) for node, output in outputs.items()}
 
 
 def _dns_port(pod: Object) -> int:
@@ -83,14 +83,14 @@ def _dns_port(pod: Object) -> int:
 
 
 def _probes(cluster: Cluster, stage: Stage, ready: Mapping[str, Pod], host: Host) -> list[Probe]:
-    """The requests of one host: its own, and those that its pod makes for it."""
+    """The probes of one host: those that it sends itself, and those that its pod sends for it."""
     own = ready[host.name]
     pods = {other.name: ready[other.name] for other in (host, *cluster.peers(host)) if other.name in ready}
     service = f"{manifests.CLUSTER_SERVICE}.{stage.namespace}"
     port, any_pod = manifests.SERVICE_PORT, f"{manifests.APP}-"
     vip = cluster.settings.endpoint.vip if cluster.settings.endpoint.mode == "vip" else None
-    doors = {name: str(cluster.host(name).address) for name in pods}
-    doors |= {"the VIP": str(vip)} if vip else {}
+    addresses = {name: str(cluster.host(name).address) for name in pods}
+    addresses |= {"the VIP": str(vip)} if vip else {}
     full = f"{service}.svc.{cluster.settings.network.domain}"
     return [
         *(Probe("pod-to-pod", node, _dial(own, pod.address, PORT), pod.name) for node, pod in pods.items()),
@@ -101,7 +101,7 @@ def _probes(cluster: Cluster, stage: Stage, ready: Mapping[str, Pod], host: Host
         Probe("host-to-service", service, f"http://{stage.cluster_ip}:{port}/hostname", any_pod),
         *(
             Probe("node-port", f"{name} ({address})", f"http://{address}:{stage.node_port}/hostname", any_pod)
-            for name, address in doors.items()
+            for name, address in addresses.items()
         ),
         *(_cni_probes(cluster, stage, own, host, pods) if cluster.settings.network.cni == "flannel" else ()),
     ]
@@ -117,6 +117,6 @@ def _cni_probes(cluster: Cluster, stage: Stage, own: Pod, host: Host, pods: Mapp
 
 
 def _dial(pod: Pod, host: str, port: int, request: str = "hostname") -> str:
-    """A request to a pod that makes it ask another; the answer holds the other's."""
+    """The URL that makes a pod send a request to another address and return the response."""
     target = f"host={host}&port={port}&protocol=http&request={request}&tries=1"
     return f"http://{pod.address}:{PORT}/dial?{target}"

@@ -1,4 +1,4 @@
-"""Authorities of add-ons: a new Certificate is issued. It is removed with the namespace of the checks."""
+"""The issuers of add-ons issue a new Certificate, which is deleted with the namespace of the checks."""
 
 from kbootstrap.model.addons import issuers
 from kbootstrap.model.cluster import Cluster
@@ -8,7 +8,7 @@ from kbootstrap.verify.stage import Stage, unready
 
 
 def test_certificates(api: Kube, stage: Stage, cluster: Cluster) -> None:
-    """Each authority gives a certificate to who asks for one."""
+    """Each ClusterIssuer issues a certificate on request."""
     certificates = f"/apis/cert-manager.io/v1/namespaces/{stage.namespace}/certificates"
     names = issuers(cluster.settings.addons)
     for name in names:

@@ -1,4 +1,4 @@
-"""Ingress controllers that are add-ons: a new application answers by its name."""
+"""Ingress controller add-ons: a new application responds at its hostname."""
 
 import pytest
 
@@ -13,9 +13,9 @@ from kbootstrap.verify.stage import Pods, Stage
 
 @pytest.fixture(scope="module")
 def published(api: Kube, stage: Stage, pods: Pods, cluster: Cluster, hosts: Everywhere) -> Probed:
-    """What came of an Ingress for each controller, asked for by every node at its own NodePort.
+    """The results of probing an Ingress for each controller, from every node at its own NodePort.
 
-    One that serves some namespaces alone does not see ours.
+    Controllers that serve only certain namespaces are omitted: they do not see the test namespace.
     """
     controllers = open_controllers(cluster.settings.addons)
     for name in controllers:
@@ -32,6 +32,6 @@ def published(api: Kube, stage: Stage, pods: Pods, cluster: Cluster, hosts: Ever
 
 
 def test_ingress(published: Probed, node: Host) -> None:
-    """Requests at the node's NodePort reach the pods of a new Ingress by its name."""
+    """Requests to the node's NodePort reach the pods of a new Ingress by hostname."""
     hint = "kubectl get pods --all-namespaces --selector=app.kubernetes.io/name=traefik"
     assert published.failures(node.name, "ingress") == {}, hint

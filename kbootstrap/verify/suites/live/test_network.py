@@ -13,31 +13,31 @@ if TYPE_CHECKING:
 
 def test_pod_to_pod(probed: "Probed", node: Host) -> None:
     """The node's pod reaches the pods of all nodes."""
-    assert probed.failures(node.name, "pod-to-pod") == {}, "the pods of these nodes do not answer it"
+    assert probed.failures(node.name, "pod-to-pod") == {}, "the pods on these nodes do not respond"
 
 
 def test_pod_to_service(probed: "Probed", node: Host) -> None:
     """The node's pod reaches a Service."""
-    assert probed.failures(node.name, "pod-to-service") == {}, "the Service's address does not answer it"
+    assert probed.failures(node.name, "pod-to-service") == {}, "the Service's address does not respond"
 
 
 def test_pod_dns(probed: "Probed", node: Host) -> None:
     """The node's pod reaches a Service by its name."""
-    assert probed.failures(node.name, "pod-dns") == {}, "is CoreDNS well? kubectl -n kube-system get pods"
+    assert probed.failures(node.name, "pod-dns") == {}, "is CoreDNS healthy? kubectl -n kube-system get pods"
 
 
 def test_names_outside(outside: Mapping[str, str]) -> None:
-    """The cluster's DNS finds names outside of the cluster that the hosts under it find."""
+    """The cluster DNS resolves external names that its hosts resolve."""
     if not outside:
-        pytest.skip("the hosts know of no such name themselves")
-    lost = {pod: said for pod, said in outside.items() if said != "found"}
-    hint = "/etc/kubernetes/resolv.conf there says whom pods ask; kubectl -n kube-system rollout restart deploy/coredns"
-    assert lost == {}, hint
+        pytest.skip("the hosts do not resolve any external name themselves")
+    failing = {pod: result for pod, result in outside.items() if result != "found"}
+    hint = "check /etc/kubernetes/resolv.conf on the host; kubectl -n kube-system rollout restart deploy/coredns"
+    assert failing == {}, hint
 
 
 def test_host_to_pod(probed: "Probed", node: Host) -> None:
     """The node itself reaches the pods of all nodes."""
-    assert probed.failures(node.name, "host-to-pod") == {}, "the pods of these nodes do not answer it"
+    assert probed.failures(node.name, "host-to-pod") == {}, "the pods on these nodes do not respond"
 
 
 def test_host_to_service(probed: "Probed", node: Host) -> None:
@@ -47,7 +47,7 @@ def test_host_to_service(probed: "Probed", node: Host) -> None:
 
 def test_node_port(probed: "Probed", node: Host) -> None:
     """The node reaches a NodePort on every node, and on the VIP."""
-    assert probed.failures(node.name, "node-port") == {}, "the NodePort does not answer there"
+    assert probed.failures(node.name, "node-port") == {}, "the NodePort does not respond at these addresses"
 
 
 def test_host_port(probed: "Probed", node: Host) -> None:

@@ -1,4 +1,4 @@
-"""Pods: they run on every node, and the API reaches into them."""
+"""Pods: they run on every node, and logs and exec work through the API."""
 
 from collections.abc import Mapping
 
@@ -10,7 +10,7 @@ from kbootstrap.verify.stage import Pods
 
 def test_image(node: Host, image_problems: Mapping[str, str]) -> None:
     """The node has the image of the checks."""
-    assert image_problems.get(node.name, "there") == "there", "without it no pod of the checks runs there"
+    assert image_problems.get(node.name, "present") == "present", "test pods cannot run on the node without it"
 
 
 def test_runs(pods: Pods, node: Host) -> None:
@@ -20,15 +20,15 @@ def test_runs(pods: Pods, node: Host) -> None:
 
 def test_logs(logs: Mapping[str, str], node: Host) -> None:
     """The API shows a pod's log."""
-    assert "HTTP server" in _of(logs, node), "its first words are missing"
+    assert "HTTP server" in _result_for(logs, node), "the log lacks its startup message"
 
 
 def test_exec(executions: Mapping[str, str], node: Host) -> None:
-    """A command runs in a pod through the API, and from there finds the API by its name."""
-    assert _of(executions, node) == "exit code 0", "kubelet, CoreDNS and kube-proxy take part in it"
+    """Exec runs a command in a pod, which reaches the API by its DNS name."""
+    assert _result_for(executions, node) == "exit code 0", "check kubelet, CoreDNS and kube-proxy"
 
 
-def _of(answers: Mapping[str, str], node: Host) -> str:
-    if node.name not in answers:
-        pytest.skip("there is no pod on the node; another test says so")
-    return answers[node.name]
+def _result_for(results: Mapping[str, str], node: Host) -> str:
+    if node.name not in results:
+        pytest.skip("there is no pod on the node; another test reports it")
+    return results[node.name]

@@ -1,4 +1,4 @@
-"""NetworkPolicies hold: between pods of one node, which a bridge joins, and between nodes."""
+"""NetworkPolicies are enforced between pods on the same node's bridge, and between nodes."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -21,19 +21,19 @@ PAUSE = 0.5
 def let_through(
     api: Kube, stage: Stage, pods: Pods, cluster: Cluster, hosts: Everywhere, request: pytest.FixtureRequest
 ) -> Mapping[str, Sequence[str]]:
-    """What a policy forbids and was done all the same, by the node of those that tried it."""
+    """The connections that succeeded although a policy forbids them, by source node."""
     inside, scale = f"namespaces/{stage.namespace}", cluster.settings.timeouts.scale
     api.create(f"/apis/networking.k8s.io/v1/{inside}/networkpolicies", manifests.isolation(CLOSED))
     api.create(f"/apis/apps/v1/{inside}/daemonsets", manifests.web(request.config.stash[JOB].image, CLOSED))
     closed = running_pods(api, stage.namespace, [node.name for node in cluster.nodes], scale, app=CLOSED).ready
-    there = [node for node in pods.ready if node in closed and node in hosts.remotes]
+    testable = [node for node in pods.ready if node in closed and node in hosts.remotes]
     scripts = {
-        node: "\n".join((*_attempts(cluster, pods.ready, closed, (node, there[number - 1])), "wait"))
-        for number, node in enumerate(there)
+        node: "\n".join((*_attempts(cluster, pods.ready, closed, (node, testable[number - 1])), "wait"))
+        for number, node in enumerate(testable)
     }
 
     def look() -> Mapping[str, Sequence[str]]:
-        return {node: said.splitlines() for node, said in hosts.run_each(scripts).items() if said.strip()}
+        return {node: output.splitlines() for node, output in hosts.run_each(scripts).items() if output.strip()}
 
     reached = waiting.still_missing(look, waiting.POLICIES_SECONDS * scale, PAUSE)
     return {node: reached.get(node, ()) for node in scripts if node in hosts.remotes}
@@ -42,18 +42,18 @@ def let_through(
 def _attempts(
     cluster: Cluster, free: Mapping[str, Pod], closed: Mapping[str, Pod], nodes: tuple[str, str]
 ) -> Iterator[str]:
-    """Shell for the first of the nodes, which has its pods ask those of both, and says what they reach."""
+    """Shell commands for the first node: its pods connect to the pods on both nodes, and successes are printed."""
     here = nodes[0]
     for pod, others in ((free[here], closed), (closed[here], free)):
         for other in {others[node].name: others[node] for node in nodes}.values():
-            asked = f"host={other.address}&port={manifests.PORT}&protocol=http&request=hostname&tries=1"
-            url = f"http://{pod.address}:{manifests.PORT}/dial?{asked}"
-            said = f"{pod.name} reached {other.name}"
-            yield f"{{ {CURL} {limit(cluster)} '{url}' | grep -qF {other.name} && echo '{said}'; }} &"
+            query = f"host={other.address}&port={manifests.PORT}&protocol=http&request=hostname&tries=1"
+            url = f"http://{pod.address}:{manifests.PORT}/dial?{query}"
+            message = f"{pod.name} reached {other.name}"
+            yield f"{{ {CURL} {limit(cluster)} '{url}' | grep -qF {other.name} && echo '{message}'; }} &"
 
 
 def test_isolation(let_through: Mapping[str, Sequence[str]], node: Host) -> None:
-    """Pods on the node neither reach pods that a NetworkPolicy closes, nor are reached by them."""
+    """Pods on the node can neither reach nor be reached by pods that a NetworkPolicy isolates."""
     if node.name not in let_through:
-        pytest.skip("the host cannot be reached, or not all of its pods run; another test says so")
+        pytest.skip("the host is unreachable, or not all of its pods are running; another test reports it")
     assert [*let_through[node.name]] == [], "on the nodes: journalctl -u kube-router, or the log of your network plugin"

@@ -1,4 +1,4 @@
-"""Secrets: encrypted where they are stored, and every access to them written down."""
+"""Secrets: encrypted at rest, and every access is audited."""
 
 import pytest
 
@@ -9,24 +9,24 @@ from kbootstrap.verify.queries import etcdctl
 from kbootstrap.verify.stage import Stage
 
 ENCRYPTED = "k8s:enc:"
-"""How a stored value begins with any provider but `identity`."""
+"""The prefix of a stored value with any provider but `identity`."""
 
 
 def test_encryption_at_rest(stage: Stage, hosts: Everywhere, cluster: Cluster) -> None:
     """A Secret that was written through the API is not readable in etcd."""
     if cluster.settings.kube_apiserver.encryption == "none":
-        pytest.skip("the inventory turns it off")
+        pytest.skip("disabled in the inventory")
     members = [host.name for host in cluster.etcd_members if host.name in hosts.remotes]
     key = f"/registry/secrets/{stage.namespace}/{manifests.SECRET}"
     stored = f"{etcdctl(cluster)} get --print-value-only {key}"
     read = hosts.run(f"{stored} | head --bytes={len(ENCRYPTED)} | tr --complement '[:print:]' '.'", members[:1])
-    assert list(read.values()) == [ENCRYPTED], "the beginning of what is stored"
+    assert list(read.values()) == [ENCRYPTED], "the prefix of the value in etcd"
 
 
 def test_audit_log(stage: Stage, hosts: Everywhere, cluster: Cluster) -> None:
-    """What we did is in the audit log of an apiserver."""
+    """The requests of the live checks appear in an apiserver's audit log."""
     if cluster.settings.kube_apiserver.audit_log_days == 0:
-        pytest.skip("the inventory turns it off")
+        pytest.skip("disabled in the inventory")
     control_planes = [host.name for host in cluster.control_planes]
     search = f"tail --bytes=20M /var/log/kubernetes/audit/audit.log | grep --count --fixed-strings {stage.namespace}"
     counts = hosts.run(f"{search} || true", control_planes)

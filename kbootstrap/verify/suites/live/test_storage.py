@@ -14,7 +14,7 @@ from kbootstrap.verify.stage import Pods, Stage, running_pods
 
 @pytest.fixture(scope="module")
 def writers(api: Kube, stage: Stage, cluster: Cluster, request: pytest.FixtureRequest) -> Mapping[str, Pods]:
-    """The pods that could write to a new volume, by the StorageClass."""
+    """The pods that could write to a new volume, by StorageClass."""
     classes = storage_classes(cluster.settings.addons)
     for name in classes:
         body = manifests.writers(request.config.stash[JOB].image, name)

@@ -1,4 +1,4 @@
-"""Tenants are isolated on the network: a pod under a tenant's NetworkPolicy tries add-ons and other tenants."""
+"""Tenant network isolation: a pod under a tenant's NetworkPolicy tries to reach add-ons and other tenants."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -18,7 +18,7 @@ from kbootstrap.verify.stage import Stage, is_ready, running_pods
 APP = "tenant"
 CONNECT_SECONDS = 2
 PUBLIC_PORTS = ("http", "https")
-"""The names of an ingress controller's ports that everybody may reach."""
+"""The names of an ingress controller's ports that any pod may reach."""
 POLICIES = "/apis/networking.k8s.io/v1/namespaces/{}/networkpolicies"
 API = "kubernetes.default.svc:443"
 
@@ -33,7 +33,7 @@ def test_pods(api: Kube, stage: Stage, cluster: Cluster, request: pytest.Fixture
     scale = cluster.settings.timeouts.scale
     pods = running_pods(api, stage.namespace, [node.name for node in cluster.nodes], scale, app=APP).ready
     if not pods:
-        pytest.skip("no pod runs; another test says so")
+        pytest.skip("no pod is running; another test reports it")
     pod, closed = next(iter(pods.values())).name, dict(_closed(api, cluster))
 
     def connects(address: str) -> bool:
