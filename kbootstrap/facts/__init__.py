@@ -1,1 +1,1 @@
-"""What is true on a host, read in one batched round trip as typed values."""
+"""Host facts, gathered as typed values in one batched round trip."""

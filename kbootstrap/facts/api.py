@@ -1,4 +1,4 @@
-"""Asking the API from a control-plane host with curl: kubectl takes ten times as much to start."""
+"""Kubernetes API requests from a control-plane host. They use curl, which starts ten times faster than kubectl."""
 
 import json
 import re
@@ -13,21 +13,21 @@ from kbootstrap.facts.fact import scaled
 from kbootstrap.pki.paths import CA_CERTIFICATE, KUBERNETES
 
 ADMIN_CONF = KUBERNETES / "admin.conf"
-"""The kubeconfig of a control-plane host's administrator."""
+"""The admin kubeconfig on a control-plane host."""
 
 KUBELET_CONF = KUBERNETES / "kubelet.conf"
-"""That of a node's kubelet, which may read its own node."""
+"""The kubelet's kubeconfig, which can read its own Node."""
 
 ANSWER_SECONDS = 10
-"""For all answers together, where nothing else is said."""
+"""Default timeout for all requests of one call together."""
 
 AS_TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
-"""What `kubectl get` prints, as JSON: a line of `cells` for each object."""
+"""The table that `kubectl get` prints, as JSON: one row of `cells` per object."""
 AS_DISCOVERY = "application/json;as=APIGroupDiscoveryList;g=apidiscovery.k8s.io;v=v2"
 """All groups with their versions and kinds in one response."""
 
 
-_OWN_GROUPS = frozenset(
+_BUILTIN_GROUPS = frozenset(
     (
         *("", "apps", "autoscaling", "batch", "policy"),
         *(
@@ -40,14 +40,14 @@ _OWN_GROUPS = frozenset(
         ),
     )
 )
-"""The API groups whose objects every apiserver stores, whatever was installed."""
+"""The built-in API groups, whose objects every apiserver stores."""
 
-_ANSWER = re.compile(r'\{"(?:kind|apiVersion)":')
-"""How one begins. What begins like that inside of a whole one ends before the line does."""
+_RESPONSE_START = re.compile(r'\{"(?:kind|apiVersion)":')
+"""The start of a response. A nested object can match too, but it ends before the line does."""
 _DECODER = json.JSONDecoder()
 
 TRIES = 3
-"""Of a patient question. An apiserver that has just started, or whose etcd elects a leader, says no for a moment."""
+"""Attempts for a retried request. An apiserver briefly rejects requests after startup or during an etcd election."""
 
 
 def ask(
@@ -58,23 +58,23 @@ def ask(
     patient: bool = False,
     seconds: int = ANSWER_SECONDS,
 ) -> str:
-    """Shell that prints what the API answers to each query (a path, perhaps with parameters), as a line of JSON.
+    """Return a script that prints the response to each query (a path with optional parameters) as one JSON line.
 
-    Fails when no apiserver answers. A `patient` one asks again, a second later: refusals that pass are printed as
-    well. All answers together may take so many `seconds`, scaled; curl's own limit would be for each.
+    The script fails if no apiserver responds. With `patient`, it retries after a second and also prints the transient
+    errors. `seconds` is scaled and limits all requests together; curl's own timeout would apply to each.
     """
     limit = scaled(seconds)
-    again = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}" if patient else ""
+    retries = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}" if patient else ""
     urls = " ".join(f'"$server"{shlex.quote(_compact(query))}' for query in queries)
     options = f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
-    return with_credentials(f"timeout {limit} {CURL}{again} {options} {urls}", kubeconfig)
+    return with_credentials(f"timeout {limit} {CURL}{retries} {options} {urls}", kubeconfig)
 
 
 def with_credentials(command: str, kubeconfig: PurePosixPath = ADMIN_CONF) -> str:
-    """Shell that runs a command with the API's URL in `$server`, and the client's certificate and key in /dev/fd/3.
+    """Return a script that runs a command with the API URL in `$server` and the client credentials in /dev/fd/3.
 
-    The key is in memory, in a file without a name: curl reads it again for every connection, which a pipe would allow
-    once, and an apiserver may end a connection after any response (--goaway-chance).
+    The certificate and key are in an unlinked in-memory file. A pipe can be read only once, but curl rereads the key
+    for every connection, and an apiserver may close a connection after any response (--goaway-chance).
     """
     return f"""\
 of() {{ sed -n 's/^ *'"$1"': "\\{{0,1\\}}\\([^"]*\\)"\\{{0,1\\}}$/\\1/p' {kubeconfig}; }}
@@ -89,48 +89,48 @@ key=$(mktemp /dev/shm/kbootstrap.XXXXXXXX) || exit 1
 
 
 def _compact(query: str) -> str:
-    """Without this the apiserver breaks lines for curl, and only for curl."""
+    """Add pretty=0 to the query: the apiserver pretty-prints by default when the client is curl."""
     return f"{query}{'&' if '?' in query else '?'}pretty=0"
 
 
 def answers(output: bytes) -> Iterator[Mapping[str, Any]]:
-    """Each answer that came whole; refusals are none."""
+    """Yield each complete response, skipping errors (Status objects)."""
     for line in output.splitlines(keepends=True):
-        answer = last_json(line.decode(errors="replace"))
-        if isinstance(answer, dict) and answer.get("kind") != "Status":
-            yield answer
+        response = last_json(line.decode(errors="replace"))
+        if isinstance(response, dict) and response.get("kind") != "Status":
+            yield response
 
 
 def last_json(line: str) -> object:
-    """What a line ends with: before it, curl may have printed a part of an answer that broke off, and asked again."""
+    """Return the JSON value at the end of a line. It may follow a partial response that curl printed before a retry."""
     text = line.strip()
-    again = _ANSWER.finditer(text, 1) if line.endswith("\n") else ()
-    for start in (0, *(match.start() for match in again)):
+    retries = _RESPONSE_START.finditer(text, 1) if line.endswith("\n") else ()
+    for start in (0, *(match.start() for match in retries)):
         with suppress(ValueError):
-            answer, end = _DECODER.raw_decode(text, start)
+            response, end = _DECODER.raw_decode(text, start)
             if end == len(text):
-                return answer
+                return response
     return None
 
 
-def items(answer: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
-    """The objects of a list; those of an empty one may be null."""
-    return answer.get("items") or ()
+def items(response: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
+    """Return the items of a list response; they may be null if the list is empty."""
+    return response.get("items") or ()
 
 
 def is_own(api_version: str) -> bool:
-    """Whether the kinds of a group and version are Kubernetes' own."""
-    return api_version.rpartition("/")[0] in _OWN_GROUPS
+    """Return whether an API version belongs to a built-in group."""
+    return api_version.rpartition("/")[0] in _BUILTIN_GROUPS
 
 
 def collection(api_version: str, kind: str) -> str:
-    """The path of all objects of one of Kubernetes' own kinds."""
+    """Return the API path that lists all objects of a built-in kind."""
     base = "/api/v1" if api_version == "v1" else f"/apis/{api_version}"
     return f"{base}/{_plural(kind.lower())}"
 
 
 def _plural(kind: str) -> str:
-    """How Kubernetes' own kinds are called in paths."""
+    """Return the resource name that API paths use for a built-in kind."""
     if kind == "endpoints":
         return kind
     if kind.endswith("s"):

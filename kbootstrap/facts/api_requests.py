@@ -1,4 +1,4 @@
-"""Requests for single objects of any kind, batched into one call of curl, and the discovery that gives their paths."""
+"""Requests for single objects of any kind, batched into one curl call, and API discovery to find their paths."""
 
 import json
 import re
@@ -13,7 +13,7 @@ from kbootstrap.facts.fact import Fact, Single, scaled
 from kbootstrap.pki.paths import CA_CERTIFICATE
 
 BATCH_SECONDS = 40
-"""For all requests together, scaled: less than a batch of facts may take."""
+"""Timeout for all requests together, scaled. Shorter than the timeout for a batch of facts."""
 
 _END = re.compile(r"^end of (\d+): (\d+)\n", re.MULTILINE)
 """The line after each response: the request's number and the HTTP status."""
@@ -58,12 +58,12 @@ class Resources(Single[Mapping[tuple[str, str], Resource] | None]):
         if len(core_and_others) != len(("/api", "/apis")):
             return None
         found: dict[tuple[str, str], Resource] = {}
-        for group in (group for answer in core_and_others for group in items(answer)):
+        for group in (group for response in core_and_others for group in items(response)):
             for version in group.get("versions") or ():
-                for one in version.get("resources") or ():
-                    key = (group.get("metadata", {}).get("name", ""), one.get("responseKind", {}).get("kind", ""))
+                for entry in version.get("resources") or ():
+                    key = (group.get("metadata", {}).get("name", ""), entry.get("responseKind", {}).get("kind", ""))
                     versions = (*(found[key].versions if key in found else ()), version["version"])
-                    found[key] = Resource(one["resource"], one["scope"] == "Namespaced", versions)
+                    found[key] = Resource(entry["resource"], entry["scope"] == "Namespaced", versions)
         return found
 
 
@@ -87,9 +87,11 @@ class Request(Fact[Response]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        """Bodies may hold secrets: they are written by the shell's own printf, to memory."""
-        files = [f"printf %s {shlex.quote(one.dry_run)} >{number}" for number, one in enumerate(facts) if one.dry_run]
-        config = "next\n".join(one._config(number) for number, one in enumerate(facts))
+        """Return the script. Bodies may contain secrets, so the shell's built-in printf writes them to tmpfs."""
+        files = [
+            f"printf %s {shlex.quote(entry.dry_run)} >{number}" for number, entry in enumerate(facts) if entry.dry_run
+        ]
+        config = "next\n".join(entry._config(number) for number, entry in enumerate(facts))
         curl = f'printf %s {shlex.quote(config)} | sed "s|SERVER|$server|" | timeout {scaled(BATCH_SECONDS)} {CURL}'
         return "\n".join(
             (
@@ -113,12 +115,12 @@ class Request(Fact[Response]):
         found = dict.fromkeys(facts, Response())
         parts = _END.split(output.decode(errors="replace"))
         for text, number, status in zip(parts[::3], parts[1::3], parts[2::3], strict=False):
-            body = last_json(text.rstrip("\n").rpartition("\n")[2] + "\n")  # earlier lines are of failed tries
+            body = last_json(text.rstrip("\n").rpartition("\n")[2] + "\n")  # earlier lines are from failed attempts
             if isinstance(body, dict):
                 found[facts[int(number)]] = Response(int(status), body)
         return found
 
 
 def dry_run(path: str, item: Mapping[str, Any], manager: str) -> Request:
-    """The request that shows what applying the object would make of it."""
+    """Build a dry-run request that returns the object as it would be after applying `item`."""
     return Request(path, json.dumps(item, ensure_ascii=False), manager)

@@ -1,4 +1,4 @@
-"""The backups on an etcd host, and those that it knows of at the targets (see components/control_plane/backup.py)."""
+"""Backups on an etcd host, and its record of the backups at the targets (see components/control_plane/backup.py)."""
 
 import json
 import re
@@ -13,20 +13,20 @@ from typing import Any
 from kbootstrap.facts.fact import Single
 
 LOCAL = "local"
-"""The place that is the host itself; the others are targets."""
+"""The location name of the host itself; all other locations are targets."""
 
 _INDEX = re.compile(r"(?P<id>[a-z0-9-]+-\d{8}T\d{6}Z-[a-z0-9-]+)\.json")
 _KINDS = ("verified", "rehearsed")
 _NUMBER = re.compile(r"\d+")
 _DUE = "%a %Y-%m-%d %H:%M:%S UTC"
-"""How systemd-analyze writes a time."""
+"""The time format of systemd-analyze."""
 _TIMES = 10
-"""Of the timer, from which its longest pause is told: a week of working days and the weekend."""
+"""Number of upcoming timer runs used to find the longest interval: enough for a work week and the weekend."""
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """What somebody found when he looked at a backup again."""
+    """The result of verifying a backup or rehearsing its restore."""
 
     ok: bool
     at: str
@@ -35,7 +35,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A backup as it lies at one place. `bytes` of the encrypted file, 0 when it is missing."""
+    """A copy of a backup at one location. `bytes` is the size of the encrypted file, 0 if it is missing."""
 
     id: str
     host: str
@@ -45,24 +45,24 @@ class Copy:
     db_bytes: int
     bytes: int
     complete: bool
-    """Whether the file has the length that it should have."""
+    """Whether the file has the expected size."""
     verified: Record | None = None
     rehearsed: Record | None = None
 
     @property
     def good(self) -> bool:
-        """Complete, and not found damaged. Its digest was compared when it was written there."""
+        """Whether the copy is complete and has not failed verification. Its digest was checked when it was written."""
         return self.complete and (self.verified is None or self.verified.ok)
 
     @property
     def proven(self) -> bool:
-        """Whether it has been restored in a rehearsal."""
+        """Whether the copy was restored successfully in a rehearsal."""
         return self.rehearsed is not None and self.rehearsed.ok
 
 
 @dataclass(frozen=True, slots=True)
 class LastRun:
-    """How the last backup of a host went. `failed_targets` says why, by name."""
+    """The result of a host's last backup. `failed_targets` maps target names to errors."""
 
     at: str
     ok: bool
@@ -73,19 +73,19 @@ class LastRun:
 
 @dataclass(frozen=True, slots=True)
 class BackupsSeen:
-    """What a host knows. `places` are by name, and missing where nothing was ever seen."""
+    """A host's view of the backups. `places` is keyed by location name and omits locations never seen."""
 
     places: Mapping[str, tuple[Copy, ...]] = field(default_factory=dict)
     last: LastRun | None = None
     next: str = ""
-    """When the timer fires next, as systemd says it; empty without a timer."""
+    """The timer's next run, as systemd reports it; empty without a timer."""
     pause: timedelta | None = None
-    """The longest between two times of the timer, of its next ones; None without a timer."""
+    """The longest interval between the timer's upcoming runs; None without a timer."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostBackups(Single[BackupsSeen]):
-    """The files of `folder`, of `seen` (a folder for each target), the note of the last run, and the timer."""
+    """The backups in `folder` and `seen` (one directory per target), the last run's record, and the timer."""
 
     folder: PurePosixPath
     seen: PurePosixPath
@@ -112,8 +112,8 @@ for folder in {self.seen}/*/; do
 done"""
 
     def value(self, output: bytes) -> BackupsSeen:
-        places: dict[str, _Place] = {}
-        last, following, place = None, "", _Place()
+        places: dict[str, _Location] = {}
+        last, following, place = None, "", _Location()
         due: list[datetime] = []
         for line in output.decode(errors="replace").splitlines():
             word, _, rest = line.partition(" ")
@@ -124,7 +124,7 @@ done"""
             elif word == "last":
                 last = _last(rest)
             elif word == "place":
-                place = places.setdefault(rest, _Place())
+                place = places.setdefault(rest, _Location())
             elif word == "size":
                 size, _, name = rest.partition(" ")
                 place.sizes[name] = int(size) if _NUMBER.fullmatch(size) else 0
@@ -136,38 +136,38 @@ done"""
 
 
 @dataclass(slots=True)
-class _Place:
-    """The files of a place, while they are read."""
+class _Location:
+    """The files at one backup location, collected during parsing."""
 
     sizes: dict[str, int] = field(default_factory=dict)
     records: dict[str, str] = field(default_factory=dict)
 
     def copies(self) -> tuple[Copy, ...]:
-        """The newest first."""
+        """Return the copies, newest first."""
         found = [self._copy(match["id"]) for name in self.records if (match := _INDEX.fullmatch(name))]
         return tuple(sorted((copy for copy in found if copy), key=lambda copy: (copy.made, copy.id), reverse=True))
 
     def _copy(self, backup: str) -> Copy | None:
-        said = _object(self.records[f"{backup}.json"])
+        data = _object(self.records[f"{backup}.json"])
         size = self.sizes.get(f"{backup}.tar.age", 0)
         try:
             return Copy(
                 id=backup,
-                host=str(said["host"]),
-                made=datetime.fromisoformat(str(said["made"])).astimezone(UTC),
-                revision=int(said["revision"]),
-                keys=int(said["keys"]),
-                db_bytes=int(said["db_bytes"]),
+                host=str(data["host"]),
+                made=datetime.fromisoformat(str(data["made"])).astimezone(UTC),
+                revision=int(data["revision"]),
+                keys=int(data["keys"]),
+                db_bytes=int(data["db_bytes"]),
                 bytes=size,
-                complete=size > 0 and size == said["file"]["bytes"],
+                complete=size > 0 and size == data["file"]["bytes"],
                 **{kind: _record(self.records.get(f"{backup}.{kind}.json")) for kind in _KINDS},
             )
         except (LookupError, ValueError, TypeError):
-            return None  # not written by the program: nobody can rely on it
+            return None  # not written by the backup script, so it cannot be trusted
 
 
 def _times(text: str) -> list[datetime]:
-    """The time that systemd says; none for one that never comes."""
+    """Parse a systemd time into a one-element list; empty if the timer never fires."""
     with suppress(ValueError):
         return [datetime.strptime(text, _DUE).replace(tzinfo=UTC)]
     return []
@@ -182,16 +182,16 @@ def _object(text: str) -> dict[str, Any]:
 
 
 def _record(text: str | None) -> Record | None:
-    said = _object(text or "")
-    return Record(said.get("ok") is True, str(said.get("at", "")), str(said.get("error") or "")) if said else None
+    data = _object(text or "")
+    return Record(data.get("ok") is True, str(data.get("at", "")), str(data.get("error") or "")) if data else None
 
 
 def _last(text: str) -> LastRun | None:
-    said = _object(text)
-    if not said:
+    data = _object(text)
+    if not data:
         return None
-    targets = said.get("targets")
+    targets = data.get("targets")
     failed = {name: str(each.get("error")) for name, each in targets.items() if each.get("error")} if targets else {}
     return LastRun(
-        str(said.get("at", "")), said.get("ok") is True, str(said.get("id", "")), str(said.get("error") or ""), failed
+        str(data.get("at", "")), data.get("ok") is True, str(data.get("id", "")), str(data.get("error") or ""), failed
     )

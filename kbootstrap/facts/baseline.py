@@ -16,16 +16,16 @@ _DESCRIBE = (
     r"""xargs -r -d '\n' sh -c 'find "$@" -maxdepth 0 -printf "%p\t%y %m %U:%G %l" """
     r"""\( -type f -printf " %s %T@\n" -o -printf "\n" \)' find"""
 )
-"""Shell that prints a line of metadata for each path on its standard input."""
+"""A shell command that prints a line of metadata for each path on its standard input."""
 
 
 def record_baseline(paths: Iterable[PurePosixPath]) -> str:
-    """Shell that replaces the baseline with the present state of these paths."""
+    """Return a script that replaces the baseline with the current state of these paths."""
     return f"{_lines(paths)} | {_DESCRIBE} >{BASELINE}.new\nmv {BASELINE}.new {BASELINE}"
 
 
 def drop_from_baseline(paths: Iterable[PurePosixPath]) -> str:
-    """Shell that removes paths from the baseline, before a run changes them."""
+    """Return a script that removes paths from the baseline before a run changes them."""
     others = shlex.quote("NR == FNR { changed[$0]; next } !($1 in changed)")
     return (
         f"[ -f {BASELINE} ] || exit 0\n"

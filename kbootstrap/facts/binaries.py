@@ -1,4 +1,4 @@
-"""Delivered files too large to read back: judged by size, time and the digest noted when they arrived."""
+"""Delivered files too large to read back, checked by size, mtime and the digest recorded at delivery."""
 
 import shlex
 from collections.abc import Mapping, Sequence
@@ -11,7 +11,7 @@ from kbootstrap.facts.fact import Fact
 
 @dataclass(frozen=True, slots=True)
 class DeliveredFile:
-    """A delivered file; `sha256` is None when it is missing or was touched since its digest was checked."""
+    """A delivered file; `sha256` is None if it is missing or was modified since its digest was checked."""
 
     sha256: str | None
     mode: int = 0
@@ -21,13 +21,13 @@ NOT_DELIVERED = DeliveredFile(None)
 
 
 def note_path(path: PurePosixPath) -> PurePosixPath:
-    """Where the digest of a delivered file is noted: beside it."""
+    """Return the path of the file that records a delivered file's digest, in the same directory."""
     return path.with_name(f".{path.name}.sha256")
 
 
 @dataclass(frozen=True, slots=True)
 class Delivered(Fact[DeliveredFile]):
-    """Whether `path` holds what was delivered, and what that was."""
+    """The digest and mode of the file delivered to `path`."""
 
     path: PurePosixPath
 
@@ -48,10 +48,10 @@ class Delivered(Fact[DeliveredFile]):
             else:
                 name, _, note = line.partition(":")
                 notes[name] = note.split(" ")
-        return {fact: _judged(files.get(str(fact.path)), notes.get(str(note_path(fact.path)))) for fact in facts}
+        return {fact: _check_file(files.get(str(fact.path)), notes.get(str(note_path(fact.path)))) for fact in facts}
 
 
-def _judged(file: list[str] | None, note: list[str] | None) -> DeliveredFile:
+def _check_file(file: list[str] | None, note: list[str] | None) -> DeliveredFile:
     if file is None:
         return NOT_DELIVERED
     mode, size, changed = file

@@ -1,28 +1,28 @@
-"""Which boot a host runs since, and whether it is to be booted anew."""
+"""A host's current boot, and whether it needs a reboot."""
 
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import Single
 
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
-"""Says another one after each boot (man 4 random)."""
+"""A file whose content changes with each boot (man 4 random)."""
 
 MARK = "/run/kbootstrap/reboot-due"
-"""Says that a run wants this host booted anew. /run is empty after a boot, so the boot itself takes it away."""
+"""Marker file showing that a run requested a reboot. The reboot itself removes it, because /run is cleared."""
 
 REQUIRED = "/run/reboot-required"
-"""What Debian's packages leave when only a boot puts them to use: where update-notifier or unattended-upgrades is
-installed, and its kernel hook with it."""
+"""Marker file created by Debian packages that need a reboot, if update-notifier or unattended-upgrades, and with it the
+kernel hook, is installed."""
 
 KERNELS = "/boot"
-"""A kernel that was installed since the boot waits for the next one, whoever says so."""
+"""The kernel directory. A kernel installed since the last boot requires a reboot, with or without a marker file."""
 _STATISTICS = "/proc/stat"
-"""With the time of the boot (man 5 proc)."""
+"""The file that contains the boot time (man 5 proc)."""
 
 
 @dataclass(frozen=True, slots=True)
 class BootState:
-    """Why a host is to be booted anew: a run's mark (the run's name, empty: none), or its packages."""
+    """Why a host needs a reboot: `run` names the run that requested it, if any; `required` means its packages do."""
 
     run: str
     required: bool
@@ -30,7 +30,7 @@ class BootState:
 
 @dataclass(frozen=True, slots=True)
 class RebootDue(Single[BootState]):
-    """Whether a boot is due."""
+    """Whether the host needs a reboot."""
 
     @property
     def command(self) -> str:

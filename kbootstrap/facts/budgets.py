@@ -1,4 +1,4 @@
-"""PodDisruptionBudgets, and which pods they keep from being evicted."""
+"""PodDisruptionBudgets, and which evictions they block."""
 
 import json
 from collections.abc import Mapping
@@ -11,9 +11,9 @@ from kbootstrap.facts.pods import PodState
 
 @dataclass(frozen=True, slots=True)
 class Budget:
-    """A PodDisruptionBudget: how many pods it counts and how many are healthy, how many must be, how many may go now.
+    """A PodDisruptionBudget with its expected, healthy and desired pod counts and its allowed disruptions.
 
-    `evicts_unready`: pods that are not ready may always go (`unhealthyPodEvictionPolicy: AlwaysAllow`).
+    `evicts_unready` means that unready pods can always be evicted (`unhealthyPodEvictionPolicy: AlwaysAllow`).
     """
 
     namespace: str
@@ -30,25 +30,25 @@ class Budget:
         return pod.namespace == self.namespace and selects(self.selector, pod.label_values)
 
     def forbids(self, pod: PodState) -> bool:
-        """Whether the API refuses to evict the pod now; as its eviction subresource decides."""
+        """Whether the API would refuse to evict the pod now. Mirrors the logic of the eviction subresource."""
         if self.allowed > 0 or pod.phase != "Running" or pod.terminating or not self.covers(pod):
             return False
         return pod.ready or not (self.evicts_unready or self.healthy >= self.desired > 0)
 
     @property
     def may_change(self) -> bool:
-        """Whether it may soon allow more by itself: pods of it are starting, or nobody has counted them yet."""
+        """Whether the budget may soon allow more disruptions: its pods are starting or have not been counted yet."""
         return self.healthy < self.counted or not self.counted
 
     @property
     def said(self) -> str:
-        """In words."""
+        """A description for messages."""
         return f"{self.namespace}/{self.name} needs {self.desired} healthy pods and has {self.healthy}"
 
 
 @dataclass(frozen=True, slots=True)
 class Budgets(Single[tuple[Budget, ...]]):
-    """All budgets of the cluster; none when the API did not answer."""
+    """All PodDisruptionBudgets in the cluster; empty if the API did not respond."""
 
     waits = True
 
@@ -80,7 +80,7 @@ def _budget(item: Mapping[str, Any]) -> Budget:
 
 
 def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bool:
-    """Whether a label selector selects these labels; in policy/v1 an empty one selects everything, none nothing."""
+    """Whether a label selector matches these labels. As in policy/v1, an empty one matches all, and None nothing."""
     if selector is None:
         return False
     wanted = selector.get("matchLabels") or {}

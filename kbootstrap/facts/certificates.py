@@ -1,4 +1,4 @@
-"""The certificates of a host, wherever its daemons find them, and which of them expires first."""
+"""The certificates that a host's daemons use, and their expiry."""
 
 import base64
 import binascii
@@ -13,7 +13,7 @@ from kbootstrap.facts.fact import Single
 from kbootstrap.pki.certificate import CertificateFacts, days_left, inspect_all
 
 APPLICATIONS_FOLDER = "/etc/kbootstrap/edge"
-"""Certificates that are not ours to issue."""
+"""The directory of application certificates, which kbootstrap does not issue."""
 CERTIFICATE_FOLDERS = ("/etc/kubernetes", "/etc/etcd", "/var/lib/kubelet/pki", APPLICATIONS_FOLDER)
 
 _PRINT_CERTIFICATES = r"""
@@ -23,12 +23,12 @@ inside { print }
 /-----END / { inside = 0 }
 /^ *client-certificate-data: / { gsub(/"/, "", $2); print "data " $2 }
 """
-"""awk: prints certificates and the names of their files, and no other line of them: keys stay on the host."""
+"""An awk script that prints only certificates and file names, so that private keys stay on the host."""
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateFile:
-    """What a file has of certificates, PEM; of a kubeconfig its client's. Empty where there is none."""
+    """The certificates in a file (PEM), or a kubeconfig's client certificate. Empty if there are none."""
 
     path: PurePosixPath
     pem: bytes
@@ -36,13 +36,13 @@ class CertificateFile:
 
 @dataclass(frozen=True, slots=True)
 class CertificateFiles(Single[tuple[CertificateFile, ...]]):
-    """Every file under `folders` that may have certificates, kubeconfigs included."""
+    """All files under `folders` that may contain certificates, including kubeconfigs."""
 
     folders: tuple[str, ...] = CERTIFICATE_FOLDERS
 
     @property
     def command(self) -> str:
-        """What kubelet has rotated away (its dated files) is left out: only its `-current` link is in use."""
+        """The command. It skips the kubelet's dated, rotated files: only the `-current` link is in use."""
         return (
             f"find -L {' '.join(map(shlex.quote, self.folders))} -type f"
             r" \( -name '*.crt' -o -name '*.pem' -o -name '*.conf' -o -name '*kubeconfig' \)"
@@ -55,7 +55,7 @@ class CertificateFiles(Single[tuple[CertificateFile, ...]]):
 
 
 def _files(output: bytes) -> Iterator[CertificateFile]:
-    """What the awk program printed, by file."""
+    """Split the awk output by file."""
     for part in re.split(rb"^file ", output, flags=re.MULTILINE)[1:]:
         name, *lines = part.splitlines()
         plain = [line for line in lines if line and not line.startswith(b"data ")]
@@ -72,7 +72,7 @@ def _decoded(text: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Expiry:
-    """When a certificate of a host expires."""
+    """The validity period of a certificate on a host."""
 
     path: PurePosixPath
     subject: str
@@ -80,15 +80,15 @@ class Expiry:
     not_before: datetime
 
     def days_left(self, now: datetime) -> int:
-        """Whole days; negative when it has expired."""
+        """Return the number of whole days until expiry; negative once expired."""
         return days_left(self.not_after, now)
 
 
 def by_expiry(files: tuple[CertificateFile, ...]) -> list[Expiry]:
-    """All certificates that can be read, the first to expire first. A CA comes before what expires with it."""
+    """Return all readable certificates, sorted by expiry. A CA sorts before certificates that expire with it."""
 
-    def order(file: CertificateFile, said: CertificateFacts) -> tuple[datetime, bool, PurePosixPath]:
-        return said.not_after, not (said.subject == said.issuer and file.path.suffix == ".crt"), file.path
+    def order(file: CertificateFile, info: CertificateFacts) -> tuple[datetime, bool, PurePosixPath]:
+        return info.not_after, not (info.subject == info.issuer and file.path.suffix == ".crt"), file.path
 
-    known = sorted(((file, said) for file in files for said in inspect_all(file.pem)), key=lambda one: order(*one))
-    return [Expiry(file.path, said.subject, said.not_after, said.not_before) for file, said in known]
+    known = sorted(((file, info) for file in files for info in inspect_all(file.pem)), key=lambda pair: order(*pair))
+    return [Expiry(file.path, info.subject, info.not_after, info.not_before) for file, info in known]

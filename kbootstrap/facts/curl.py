@@ -1,6 +1,4 @@
-"""How hosts are told to ask with curl."""
+"""The curl command used on hosts."""
 
 CURL = "curl --disable --silent --noproxy '*'"
-"""For whatever is a cluster's own, or this machine's: no proxy that the host has for the world outside comes between,
-and nobody's ~/.curlrc.
-"""
+"""curl for endpoints in the cluster or on this machine. It ignores the host's HTTP proxy and any ~/.curlrc."""

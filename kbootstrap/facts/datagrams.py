@@ -1,4 +1,4 @@
-"""Whether VXLAN and VRRP packets get from host to host. Neither has a handshake, so both ends take part."""
+"""Whether VXLAN and VRRP packets pass between hosts. Neither protocol has a handshake, so both ends take part."""
 
 from dataclasses import dataclass
 from ipaddress import IPv4Address
@@ -9,9 +9,9 @@ UDP = 17
 VRRP = 112
 
 WAIT_SECONDS = 5
-"""For a peer's first packet, which includes the time until its script has started. Scaled."""
+"""Timeout for a peer's first packet, including the time for its script to start. Scaled."""
 
-# A raw socket sees what the host's firewall has accepted, also where flannel or keepalived has the port or protocol.
+# A raw socket sees what the host's firewall accepts, even if flannel or keepalived uses the port or protocol.
 # They ignore these packets: no VXLAN has the VNI 0xffffff, and no VRRP router has the id 0. The last byte acknowledges
 # the peer's packets; a host sends until each peer has acknowledged, and three more times for its own acknowledgements.
 # Arguments: SECONDS PROTOCOL PORT ADDRESS PEER...
@@ -44,9 +44,9 @@ print join(" ", "heard", keys %heard), "\\n";
 
 @dataclass(frozen=True, slots=True)
 class Datagrams(Single[frozenset[IPv4Address] | None]):
-    """The `peers` whose packets arrive at `address`; None when the host could not listen.
+    """The `peers` whose packets arrive at `address`; None if the host could not listen.
 
-    All peers must be read at the same time: each sends to the others while it listens.
+    Gather this fact on all peers at the same time: each sends to the others while it listens.
     """
 
     waits = True

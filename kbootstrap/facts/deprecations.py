@@ -1,4 +1,4 @@
-"""Requests for API versions that a coming Kubernetes no longer has, as an apiserver has counted them."""
+"""Requests for API versions that a future Kubernetes release removes, from apiserver metrics."""
 
 import re
 from dataclasses import dataclass
@@ -11,7 +11,7 @@ _LABEL = re.compile(r'(\w+)="([^"]*)"')
 
 @dataclass(frozen=True, slots=True, order=True)
 class DeprecatedRequest:
-    """Somebody asked for this since the apiserver was started; `removed` is the minor without it, e.g. `1.37`."""
+    """A deprecated API requested since the apiserver started; `removed` is the release that removes it, e.g. `1.37`."""
 
     group: str
     version: str
@@ -19,12 +19,12 @@ class DeprecatedRequest:
     removed: str
 
     def __str__(self) -> str:
-        return f"{self.resource} in {self.group + '/' if self.group else ''}{self.version}, gone in {self.removed}"
+        return f"{self.resource} in {self.group + '/' if self.group else ''}{self.version}, removed in {self.removed}"
 
 
 @dataclass(frozen=True, slots=True)
 class DeprecatedRequests(Single[tuple[DeprecatedRequest, ...]]):
-    """Of one apiserver, by its own metrics; none when it does not answer. `kubectl` names its server."""
+    """Deprecated API requests in the metrics of the apiserver that `kubectl` targets; empty if it does not respond."""
 
     kubectl: str
 

@@ -1,4 +1,4 @@
-"""Room on the file systems behind paths."""
+"""Free space on the file systems that hold given paths."""
 
 import shlex
 from collections.abc import Mapping, Sequence
@@ -18,12 +18,12 @@ class Space:
     size_bytes: int
     free_bytes: int
     free_inodes: int | None
-    """None where the file system has no limit of its own."""
+    """None if the file system has no inode limit."""
     read_only: bool
     occupied: bool
-    """Whether the path is there already and not an empty folder."""
+    """Whether the path exists and is not empty."""
     no_exec: bool = False
-    """Whether no program can be run from there."""
+    """Whether the file system is mounted noexec."""
 
 
 UNKNOWN = Space("", 0, 0, None, False, False)
@@ -42,7 +42,7 @@ awk '$4 ~ /^ro(,|$)/ {{ print "ro", $2 }} $4 ~ /(^|,)noexec(,|$)/ {{ print "noex
 
 @dataclass(frozen=True, slots=True)
 class DiskSpace(Fact[Space]):
-    """How much room there is where `path` is, or will be."""
+    """The free space on the file system that holds `path`, or would hold it."""
 
     path: PurePosixPath
 

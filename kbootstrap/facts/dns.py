@@ -40,11 +40,11 @@ for (1 .. 4 * $seconds) {
 }
 print "$source $_ -\\n" for keys %port;
 """
-"""Perl, which every Debian and Ubuntu has: repeats a query to all servers until each has responded."""
+"""A Perl script that repeats a query until every server has responded. Every Debian and Ubuntu host has Perl."""
 
 
 def dns_query(name: str) -> bytes:
-    """A query for the IPv4 addresses of a name (RFC 1035)."""
+    """Build a query for the IPv4 addresses of a name (RFC 1035)."""
     labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
     return struct.pack("!6H", 1, 0x0100, 1, 0, 0, 0) + labels + b"\0" + struct.pack("!2H", 1, 1)
 
@@ -66,7 +66,7 @@ class DnsResponse:
 
 @dataclass(frozen=True, slots=True)
 class ClusterDns(Single[tuple[DnsResponse, ...]]):
-    """Responses to a query for `name`; none where the API does not respond or names no ready DNS pod.
+    """Responses to a query for `name`; empty if the API does not respond or lists no ready DNS pod.
 
     `kubeconfig` must be allowed to list EndpointSlices.
     """
@@ -111,5 +111,5 @@ wait"""
 
 def _nodes(slices: bytes) -> Mapping[str, str]:
     """The node of each endpoint, by address."""
-    endpoints = (one for answer in answers(slices) for item in items(answer) for one in item.get("endpoints") or ())
+    endpoints = (entry for reply in answers(slices) for item in items(reply) for entry in item.get("endpoints") or ())
     return {endpoint["addresses"][0]: endpoint.get("nodeName", "") for endpoint in endpoints}

@@ -1,4 +1,4 @@
-"""What a host notes of a drill that hurts it."""
+"""Marker files on a host into which a drill injects a fault."""
 
 import json
 from dataclasses import dataclass
@@ -7,15 +7,15 @@ from pathlib import PurePosixPath
 from kbootstrap.facts.fact import Single
 
 FOLDER = PurePosixPath("/var/lib/kbootstrap/drill")
-"""There while a drill hurts the host, and after one that was cut short until the next drill."""
+"""Exists while a fault is injected. After an interrupted drill, it remains until the next drill."""
 MARK = FOLDER / "mark.json"
 UNDONE = FOLDER / "undone"
-"""There when the host has undone by itself what was done to it: the time (ISO 8601, UTC)."""
+"""Exists once the host has reverted the fault by itself, and contains the time (ISO 8601, UTC)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A drill that hurts a host, or has: its run, its name, whose it is and since when; when the host healed itself."""
+    """A drill's marker: its run, name, user and start time, and when the host reverted the fault by itself."""
 
     run: str
     drill: str
@@ -26,7 +26,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class DrillMark(Single[Mark | None]):
-    """The mark of a drill; None on a host that none hurts, and none has left anything on."""
+    """The drill marker on a host; None if no drill is active there and none left a marker behind."""
 
     @property
     def command(self) -> str:

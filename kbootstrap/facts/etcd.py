@@ -1,4 +1,4 @@
-"""What a host's etcd member says of itself."""
+"""The status reported by a host's etcd member."""
 
 import json
 import re
@@ -37,7 +37,7 @@ _ALARM = re.compile(rf"(?:memberID:(\d+)\s+)?alarm:({'|'.join(AlarmKind)})")
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """A member as it sees itself; `leader` is 0 while it knows of none, `alarms` are etcd's own words."""
+    """A member's own status. `leader` is 0 if it knows no leader; `alarms` holds etcd's raw error strings."""
 
     member: int
     leader: int
@@ -51,7 +51,7 @@ class MemberStatus:
     learner: bool
     alarms: tuple[str, ...]
     cluster: int = 0
-    """The cluster's own id: another one after a restore."""
+    """The cluster ID, which changes after a restore."""
 
     @property
     def active_alarms(self) -> tuple[Alarm, ...]:
@@ -66,7 +66,7 @@ class MemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class ListedMember:
-    """A member by etcd's own list; one that was added and has never started has no name and no client URLs."""
+    """An entry in etcd's member list. A member that was added but never started has no name or client URLs."""
 
     id: int
     name: str
@@ -77,9 +77,9 @@ class ListedMember:
 
 @dataclass(frozen=True, slots=True)
 class EtcdMembers(Single[tuple[ListedMember, ...]]):
-    """The members as a quorum of them agrees; empty where the host's own member does not answer, or there is none.
+    """The member list agreed by a quorum; empty if the local member does not exist or does not respond.
 
-    With `own` it is the list that the host's member itself goes by.
+    With `own`, it is the local member's own view of the list.
     """
 
     waits = True
@@ -89,16 +89,16 @@ class EtcdMembers(Single[tuple[ListedMember, ...]]):
 
     @property
     def command(self) -> str:
-        return _ask(self.etcdctl, "member list --consistency=s" if self.own else "member list")
+        return _etcdctl_command(self.etcdctl, "member list --consistency=s" if self.own else "member list")
 
     def value(self, output: bytes) -> tuple[ListedMember, ...]:
         try:
-            return tuple(map(_listed, json.loads(output)["members"]))
+            return tuple(map(_parse_member, json.loads(output)["members"]))
         except (ValueError, LookupError, TypeError):
             return ()
 
 
-def _listed(member: Mapping[str, Any]) -> ListedMember:
+def _parse_member(member: Mapping[str, Any]) -> ListedMember:
     return ListedMember(
         id=member["ID"],
         name=member.get("name", ""),
@@ -108,18 +108,18 @@ def _listed(member: Mapping[str, Any]) -> ListedMember:
     )
 
 
-def _ask(etcdctl: PurePosixPath, question: str, seconds: int = ANSWER_SECONDS) -> str:
+def _etcdctl_command(etcdctl: PurePosixPath, subcommand: str, seconds: int = ANSWER_SECONDS) -> str:
     return (
         f"timeout {scaled(seconds + 1)} {etcdctl} --dial-timeout={scaled(ANSWER_SECONDS)}s"
-        f" --command-timeout={scaled(seconds)}s {question} --write-out=json"
+        f" --command-timeout={scaled(seconds)}s {subcommand} --write-out=json"
     )
 
 
 @dataclass(frozen=True, slots=True)
 class EtcdStatus(Single[MemberStatus | None]):
-    """The status of the host's own member, which it gives also without a quorum; None when it does not answer.
+    """The status of the local member, available even without a quorum; None if it does not respond.
 
-    `etcdctl` is a command that knows the endpoint and has the certificates.
+    `etcdctl` is a command preconfigured with the endpoint and certificates.
     """
 
     waits = True
@@ -128,7 +128,7 @@ class EtcdStatus(Single[MemberStatus | None]):
 
     @property
     def command(self) -> str:
-        return _ask(self.etcdctl, "endpoint status")
+        return _etcdctl_command(self.etcdctl, "endpoint status")
 
     def value(self, output: bytes) -> MemberStatus | None:
         try:
@@ -174,8 +174,8 @@ class EtcdHash(Single[KeySpaceHash | None]):
 
     @property
     def command(self) -> str:
-        alarmed = f"{_ask(self.etcdctl, 'endpoint status')} | grep -q alarm:{AlarmKind.CORRUPT}"
-        return f"{alarmed} && {_ask(self.etcdctl, 'endpoint hashkv', HASH_SECONDS)}"
+        alarmed = f"{_etcdctl_command(self.etcdctl, 'endpoint status')} | grep -q alarm:{AlarmKind.CORRUPT}"
+        return f"{alarmed} && {_etcdctl_command(self.etcdctl, 'endpoint hashkv', HASH_SECONDS)}"
 
     def value(self, output: bytes) -> KeySpaceHash | None:
         try:
@@ -188,7 +188,7 @@ class EtcdHash(Single[KeySpaceHash | None]):
 def diverged_hosts(
     statuses: Mapping[str, MemberStatus | None], hashes: Mapping[str, KeySpaceHash | None]
 ) -> tuple[str, ...] | None:
-    """The hosts whose members a CORRUPT alarm is about; both arguments are by etcd host, None for no response.
+    """Return the hosts whose members caused a CORRUPT alarm. Both arguments are by etcd host, None for no response.
 
     Empty without an alarm, or if its member has been removed. None if no quorum has the same data: then no member can
     be trusted. Hashes take precedence over the member that the alarm names, because etcd's periodic check blames a

@@ -1,4 +1,4 @@
-"""A fact, a batch of facts, and what a batch read."""
+"""The Fact base classes, and batched fact gathering."""
 
 import re
 import secrets
@@ -15,17 +15,17 @@ from kbootstrap.transport.connection import Connection, Result, RunsNothing
 T = TypeVar("T")
 
 READ_TIMEOUT = 60.0
-"""Seconds a batch may take, before the scale of the host; it only reads, so a host that needs longer is stuck."""
+"""Timeout in seconds for a batch, before scaling. A batch only reads, so a host that needs longer is stuck."""
 
 READ_TRIES = 3
 
-_BEHIND = """\
+_LOW_PRIORITY = """\
 renice -n 10 -p $$ >/dev/null 2>&1 || :
 echo 10 2>/dev/null >/proc/self/autogroup || :
 """
-"""To look must not hold up what is looked at: kubectl, etcdctl and openssl take a processor's tenth of a second each.
+"""Lowers the priority so that gathering facts does not slow the host: kubectl, etcdctl and openssl use 0.1 CPU s each.
 
-Where Linux groups processes by session, niceness counts between the groups (sched(7)).
+With autogrouping, Linux groups processes by session, and only the nice value of the group counts (sched(7)).
 """
 
 
@@ -33,38 +33,38 @@ _SCALE = "KBOOTSTRAP_SCALE"
 
 
 def scaled(seconds: int) -> str:
-    """What a script says for so many seconds: more on hosts that are slow by their inventory (after `at_scale`)."""
+    """Return a shell expression for `seconds` multiplied by the host's timeout scale (set by `at_scale`)."""
     return f"$(( ({seconds} * ${{{_SCALE}:-100}} + 99) / 100 ))"
 
 
 def at_scale(scale: float) -> str:
-    """What a script says before anything that is `scaled` by this factor."""
+    """Return the shell line that sets the timeout scale. It must precede any `scaled` expression."""
     return f"{_SCALE}={round(scale * 100)}\n"
 
 
 class Fact(ABC, Generic[T]):
-    """A question to a host: a shell script that prints, and a parser of what it printed.
+    """A query to a host: a shell script and a parser for its output.
 
-    Facts are frozen dataclasses: equal facts are read once, and all facts of one class by one script (so that
-    the state of a hundred files costs one process).
+    Facts are frozen dataclasses. Equal facts are read once, and one script reads all facts of a class, so the state
+    of a hundred files costs one process.
     """
 
     waits: ClassVar[bool] = False
-    """Whether its script waits for others' answers, which may be long in coming: it runs beside all others then."""
+    """Whether the script waits for responses that may be slow. If so, it runs concurrently with the other scripts."""
 
     @classmethod
     @abstractmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        """POSIX shell that prints the answers; it runs as root and must not change anything."""
+        """Return a POSIX shell script that prints the facts. It runs as root and must not change anything."""
 
     @classmethod
     @abstractmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T]:
-        """Every fact's value; a question that could not be answered has a value that says so."""
+        """Return each fact's value. A fact that could not be read gets a value that indicates this."""
 
 
 class Facts:
-    """What was read from one host."""
+    """The facts gathered from one host."""
 
     __slots__ = ("_values",)
 
@@ -76,7 +76,7 @@ class Facts:
         return value  # type: ignore[no-any-return]
 
     def get(self, fact: Fact[T], default: T) -> T:
-        """What was read, or something else where nobody asked."""
+        """Return the fact's value, or `default` if it was not gathered."""
         value: Any = self._values.get(fact, default)
         return value  # type: ignore[no-any-return]
 
@@ -84,17 +84,17 @@ class Facts:
         return fact in self._values
 
     def merged(self, other: "Facts") -> "Facts":
-        """Both; where both know a fact, the other's value."""
+        """Return the union of both sets of facts; values in `other` take precedence."""
         return Facts({**self._values, **other._values})
 
 
 class Incomplete(CommandFailed):
-    """A batch came back without its end, as from a sudo 1.9.13 that logs output."""
+    """A batch's output was cut off, as happens with sudo 1.9.13 when it logs output."""
 
 
 @retry(retry=retry_if_exception_type(Incomplete), stop=stop_after_attempt(READ_TRIES), reraise=True)
 def read(connection: Connection, facts: Sequence[Fact[Any]]) -> Facts:
-    """Reads all facts in one round trip. Raises CommandFailed when the batch itself does not come back."""
+    """Read all facts in one round trip. Raises CommandFailed if the batch itself does not complete."""
     groups = grouped(facts)
     if not groups:
         return Facts()
@@ -105,71 +105,71 @@ def read(connection: Connection, facts: Sequence[Fact[Any]]) -> Facts:
     except RunsNothing:
         raise
     except KbootstrapError as error:
-        error.hint = error.hint or _where_it_hangs(groups, (error.output or "").count(boundary))
-        error.output = None  # what was read up to then, keys among it
+        error.hint = error.hint or _hang_hint(groups, (error.output or "").count(boundary))
+        error.output = None  # the partial output may contain private keys
         raise
     return Facts(parse_batch(groups, boundary, result))
 
 
-def _where_it_hangs(groups: Sequence[Sequence[Fact[Any]]], answered: int) -> str:
-    """The first question without an answer, by its class."""
-    name = type(groups[min(answered, len(groups) - 1)][0]).__name__
+def _hang_hint(groups: Sequence[Sequence[Fact[Any]]], completed: int) -> str:
+    """Return a hint that names the first fact class without output."""
+    name = type(groups[min(completed, len(groups) - 1)][0]).__name__
     words = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name).lower()
-    return f"it hangs where its {words} is read: a dead disk or network mount does that; log in and look"
+    return f"reading the {words} hangs: a failed disk or network mount can cause this; log in and check"
 
 
 def grouped(facts: Iterable[Fact[Any]]) -> list[list[Fact[Any]]]:
-    """The facts of each class, in the order in which a batch answers: those that wait for others come last."""
+    """Group facts by class, in the order of the batch's output: classes with `waits` come last."""
     by_class: dict[type[Fact[Any]], dict[Fact[Any], None]] = defaultdict(dict)
     for fact in facts:
         by_class[type(fact)][fact] = None
-    return [list(by_class[one]) for one in sorted(by_class, key=lambda one: one.waits)]
+    return [list(by_class[kind]) for kind in sorted(by_class, key=lambda kind: kind.waits)]
 
 
 def batch_script(groups: Sequence[Sequence[Fact[Any]]], boundary: str, scale: float = 1.0) -> str:
-    """One script for all groups, see `grouped`; a line with the boundary, which no output contains, ends each answer.
+    """Return one script for all groups (see `grouped`). Each group's output ends with a unique boundary line.
 
-    `scale` is the factor for what scripts have `scaled`.
+    `scale` is the factor for the `scaled` timeouts in the scripts.
     """
     end = f"printf '\\n%s\\n' {boundary}"
     body = ":"
     for group in groups:
-        # A class may have nothing to ask, and a shell takes no empty parentheses.
-        asking = f"(:\n{type(group[0]).script(group)}\n) 2>/dev/null </dev/null"
-        # A pipe's two ends run side by side, and it keeps what is said until it is fetched: no file is needed,
-        # which a full disk would refuse.
-        body = f"{asking} | {{\n{body}\ncat\n{end}\n}}" if group[0].waits else f"{body}\n{asking}\n{end}"
-    return f"{_BEHIND}{at_scale(scale)}{body}\n"
+        # A class's script may be empty, and an empty subshell is a syntax error.
+        subshell = f"(:\n{type(group[0]).script(group)}\n) 2>/dev/null </dev/null"
+        # Both ends of a pipe run concurrently, and the pipe buffers the output until it is read. This avoids a
+        # temporary file, which would fail on a full disk.
+        body = f"{subshell} | {{\n{body}\ncat\n{end}\n}}" if group[0].waits else f"{body}\n{subshell}\n{end}"
+    return f"{_LOW_PRIORITY}{at_scale(scale)}{body}\n"
 
 
 def parse_batch(groups: Sequence[Sequence[Fact[Any]]], boundary: str, result: Result) -> dict[Fact[Any], object]:
-    """Splits a batch's output and parses every group's share."""
-    answers = result.stdout.split(f"\n{boundary}\n".encode())
-    if len(answers) != len(groups) + 1 or result.truncated:
+    """Split a batch's output and parse each group's part."""
+    parts = result.stdout.split(f"\n{boundary}\n".encode())
+    if len(parts) != len(groups) + 1 or result.truncated:
         raise Incomplete(
             "the facts could not be read",
             host=result.host,
             command=result.command,
-            output=result.errors or None,  # not what was read: there are keys among it
-            hint="has the host memory and processes left? Where sudo logs output (log_output), exempt this login",
+            output=result.errors or None,  # not stdout, which may contain private keys
+            hint="check the host for memory or process exhaustion; if sudo logs output (log_output), exempt this user",
         )
     values: dict[Fact[Any], object] = {}
-    for group, answer in zip(groups, answers, strict=False):
-        values.update(type(group[0]).parse(group, answer))
+    for group, part in zip(groups, parts, strict=False):
+        values.update(type(group[0]).parse(group, part))
     return values
 
 
 class Single(Fact[T]):
-    """A fact that is asked for by a script of its own."""
+    """A fact that has its own script."""
 
     @property
     @abstractmethod
     def command(self) -> str:
-        """Shell that prints the answer."""
+        """The shell command that prints the fact."""
 
     @abstractmethod
     def value(self, output: bytes) -> T:
-        """The answer, from what the shell printed."""
+        """Parse the command's output."""
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
@@ -177,5 +177,5 @@ class Single(Fact[T]):
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T]:
-        answers = output.split(b"\x1e")
-        return {fact: fact.value(answer) for fact, answer in zip(facts, answers, strict=False)}
+        parts = output.split(b"\x1e")
+        return {fact: fact.value(part) for fact, part in zip(facts, parts, strict=False)}

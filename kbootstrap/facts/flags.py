@@ -1,4 +1,4 @@
-"""The flags that a unit starts its program with: what a daemon of a running cluster was told."""
+"""The command-line flags in a daemon's systemd unit."""
 
 from collections import defaultdict
 from collections.abc import Mapping
@@ -8,12 +8,12 @@ from pathlib import PurePosixPath
 from kbootstrap.facts.fact import Single
 
 Flags = Mapping[str, tuple[str, ...]]
-"""Each flag's values by its name without dashes: several where it is there several times."""
+"""Values by flag name, without the leading dashes. A repeated flag has several values."""
 
 
 @dataclass(frozen=True, slots=True)
 class UnitFlags(Single[Flags]):
-    """Those in a unit file of ours, which has one flag a line; none where there is no such file."""
+    """The flags in a kbootstrap unit file, which has one flag per line; empty if the file does not exist."""
 
     path: PurePosixPath
 

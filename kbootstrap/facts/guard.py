@@ -9,7 +9,7 @@ from kbootstrap.facts.fact import Fact
 
 @dataclass(frozen=True, slots=True)
 class Guard(Fact[bool]):
-    """Whether `command` ends with exit code 0. It only looks; it changes nothing."""
+    """Whether `command` exits with code 0. The command must not change anything."""
 
     command: str
 

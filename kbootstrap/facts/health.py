@@ -1,4 +1,4 @@
-"""How daemons answer when they are asked for their health."""
+"""HTTP health checks of daemons."""
 
 import re
 import shlex
@@ -10,16 +10,16 @@ from typing import Self
 from kbootstrap.facts.fact import Fact, scaled
 
 ANSWER_SECONDS = 2
-"""How long an answer may take before the daemon counts as silent; scaled."""
+"""Timeout after which a daemon counts as unreachable; scaled."""
 
 HTTP_OK = 200
 
-_SILENT = 0
+_NO_RESPONSE = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What came back: a status code, 0 when nothing did, and then why."""
+    """The result of a health check: the HTTP status code, or 0 and an error if there was no response."""
 
     code: int
     seconds: float
@@ -30,12 +30,12 @@ class Answer:
         return self.code == HTTP_OK
 
 
-NO_ANSWER = Answer(_SILENT, 0.0, "not asked")
+NO_ANSWER = Answer(_NO_RESPONSE, 0.0, "not checked")
 
 
 @dataclass(frozen=True, slots=True)
 class Health(Fact[Answer]):
-    """What `url` answers. `authority` proves who does; without one anybody is believed (on loopback)."""
+    """The response from `url`. `authority` is the CA certificate; without it (on loopback), TLS is not verified."""
 
     waits = True
 
@@ -44,7 +44,7 @@ class Health(Fact[Answer]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        """All side by side, so that one that is silent delays no other; by one process, which is most of the work."""
+        """Probe all URLs in parallel, so that none delays another, in one process, since startup is the main cost."""
         probes = " --next ".join(fact._probe(number) for number, fact in enumerate(facts))
         return f"curl --disable --parallel --parallel-immediate {probes}"
 

@@ -1,4 +1,4 @@
-"""Who and what a host is: read when its connection is opened, before anything is decided."""
+"""Basic facts about a host, gathered right after connecting and before any decision."""
 
 import json
 from dataclasses import dataclass
@@ -55,7 +55,7 @@ class Interface:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A network that the host reaches by an interface, otherwise than by its default route."""
+    """A non-default route: a network and the interface that reaches it."""
 
     network: IPv4Network
     interface: str
@@ -63,7 +63,7 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class HostIdentity:
-    """What a host says of itself."""
+    """A host's operating system, hardware and network details."""
 
     os: str
     os_version: str
@@ -80,9 +80,9 @@ class HostIdentity:
     has_systemd: bool
     cgroup_version: int
     ssh_client: str
-    """Where this SSH session comes from, as the host sees it; empty when unknown. sudo hides it and is asked."""
+    """This SSH session's client address as the host sees it; empty if unknown. Read from sudo, which hides it."""
     ssh_port: int
-    """Where the host's sshd listens, which a port on the way may lead to; 0 when unknown."""
+    """The port that sshd listens on, which may differ from a forwarded port used to reach it; 0 if unknown."""
     has_package_sources: bool
     missing_tools: tuple[str, ...]
     interfaces: tuple[Interface, ...]
@@ -91,14 +91,14 @@ class HostIdentity:
     def interface_of(self, address: IPv4Address) -> Interface | None:
         """The interface that has the address."""
         for interface in self.interfaces:
-            if any(own.ip == address for own in interface.addresses):
+            if any(assigned.ip == address for assigned in interface.addresses):
                 return interface
         return None
 
 
 @dataclass(frozen=True, slots=True)
 class Identity(Single[HostIdentity]):
-    """Operating system, hardware, network, clock."""
+    """The host's operating system, hardware, network and clock."""
 
     @property
     def command(self) -> str:
@@ -107,30 +107,30 @@ class Identity(Single[HostIdentity]):
     def value(self, output: bytes) -> HostIdentity:
         lines = output.decode(errors="replace").splitlines()
         pairs = [line.partition("=")[::2] for line in lines]
-        said = dict(pairs)
+        values = dict(pairs)
         memory = {line.split()[0]: int(line.split()[1]) * KIB for line in lines if line.startswith(_MEMORY)}
         return HostIdentity(
-            os=said.get("os", ""),
-            os_version=said.get("os_version", ""),
-            codename=said.get("codename", ""),
-            arch=said.get("arch", ""),
-            kernel=said.get("kernel", ""),
-            hostname=said.get("hostname", ""),
-            machine_id=said.get("machine_id", ""),
-            cpus=int(said.get("cpus") or 0),
+            os=values.get("os", ""),
+            os_version=values.get("os_version", ""),
+            codename=values.get("codename", ""),
+            arch=values.get("arch", ""),
+            kernel=values.get("kernel", ""),
+            hostname=values.get("hostname", ""),
+            machine_id=values.get("machine_id", ""),
+            cpus=int(values.get("cpus") or 0),
             memory_bytes=memory.get("MemTotal:", 0),
             swap_bytes=memory.get("SwapTotal:", 0),
-            clock=float(said.get("clock") or 0),
-            has_systemd=said.get("systemd") == "yes",
-            cgroup_version=2 if said.get("cgroup") == "2" else 1,
-            ssh_client=said.get("ssh_client", ""),
-            ssh_port=int(said.get("ssh_port") or 0),
-            has_package_sources=said.get("sources") == "yes",
+            clock=float(values.get("clock") or 0),
+            has_systemd=values.get("systemd") == "yes",
+            cgroup_version=2 if values.get("cgroup") == "2" else 1,
+            ssh_client=values.get("ssh_client", ""),
+            ssh_port=int(values.get("ssh_port") or 0),
+            has_package_sources=values.get("sources") == "yes",
             missing_tools=tuple(value for key, value in pairs if key == "missing"),
-            interfaces=_interfaces(said.get("addresses") or "[]"),
+            interfaces=_interfaces(values.get("addresses") or "[]"),
             routes=tuple(
                 _route(route["dst"], route["dev"])
-                for route in json.loads(said.get("routes") or "[]")
+                for route in json.loads(values.get("routes") or "[]")
                 if route.get("dst") != "default" and "dev" in route
             ),
         )
@@ -138,7 +138,7 @@ class Identity(Single[HostIdentity]):
 
 @cache
 def _route(network: str, interface: str) -> Route:
-    """Each of a thousand nodes has the same thousand routes to the others' pods."""
+    """Build a Route. Cached: in a 1,000-node cluster, each node has the same 1,000 routes to pod CIDRs."""
     return Route(IPv4Network(network), interface)
 
 

@@ -10,7 +10,7 @@ from kbootstrap.facts.fact import Single
 
 @dataclass(frozen=True, slots=True)
 class Ingresses(Single[tuple[Mapping[str, Any], ...]]):
-    """The objects as the API has them; none if no apiserver responds. Read on a control-plane host."""
+    """All Ingress objects; empty if no apiserver responds. Read on a control-plane host."""
 
     waits = True
 
@@ -19,4 +19,4 @@ class Ingresses(Single[tuple[Mapping[str, Any], ...]]):
         return ask(["/apis/networking.k8s.io/v1/ingresses"])
 
     def value(self, output: bytes) -> tuple[Mapping[str, Any], ...]:
-        return tuple(item for answer in answers(output) for item in items(answer))
+        return tuple(item for response in answers(output) for item in items(response))

@@ -1,4 +1,4 @@
-"""What a director forwards: the kernel's table of virtual servers, as ipvsadm prints it."""
+"""The IPVS virtual server table of a director, as ipvsadm prints it."""
 
 from dataclasses import dataclass
 from itertools import pairwise
@@ -10,7 +10,7 @@ _METHODS = {"-g": "dr", "-m": "nat", "-i": "tunnel"}
 
 @dataclass(frozen=True, slots=True)
 class RealServer:
-    """Who gets connections; with weight 0, no new ones."""
+    """A backend of a virtual server. With weight 0 it gets no new connections."""
 
     address: str
     method: str
@@ -30,7 +30,7 @@ class VirtualServer:
 
 @dataclass(frozen=True, slots=True)
 class VirtualServers(Single[tuple[VirtualServer, ...]]):
-    """The TCP part of the table; empty where there is none, or no IPVS."""
+    """The TCP virtual servers; empty if there are none or IPVS is not available."""
 
     @property
     def command(self) -> str:
@@ -41,16 +41,16 @@ class VirtualServers(Single[tuple[VirtualServer, ...]]):
         servers: dict[str, list[RealServer]] = {}
         for line in output.decode(errors="replace").splitlines():
             words = line.split()
-            said = dict(pairwise(words))
-            if "-t" not in said:
+            options = dict(pairwise(words))
+            if "-t" not in options:
                 continue
             if words[0] == "-A":
-                services[said["-t"]] = VirtualServer(said["-t"], said.get("-s", ""), int(said.get("-p", 0)))
+                services[options["-t"]] = VirtualServer(options["-t"], options.get("-s", ""), int(options.get("-p", 0)))
             elif words[0] == "-a":
                 method = next((name for flag, name in _METHODS.items() if flag in words), "")
-                server = RealServer(said.get("-r", ""), method, int(said.get("-w", 1)))
-                servers.setdefault(said["-t"], []).append(server)
+                server = RealServer(options.get("-r", ""), method, int(options.get("-w", 1)))
+                servers.setdefault(options["-t"], []).append(server)
         return tuple(
-            VirtualServer(one.address, one.scheduler, one.persistence, tuple(servers.get(address, ())))
-            for address, one in services.items()
+            VirtualServer(service.address, service.scheduler, service.persistence, tuple(servers.get(address, ())))
+            for address, service in services.items()
         )

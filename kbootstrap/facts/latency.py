@@ -1,4 +1,4 @@
-"""How long a disk takes to make a small write safe."""
+"""Disk latency of small synchronous writes."""
 
 import re
 from dataclasses import dataclass
@@ -15,9 +15,9 @@ _SECONDS = re.compile(r"copied, ([0-9.e+-]+) s")
 
 @dataclass(frozen=True, slots=True)
 class SyncLatency(Single[tuple[float, ...]]):
-    """Seconds that synced writes take where `path` is or would be, ascending; empty when they were not possible.
+    """Sorted durations in seconds of synchronous writes where `path` is or would be; empty if writing failed.
 
-    dd's own clock is used, so that starting it does not count. The file is removed again.
+    The times come from dd itself, so they exclude process startup. The test file is removed afterward.
     """
 
     path: PurePosixPath

@@ -1,4 +1,4 @@
-"""Who else on the network answers for an address."""
+"""Detection of another machine on the network that uses an IP address."""
 
 from dataclasses import dataclass
 from ipaddress import IPv4Address
@@ -7,15 +7,15 @@ from pathlib import PurePosixPath
 from kbootstrap.facts.fact import Single
 
 PROBE_SECONDS = 0.1
-"""How long to wait for an answer: on one network it comes within a few milliseconds."""
+"""How long to wait for an ARP reply; on a local network it takes a few milliseconds."""
 
 DISCARD_PORT = 9
-"""RFC 863. Whether it is open does not matter: asking for it makes the kernel look for the address."""
+"""The discard port (RFC 863). It need not be open: sending to it makes the kernel resolve the address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Neighbour(Single[str | None]):
-    """The hardware address that answers for `address`, None when nobody does. Not asked once `unless` exists."""
+    """The MAC address that responds for `address`, or None. The probe is skipped if the path `unless` exists."""
 
     waits = True
 
@@ -27,7 +27,7 @@ class Neighbour(Single[str | None]):
         probe = f"bash -c 'echo >/dev/udp/{self.address}/{DISCARD_PORT}'; sleep {PROBE_SECONDS}"
         return (
             f'if [ ! -e {self.unless} ] && [ -z "$(ip -4 -o address show to {self.address})" ]; then\n'
-            # What the kernel remembers may be who had the address a minute ago.
+            # The ARP cache may still hold a previous owner of the address.
             f"ip -4 neighbour flush to {self.address}; {probe}; ip -4 neighbour show to {self.address}\nfi"
         )
 

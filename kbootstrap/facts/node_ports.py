@@ -1,4 +1,4 @@
-"""Which Services have a port on every node."""
+"""The node ports allocated to Services."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from kbootstrap.facts.fact import Single
 
 @dataclass(frozen=True, slots=True)
 class NodePorts(Single[Mapping[int, str]]):
-    """The Service (namespace/name) of each port; none where no apiserver answers. Asked on a control-plane host."""
+    """The Service (namespace/name) of each node port; empty if no apiserver responds. Read on a control-plane host."""
 
     waits = True
 
@@ -19,7 +19,7 @@ class NodePorts(Single[Mapping[int, str]]):
         return ask(["/api/v1/services"])
 
     def value(self, output: bytes) -> Mapping[int, str]:
-        services = (service for answer in answers(output) for service in items(answer))
+        services = (service for response in answers(output) for service in items(response))
         return {
             port: f"{service['metadata']['namespace']}/{service['metadata']['name']}"
             for service in services
@@ -28,6 +28,6 @@ class NodePorts(Single[Mapping[int, str]]):
 
 
 def _ports(spec: Mapping[str, Any]) -> Iterator[int]:
-    """Also that at which load balancers ask a node whether it has pods: it is from the same range."""
+    """Yield a Service's node ports, including its healthCheckNodePort, which comes from the same range."""
     found = (*(port.get("nodePort") for port in spec.get("ports", ())), spec.get("healthCheckNodePort"))
     yield from filter(None, found)

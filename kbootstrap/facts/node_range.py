@@ -1,4 +1,4 @@
-"""Where a node's pods have their addresses from."""
+"""The pod CIDR of a node."""
 
 import re
 from collections.abc import Mapping
@@ -16,9 +16,9 @@ _NETWORK = re.compile(rb'"Network": "([0-9./]+)"')
 
 @dataclass(frozen=True, slots=True)
 class NodeRange(Single[IPv4Network | None]):
-    """The part of the pods' range that a node has; None before it has any. Asked on its host.
+    """The node's pod CIDR; None until one is assigned. Read on the node itself.
 
-    While no apiserver answers: the whole range that flannel was told of in its `config`.
+    If no apiserver responds, this is the cluster-wide pod CIDR from flannel's `config`.
     """
 
     waits = True
@@ -31,14 +31,14 @@ class NodeRange(Single[IPv4Network | None]):
         return f"(\n{ask([f'/api/v1/nodes/{self.node}'], kubeconfig=KUBELET_CONF)})\ncat {self.config}"
 
     def value(self, output: bytes) -> IPv4Network | None:
-        for answer in answers(output):
-            if answer.get("kind") == "Node":
-                return part_of(answer)
-        told = None if _NO_SUCH_NODE in output else _NETWORK.search(output)
-        return IPv4Network(told[1].decode()) if told else None
+        for response in answers(output):
+            if response.get("kind") == "Node":
+                return part_of(response)
+        match = None if _NO_SUCH_NODE in output else _NETWORK.search(output)
+        return IPv4Network(match[1].decode()) if match else None
 
 
 def part_of(node: Mapping[str, Any]) -> IPv4Network | None:
-    """The part of the pods' range that a node has, as the API says it; None also for one of IPv6."""
-    said = node["spec"].get("podCIDR", "")
-    return IPv4Network(said) if said and ":" not in said else None
+    """Return a Node object's pod CIDR; None if it has none or it is IPv6."""
+    cidr = node["spec"].get("podCIDR", "")
+    return IPv4Network(cidr) if cidr and ":" not in cidr else None

@@ -1,4 +1,4 @@
-"""The cluster's nodes, who leads its controllers, and what is missing of it, as the API tells it."""
+"""Nodes, controller leader leases and unavailable cluster services, as the API reports them."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ from kbootstrap.facts.node_range import part_of
 ANSWER_SECONDS = 3
 
 CORDONED = "kbootstrap.io/cordoned"
-"""Annotation of a node that we cordoned: the run that did. A cordon without it is somebody else's."""
+"""Annotation that names the run that cordoned a node. A cordon without it was not set by kbootstrap."""
 
 FLANNEL_LEASE = "flannel.alpha.coreos.com/backend-data"
 
@@ -37,18 +37,18 @@ class NodeState:
     message: str
     schedulable: bool
     cordoned_by: str = ""
-    """The run of ours that keeps new pods from it."""
+    """The kbootstrap run that cordoned the node."""
     range: IPv4Network | None = None
-    """The part of the pods' range that it has."""
+    """The node's pod CIDR."""
     has_flannel_lease: bool = False
-    """Whether flanneld has announced that CIDR to the other nodes."""
+    """Whether flanneld has announced the node's pod CIDR to the other nodes."""
     pressures: tuple[str, ...] = ()
-    """Those of PRESSURES that it reports."""
+    """The conditions in PRESSURES that the node reports."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """A lease of kube-system: who leads, and when that was last renewed."""
+    """A Lease in kube-system: its holder and last renewal time."""
 
     name: str
     holder: str
@@ -57,7 +57,7 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class ApiService:
-    """A part of the API that another server answers for (`service`: namespace/name), and why it does not."""
+    """An aggregated API, its backing `service` (namespace/name), and why it is unavailable."""
 
     name: str
     service: str
@@ -74,7 +74,7 @@ class Replicas:
 
 @dataclass(frozen=True, slots=True)
 class ApiView:
-    """What the API told. `dns` is None where CoreDNS is not installed."""
+    """The cluster state that the API reported. `dns` is None if CoreDNS is not installed."""
 
     nodes: tuple[NodeState, ...]
     leases: tuple[Lease, ...]
@@ -84,7 +84,7 @@ class ApiView:
 
 @dataclass(frozen=True, slots=True)
 class KubeNodes(Single[ApiView | None]):
-    """What the API tells; None when it did not answer. Asked on a control-plane host."""
+    """The cluster state from the API; None if it did not respond. Read on a control-plane host."""
 
     waits = True
 
@@ -93,10 +93,10 @@ class KubeNodes(Single[ApiView | None]):
         return ask([_NODES, _LEASES, _API_SERVICES, _DNS], seconds=ANSWER_SECONDS)
 
     def value(self, output: bytes) -> ApiView | None:
-        found = {answer.get("kind"): answer for answer in answers(output)}
+        found = {response.get("kind"): response for response in answers(output)}
         if not {"NodeList", "LeaseList"} <= found.keys():
             return None
-        services = map(_dead_service, items(found.get("APIServiceList", {})))
+        services = map(_unavailable_service, items(found.get("APIServiceList", {})))
         return ApiView(
             nodes=tuple(map(_node, items(found["NodeList"]))),
             leases=tuple(map(_lease, items(found["LeaseList"]))),
@@ -107,7 +107,7 @@ class KubeNodes(Single[ApiView | None]):
 
 def _node(node: Mapping[str, Any]) -> NodeState:
     status = node["status"]
-    conditions = {one["type"]: one for one in status.get("conditions", ())}
+    conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
     ready: Mapping[str, str] = conditions.get("Ready", {})
     return NodeState(
         name=node["metadata"]["name"],
@@ -128,8 +128,8 @@ def _lease(lease: Mapping[str, Any]) -> Lease:
     return Lease(lease["metadata"]["name"], spec.get("holderIdentity", ""), _time(spec.get("renewTime", "")))
 
 
-def _dead_service(item: Mapping[str, Any]) -> ApiService | None:
-    """None for one that is available, as those always are that the apiserver answers for itself."""
+def _unavailable_service(item: Mapping[str, Any]) -> ApiService | None:
+    """Return an APIService if it is unavailable, else None. Those served by the apiserver are always available."""
     states = {state["type"]: state for state in item.get("status", {}).get("conditions", ())}
     available = states.get("Available", {"status": "True"})
     if available["status"] == "True":
@@ -143,7 +143,7 @@ def _dead_service(item: Mapping[str, Any]) -> ApiService | None:
 
 
 def replicas(workload: Mapping[str, Any]) -> Replicas:
-    """Those of a Deployment, a StatefulSet or a DaemonSet."""
+    """Return the replica counts of a Deployment, StatefulSet or DaemonSet."""
     status = workload["status"]
     if workload["kind"] == "DaemonSet":
         return Replicas(status["desiredNumberScheduled"], status["numberReady"])

@@ -12,7 +12,7 @@ from kbootstrap.facts.nodes import ANSWER_SECONDS
 
 
 def object_path(manifest: Mapping[str, Any]) -> str:
-    """The API path of an object of one of Kubernetes' own kinds."""
+    """Return the API path of an object of a built-in kind."""
     metadata = manifest["metadata"]
     group, _, resource = collection(manifest["apiVersion"], manifest["kind"]).rpartition("/")
     namespace = f"/namespaces/{metadata['namespace']}" if "namespace" in metadata else ""
@@ -21,7 +21,7 @@ def object_path(manifest: Mapping[str, Any]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class MissingObjects(Single[tuple[str, ...]]):
-    """Those of the API `paths` that are not found, as RESOURCE/NAME. Read on a control-plane host."""
+    """The API `paths` that are not found, as RESOURCE/NAME. Read on a control-plane host."""
 
     waits = True
 

@@ -1,4 +1,4 @@
-"""In which order a host's own files name the hosts of its cluster."""
+"""The order of the cluster's hosts in a host's own files."""
 
 from dataclasses import dataclass
 from functools import lru_cache
@@ -9,7 +9,7 @@ from kbootstrap.facts.fact import Single
 
 @dataclass(frozen=True, slots=True)
 class NamedHosts(Single[tuple[str, ...]]):
-    """The names in our block of `hosts_file`, then further ones of etcd's `initial_cluster`; empty on a bare host."""
+    """The names in kbootstrap's block of `hosts_file`, then others in etcd's `initial_cluster`; empty on a new host."""
 
     hosts_file: PurePosixPath
     initial_cluster: PurePosixPath
@@ -27,5 +27,5 @@ class NamedHosts(Single[tuple[str, ...]]):
 
 @lru_cache(maxsize=8)
 def _names(output: bytes) -> tuple[str, ...]:
-    """Each of a thousand hosts says the same thousand names."""
+    """Parse the names. Cached: in a 1,000-host cluster, every host reports the same 1,000 names."""
     return tuple(dict.fromkeys(output.decode(errors="replace").split()))

@@ -1,4 +1,4 @@
-"""Which packages are installed, and whether more are to be had."""
+"""Installed packages, and whether package sources are reachable."""
 
 import shlex
 from collections.abc import Mapping
@@ -7,12 +7,12 @@ from dataclasses import dataclass, field
 from kbootstrap.facts.fact import Single, scaled
 
 ANSWER_SECONDS = 5
-"""For each package source of a host, the look-up of its name included."""
+"""Timeout for each package source, including the DNS lookup."""
 
 
 @dataclass(frozen=True, slots=True)
 class InstalledPackages(Single[Mapping[str, str]]):
-    """The versions of all packages that dpkg has fully installed, held ones too; empty where there is no dpkg."""
+    """The versions of all fully installed packages, including held ones; empty without dpkg."""
 
     @property
     def command(self) -> str:
@@ -26,9 +26,9 @@ class InstalledPackages(Single[Mapping[str, str]]):
 
 @dataclass(frozen=True, slots=True)
 class SourcesAnswer(Single[bool]):
-    """Whether one of the host's package sources answers apt, which knows the proxies and logins for them.
+    """Whether any of the host's package sources responds. Tested with apt, which has the proxies and credentials.
 
-    `environment` is apt's.
+    `environment` holds the environment variables for apt.
     """
 
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)

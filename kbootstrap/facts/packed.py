@@ -1,4 +1,4 @@
-"""Values as Secrets keep them: as JSON, compressed."""
+"""Encoding of values stored in Secrets: gzip-compressed JSON."""
 
 import base64
 import gzip
@@ -8,12 +8,12 @@ from typing import Any
 
 
 def pack(value: object) -> bytes:
-    """The same for the same value."""
+    """Encode a value as compressed JSON. The output is deterministic."""
     return gzip.compress(json.dumps(value).encode(), mtime=0)
 
 
 def unpack(text: str | bytes) -> Any:  # noqa: ANN401 - any value of a JSON document
-    """What was packed, from its Base64; None where somebody has damaged it."""
+    """Decode the base64 form of a packed value. Return None if it is damaged."""
     try:
         return json.loads(gzip.decompress(base64.b64decode(text)))
     except (ValueError, OSError, EOFError, zlib.error):

@@ -1,4 +1,4 @@
-"""Files, folders and links: kind, owner, mode, content."""
+"""Files, directories and symlinks: kind, owner, mode and content."""
 
 import io
 import shlex
@@ -15,7 +15,7 @@ Kind = Literal["absent", "file", "directory", "link", "other"]
 
 @dataclass(frozen=True, slots=True)
 class PathStat:
-    """What is at a path. `content` is that of a file, or of the file that a link leads to; `target` is a link's."""
+    """The state of a path. `content` is that of the file or the symlink's target file; `target` is set for symlinks."""
 
     kind: Kind
     mode: int = 0
@@ -24,11 +24,11 @@ class PathStat:
     content: bytes = b""
     target: str = ""
     destination: "PathStat | None" = None
-    """Of a link: the directory or small file that it leads to, if any."""
+    """The directory or small file that a symlink resolves to, if any."""
 
     @property
     def followed(self) -> "PathStat":
-        """What a program finds that opens the path."""
+        """The state after following a symlink."""
         return self.destination or self
 
     @property
@@ -45,13 +45,13 @@ _FOLLOWED_KIB = 1024
 
 @dataclass(frozen=True, slots=True)
 class PathState(Fact[PathStat]):
-    """What is at `path`, content included: for configuration, not for large files."""
+    """The state of `path`, including its content. Meant for configuration files, not large files."""
 
     path: PurePosixPath
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        """One tar of all paths, without those that are missing; then one of what the links among them lead to."""
+        """Return a script that prints a tar archive of the existing paths, then one of their symlink targets."""
         names = " ".join(shlex.quote(str(fact.path)) for fact in facts)
         links = f"find -L {names} -maxdepth 0 -xtype l \\( -type d -o -type f -size -{_FOLLOWED_KIB}k \\) -print0"
         return f"{_TAR} -- {names}\n{links} | {_TAR} --dereference --hard-dereference --null --files-from=-"

@@ -1,4 +1,4 @@
-"""A cluster's own secrets as its hosts hold them."""
+"""Gathering of a cluster's key material from its hosts."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -24,17 +24,17 @@ REMAINS = (
     "/etc/kubernetes/pki/etcd/server.crt",
     "/etc/kubernetes/pki/etcd/peer.crt",
 )
-"""Shell patterns of what only a host that has been part of a cluster has: all of it is made after the PKI."""
+"""Glob patterns of files that exist only on a host that was part of a cluster. All are created after the PKI."""
 
 RELOAD_FLAG = "encryption-provider-config-automatic-reload"
-"""With it an apiserver follows the file, and the copy from its start is outdated."""
+"""With this flag an apiserver reloads the file, so the copy made at startup is outdated."""
 
 _CONTROL_PLANE_FILES = (*PKI_PATHS, paths.RUNNING_ENCRYPTION_CONFIG)
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterRemains(Single[tuple[str, ...]]):
-    """What shows that a host has been part of a cluster; `patterns` are of the shell."""
+    """Paths that show that a host was part of a cluster; `patterns` are shell globs."""
 
     patterns: tuple[str, ...] = REMAINS
 
@@ -47,7 +47,7 @@ class ClusterRemains(Single[tuple[str, ...]]):
 
 
 def pki_facts(host: Host) -> tuple[Fact[Any], ...]:
-    """What `gather_pki` must have of a host."""
+    """Return the facts that `gather_pki` needs from a host."""
     files = _CONTROL_PLANE_FILES if host.is_control_plane else (paths.ENCRYPTION_CONFIG,)
     return (*map(PathState, files), ClusterRemains())
 
@@ -62,16 +62,16 @@ def key_files(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, dict[Pur
 
 
 def gather_pki(cluster: Cluster, seen: Mapping[str, Facts], now: datetime) -> Pki | None:
-    """The cluster's Pki from what was read (see `pki_facts`) of its hosts, by name.
+    """Build the cluster's Pki from the facts (see `pki_facts`) of its hosts, keyed by name.
 
-    None when no host has any of it and there is no sign of a cluster: then, and only then, a new one may be made.
-    A control-plane or etcd host that is not in `seen` counts as one that may have what the others lack. Raises
-    PkiUnusable, naming hosts and files, when hosts disagree or something is missing that a cluster may need.
+    Returns None if no host has key material and there is no sign of a cluster; only then may a new Pki be created.
+    A control-plane or etcd host that is not in `seen` is assumed to possibly have what the others lack. Raises
+    PkiUnusable, naming hosts and files, if hosts disagree or a file that a cluster may need is missing.
     """
     files = key_files(cluster, seen)
     if RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args:
-        for own in files.values():
-            del own[paths.RUNNING_ENCRYPTION_CONFIG]
+        for host_files in files.values():
+            del host_files[paths.RUNNING_ENCRYPTION_CONFIG]
     survey = Survey(
         files=files,
         remains={name: found for name, facts in seen.items() if (found := facts[ClusterRemains()])},

@@ -1,4 +1,4 @@
-"""What a node's kernel has of the flannel network: its subnet, routes to other nodes, and the pods attached to it."""
+"""The flannel network in a node's kernel: its subnet, routes to other nodes, and the attached pods."""
 
 import shlex
 from dataclasses import dataclass
@@ -54,11 +54,11 @@ class Detachment(StrEnum):
     """How a running pod has lost its network."""
 
     ADDRESS = "address"
-    """Its address is not in the node's pod CIDR."""
+    """The pod's address is not in the node's pod CIDR."""
     LINK = "link"
-    """Its veth is not in the bridge."""
+    """The pod's veth is not attached to the bridge."""
     HOST_PORT = "hostPort"
-    """The NAT rules of its hostPorts are gone."""
+    """The NAT rules for the pod's hostPorts are missing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +98,7 @@ class DetachedPods(Single[tuple[DetachedPod, ...]]):
 
     @property
     def command(self) -> str:
-        """A pod that is being deleted looks detached for a moment, so a finding has to be made twice."""
+        """The command. It checks twice, because a pod that is being deleted briefly looks detached."""
         results = f"{CNI_RESULTS}/{self.network}-*"
         return f"""\
 detached() {{

@@ -1,4 +1,4 @@
-"""The cluster's pods, as far as it matters whether they are well."""
+"""The health of the cluster's pods."""
 
 import json
 from collections import Counter
@@ -26,7 +26,7 @@ _END = "complete"
 
 @dataclass(frozen=True, slots=True)
 class PodState:
-    """A pod. `owner` is what controls it (`ReplicaSet web-5d8f`), or itself; `waiting` why its containers wait."""
+    """A pod. `owner` is its controller (`ReplicaSet web-5d8f`) or itself; `waiting` is why its containers wait."""
 
     namespace: str
     name: str
@@ -37,9 +37,9 @@ class PodState:
     ready: bool
     waiting: str
     labels: str
-    """JSON."""
+    """The labels as JSON."""
     empty_dirs: str = ""
-    """The names of its volumes that are emptied when it goes."""
+    """The names of the pod's emptyDir volumes."""
 
     @property
     def label_values(self) -> Mapping[str, str]:
@@ -49,28 +49,28 @@ class PodState:
 
     @property
     def has_ended(self) -> bool:
-        """Whether its containers ran to their end, and nothing starts them again."""
+        """Whether the pod's containers have terminated and will not restart."""
         return self.phase in ("Succeeded", "Failed")
 
     @property
     def has_controller(self) -> bool:
-        """Whether something makes it again when it is gone."""
+        """Whether a controller recreates the pod after it is deleted."""
         return not self.owner.startswith("Pod ")
 
     @property
-    def unwell(self) -> bool:
-        """Whether it should serve and does not."""
+    def unhealthy(self) -> bool:
+        """Whether the pod is unhealthy: it should be ready but is not."""
         return not (self.ready or self.terminating or self.phase == "Succeeded")
 
     @property
     def why(self) -> str:
-        """In words, for one that is unwell."""
+        """A description of an unhealthy pod, for messages."""
         return f"{self.namespace}/{self.name} ({self.waiting or self.phase}{f' on {self.node}' if self.node else ''})"
 
 
 @dataclass(frozen=True, slots=True)
 class PodStates(Single[tuple[PodState, ...] | None]):
-    """All pods; None when the API did not answer. `kubectl` is a command that has its kubeconfig."""
+    """All pods; None if the API did not respond. `kubectl` is a command preconfigured with a kubeconfig."""
 
     waits = True
 
@@ -105,16 +105,18 @@ def _pod(row: list[str]) -> PodState:
 
 
 def newly_unwell(before: Collection[PodState], now: Collection[PodState]) -> list[PodState]:
-    """The pods of owners that have more unwell pods now than before: pods change their names when they move.
+    """Return the unhealthy pods of owners that have more of them than before. Pods are renamed when they move.
 
-    Owners that had no pods are not among them: somebody has made them since.
+    Owners that had no pods before are ignored: they were created since.
     """
-    known, unwell = {_owner(pod) for pod in before}, _unwell_by_owner(before)
-    worse = {owner for owner, number in _unwell_by_owner(now).items() if owner in known and number > unwell[owner]}
+    known, unhealthy = {_owner(pod) for pod in before}, _unhealthy_by_owner(before)
+    worse = {
+        owner for owner, number in _unhealthy_by_owner(now).items() if owner in known and number > unhealthy[owner]
+    }
     return [pod for pod in now if pod.unwell and _owner(pod) in worse]
 
 
-def _unwell_by_owner(pods: Iterable[PodState]) -> Counter[tuple[str, str]]:
+def _unhealthy_by_owner(pods: Iterable[PodState]) -> Counter[tuple[str, str]]:
     return Counter(_owner(pod) for pod in pods if pod.unwell)
 
 

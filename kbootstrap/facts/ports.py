@@ -1,4 +1,4 @@
-"""Which processes wait for connections, and which unit each belongs to."""
+"""Listening sockets, with the process and systemd unit of each."""
 
 import re
 from dataclasses import dataclass
@@ -19,12 +19,12 @@ _PROCESS = re.compile(r'\("([^"]*)",pid=(\d+)')
 _CGROUP = re.compile(r"/proc/(\d+)/cgroup:[^:]*:[^:]*:(.*)")
 
 PODS = "kubepods"
-"""What stands for the unit of a process in a pod."""
+"""The placeholder unit name for a process in a pod."""
 
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """A socket that waits for connections (or datagrams)."""
+    """A listening TCP or UDP socket."""
 
     protocol: str
     """tcp or udp."""
@@ -34,12 +34,12 @@ class Listener:
     """Empty when the kernel itself listens, as for VXLAN."""
     pid: int
     unit: str
-    """The systemd unit the process belongs to, PODS for a pod's; empty when there is none."""
+    """The process's systemd unit; PODS for a process in a pod; empty if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Listeners(Single[tuple[Listener, ...]]):
-    """Everything that listens."""
+    """All listening sockets."""
 
     @property
     def command(self) -> str:

@@ -1,4 +1,4 @@
-"""What a host's proxy to the API makes of the apiservers."""
+"""The state of the apiservers as seen by a host's API proxy."""
 
 import shlex
 from dataclasses import dataclass
@@ -7,14 +7,14 @@ from pathlib import PurePosixPath
 from kbootstrap.facts.fact import Single
 
 RECOVERING = "recovering"
-"""The reason of an unready apiserver that responds again; it gets connections when it has done so for long enough."""
+"""The reason given for an unready apiserver that responds again. It gets traffic after responding for long enough."""
 
 _FIELDS = 4
 
 
 @dataclass(frozen=True, slots=True)
 class Proxied:
-    """An apiserver, as a proxy sees it: in, out (for planned work) or unready, why, and since when."""
+    """An apiserver's state in a proxy: in, out (for maintenance) or unready, with the reason and start time."""
 
     address: str
     state: str
@@ -24,7 +24,7 @@ class Proxied:
 
 @dataclass(frozen=True, slots=True)
 class ProxiedServers(Single[tuple[Proxied, ...]]):
-    """What `program show` (kube-endpoint) says; empty where it is not installed."""
+    """The apiservers listed by `program show` (kube-endpoint); empty if it is not installed."""
 
     program: PurePosixPath
 

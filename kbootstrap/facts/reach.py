@@ -1,4 +1,4 @@
-"""Whether other hosts can be reached from a host: their ports, and packets of full size."""
+"""Connectivity from a host to other hosts: TCP ports and full-size packets."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -8,12 +8,12 @@ from typing import Literal
 from kbootstrap.facts.fact import Single, scaled
 
 CONNECT_SECONDS = 2
-"""A handshake that takes longer than this is lost: between hosts of one cluster it takes milliseconds. Scaled."""
+"""Timeout for a TCP handshake, which takes milliseconds between the hosts of one cluster. Scaled."""
 
 AT_ONCE = 64
 
 Reach = Literal["open", "closed", "blocked"]
-"""closed: the host says that nobody listens, so packets do get there. blocked: no answer, or a refusal to forward."""
+"""closed: the connection was refused, so packets do arrive. blocked: no response, or forwarding was rejected."""
 
 # Perl is part of every Debian and Ubuntu (perl-base), curl is not. Arguments: SECONDS AT_ONCE ADDRESS:PORT...
 _CONNECT = """\
@@ -52,7 +52,7 @@ class PeerPort:
 
 @dataclass(frozen=True, slots=True)
 class PeerPorts(Single[Mapping[PeerPort, Reach]]):
-    """What becomes of connections to `peers`, all tried side by side by one process."""
+    """The result of connecting to each of `peers`. One process tries them concurrently."""
 
     waits = True
 
@@ -71,21 +71,21 @@ class PeerPorts(Single[Mapping[PeerPort, Reach]]):
 
 
 IP_AND_ICMP_HEADERS = 28
-"""What `ping -s` does not count."""
+"""Header bytes that `ping -s` does not count."""
 
 
 @dataclass(frozen=True, slots=True)
 class FullPacket:
-    """How an unfragmented packet of an interface's full size fared."""
+    """The result of pinging a peer with a small packet and with an unfragmented packet of the interface's MTU."""
 
     small: bool
-    """Whether a small packet was answered."""
+    """Whether the small packet got a reply."""
     large: bool
 
 
 @dataclass(frozen=True, slots=True)
 class FullPackets(Single[Mapping[IPv4Address, FullPacket]]):
-    """Whether packets of `mtu` bytes that must not be fragmented get to `peers`; empty where there is no ping."""
+    """Whether MTU-sized packets reach `peers` without fragmentation; empty if ping is not installed."""
 
     waits = True
 
@@ -93,7 +93,7 @@ class FullPackets(Single[Mapping[IPv4Address, FullPacket]]):
 
     @property
     def command(self) -> str:
-        """The size is that of the interface on the way to each peer."""
+        """The command. The packet size is the MTU of the interface that routes to each peer."""
         peers = " ".join(str(peer) for peer in self.peers)
         return f"""\
 command -v ping >/dev/null || exit 0

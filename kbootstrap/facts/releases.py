@@ -1,4 +1,4 @@
-"""Releases of Helm. It keeps each revision of one in a Secret, whose labels say most of it."""
+"""Helm releases. Helm stores each revision in a Secret, whose labels hold most of the information."""
 
 import base64
 from collections.abc import Mapping, Sequence
@@ -11,18 +11,18 @@ from kbootstrap.facts.fact import Facts, Single
 from kbootstrap.facts.packed import pack, unpack
 
 OWNER = "kbootstrap.io/chart"
-"""Label of the Secrets of a release that the inventory has: its entry there."""
+"""Label on the Secrets of a release from the inventory; its value is the inventory entry."""
 CONTENT = "kbootstrap.io/chart-content"
-"""The same for what it was made from, and the revision that was: Helm gives labels on to later ones."""
+"""Label that identifies a release's inputs and their revision, because Helm copies labels to later revisions."""
 
 _METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
 DEPLOYED, FAILED, UNINSTALLED = "deployed", "failed", "uninstalled"
-_SETTLED = frozenset((DEPLOYED, FAILED, UNINSTALLED))
+_FINAL_STATUSES = frozenset((DEPLOYED, FAILED, UNINSTALLED))
 
 
 class ReleaseKey(NamedTuple):
-    """What identifies a release."""
+    """The namespace and name that identify a release."""
 
     namespace: str
     name: str
@@ -33,7 +33,7 @@ class ReleaseKey(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Revision:
-    """One revision of a release; `entry` and `content` are our labels, empty where it has none."""
+    """One revision of a release; `entry` and `content` are kbootstrap's labels, empty if absent."""
 
     key: ReleaseKey
     number: int
@@ -43,23 +43,23 @@ class Revision:
 
     @property
     def secret(self) -> str:
-        """The name of its Secret."""
+        """The name of the revision's Secret."""
         return f"sh.helm.release.v1.{self.key.name}.v{self.number}"
 
     @property
     def is_there(self) -> bool:
-        """Whether it has not been uninstalled, with its history kept."""
+        """Whether the release still exists, as opposed to uninstalled with its history kept."""
         return self.status != UNINSTALLED
 
     @property
     def is_stuck(self) -> bool:
-        """Whether Helm was killed in the middle of it, and refuses to go on by itself."""
-        return self.status not in _SETTLED
+        """Whether Helm was interrupted during this revision and refuses further operations."""
+        return self.status not in _FINAL_STATUSES
 
 
 @dataclass(frozen=True, slots=True)
 class HelmReleases(Single[tuple[Revision, ...] | None]):
-    """All revisions that no later one has taken the place of; None where no apiserver answers."""
+    """All revisions that are not superseded; None if no apiserver responds."""
 
     waits = True
 
@@ -69,25 +69,25 @@ class HelmReleases(Single[tuple[Revision, ...] | None]):
         return ask([f"/api/v1/secrets?labelSelector={selector}"], accept=_METADATA, patient=True)
 
     def value(self, output: bytes) -> tuple[Revision, ...] | None:
-        answer = next(answers(output), None)
-        if answer is None:
+        response = next(answers(output), None)
+        if response is None:
             return None
-        return tuple(_revision(item["metadata"]) for item in items(answer) if "name" in item["metadata"]["labels"])
+        return tuple(_revision(item["metadata"]) for item in items(response) if "name" in item["metadata"]["labels"])
 
 
 RELEASES = HelmReleases()
-"""What has to be read of a control-plane host."""
+"""The fact to gather from a control-plane host."""
 
 
 def known_releases(seen: Mapping[str, Facts]) -> tuple[Revision, ...]:
-    """What the first host tells that knows; nothing where there is no API yet."""
+    """Return the revisions from the first host that could read them; empty if there is no API yet."""
     answers = (facts.get(RELEASES, None) for facts in seen.values())
-    return next((answer for answer in answers if answer is not None), ())
+    return next((response for response in answers if response is not None), ())
 
 
 def newest(revisions: Sequence[Revision]) -> Mapping[ReleaseKey, Revision]:
-    """The last revision of each release."""
-    return {one.key: one for one in sorted(revisions, key=lambda one: one.number)}
+    """Return the latest revision of each release."""
+    return {entry.key: entry for entry in sorted(revisions, key=lambda entry: entry.number)}
 
 
 def _revision(metadata: Mapping[str, Any]) -> Revision:
@@ -103,7 +103,7 @@ def _revision(metadata: Mapping[str, Any]) -> Revision:
 
 @dataclass(frozen=True, slots=True)
 class StoredRevisions(Single[Mapping[Revision, Mapping[str, Any]]]):
-    """The Secrets of revisions that are still there."""
+    """The Secrets of the `revisions` that still exist."""
 
     waits = True
 
@@ -111,23 +111,23 @@ class StoredRevisions(Single[Mapping[Revision, Mapping[str, Any]]]):
 
     @property
     def command(self) -> str:
-        paths = [f"/api/v1/namespaces/{one.key.namespace}/secrets/{one.secret}" for one in self.revisions]
+        paths = [f"/api/v1/namespaces/{entry.key.namespace}/secrets/{entry.secret}" for entry in self.revisions]
         return ask(paths, patient=True) if paths else ":"
 
     def value(self, output: bytes) -> Mapping[Revision, Mapping[str, Any]]:
-        by_place = {(one.key.namespace, one.secret): one for one in self.revisions}
+        by_place = {(entry.key.namespace, entry.secret): entry for entry in self.revisions}
         return {
             by_place[secret["metadata"]["namespace"], secret["metadata"]["name"]]: secret for secret in answers(output)
         }
 
 
 def content_of(secret: Mapping[str, Any]) -> Mapping[str, Any]:
-    """What Helm has written into a Secret; empty where somebody has damaged it."""
+    """Decode the release that Helm stored in a Secret; empty if it is damaged."""
     return unpack(base64.b64decode((secret.get("data") or {}).get("release", ""))) or {}
 
 
 def as_failed(secret: Mapping[str, Any]) -> Mapping[str, Any]:
-    """The Secret of a revision as Helm leaves it where it can still say that it was stopped."""
+    """Return the revision's Secret marked as failed, as Helm leaves it after a graceful interruption."""
     content = content_of(secret)
     content = {**content, "info": {**content["info"], "status": FAILED, "description": "stopped in the middle"}}
     metadata = {**secret["metadata"], "labels": {**secret["metadata"]["labels"], "status": FAILED}}
@@ -137,7 +137,7 @@ def as_failed(secret: Mapping[str, Any]) -> Mapping[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class ApiVersions(Single[Sequence[str]]):
-    """The versions and kinds that the API has beside Kubernetes' own, as charts ask for them."""
+    """The API versions and kinds beyond the built-in ones, in the form that charts query."""
 
     waits = True
 
@@ -147,11 +147,11 @@ class ApiVersions(Single[Sequence[str]]):
 
     def value(self, output: bytes) -> Sequence[str]:
         found: dict[str, None] = {}
-        for answer in answers(output):
-            for group in items(answer):
+        for response in answers(output):
+            for group in items(response):
                 for version in group.get("versions", ()):
                     name = f"{group['metadata']['name']}/{version['version']}"
                     if not is_own(name):
-                        kinds = (one["responseKind"]["kind"] for one in version.get("resources", ()))
+                        kinds = (entry["responseKind"]["kind"] for entry in version.get("resources", ()))
                         found |= dict.fromkeys((name, *(f"{name}/{kind}" for kind in kinds)))
         return tuple(found)

@@ -1,4 +1,4 @@
-"""Whom a host asks for the addresses of names."""
+"""The DNS servers that a host uses."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -8,10 +8,10 @@ from kbootstrap.facts.fact import Single
 
 RESOLV_CONF = "/etc/resolv.conf"
 RESOLVED = "/run/systemd/resolve/resolv.conf"
-"""systemd-resolved's list of the servers that it asks itself."""
+"""The list of systemd-resolved's upstream servers."""
 
 SERVERS = 3
-"""As many as programs and kubelet take from a list (resolv.conf(5))."""
+"""The maximum number of name servers that the resolver and the kubelet use (resolv.conf(5))."""
 
 _SCRIPT = f"""\
 list() {{ printf '\\nlist=%s\\n' "$1"; shift; cat /dev/null "$@"; }}
@@ -28,44 +28,44 @@ timeout 2 unbound-control list_forwards | sed -n 's/^\\. IN forward //p' | xargs
 list network-manager /run/NetworkManager/no-stub-resolv.conf
 list resolvconf /run/resolvconf/interface/*
 """
-"""Each list as a resolv.conf has it; whom a resolver was told to ask comes before what the network offers."""
+"""Prints each list in resolv.conf format. A resolver's configured upstreams come before those from the network."""
 
 
 @dataclass(frozen=True, slots=True)
 class NameServers:
-    """A list of name servers, as a resolv.conf has it."""
+    """A list of name servers from a resolv.conf."""
 
     servers: tuple[str, ...] = ()
     rest: tuple[str, ...] = ()
-    """The lines about domains to search, and options."""
+    """The `domain`, `search` and `options` lines."""
 
     @property
     def reachable(self) -> tuple[str, ...]:
-        """Those of the servers that also pods reach, as their network has IPv4 alone and a loopback of its own."""
+        """The servers that pods can reach. The pod network is IPv4 only, and pods have their own loopback."""
         return tuple(server for server in self.servers if _is_reachable(server))
 
     @property
     def serves_pods(self) -> bool:
-        """Whether pods can have the list as it is: what counts of it has a server for them, and none on loopback."""
+        """Whether pods can use the list as is: its first SERVERS entries include a reachable one and no loopback."""
         first = NameServers(self.servers[:SERVERS])
         return bool(first.reachable) and not any(map(is_loopback, first.servers))
 
 
 @dataclass(frozen=True, slots=True)
 class ResolverLists:
-    """What is known of the servers that a host asks."""
+    """A host's DNS servers, by source."""
 
     own: NameServers = NameServers()
-    """Of its resolv.conf."""
+    """The servers in the host's resolv.conf."""
     resolved: NameServers = NameServers()
-    """Of systemd-resolved."""
+    """The upstream servers of systemd-resolved."""
     behind: tuple[str, ...] = ()
-    """Whom a resolver on the host itself asks, as far as pods reach them."""
+    """The upstream servers of a local resolver that pods can reach."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resolver(Single[ResolverLists]):
-    """The name servers of a host, and those behind a resolver of its own: dnsmasq, unbound, NetworkManager's."""
+    """A host's name servers, and the upstreams of its local resolver: dnsmasq, unbound or NetworkManager."""
 
     @property
     def command(self) -> str:
@@ -74,7 +74,7 @@ class Resolver(Single[ResolverLists]):
     def value(self, output: bytes) -> ResolverLists:
         lists = dict(_lists(output.decode(errors="replace")))
         own, resolved = lists.pop("own", NameServers()), lists.pop("resolved", NameServers())
-        return ResolverLists(own, resolved, next((one.reachable for one in lists.values() if one.reachable), ()))
+        return ResolverLists(own, resolved, next((entry.reachable for entry in lists.values() if entry.reachable), ()))
 
 
 def _lists(text: str) -> Iterator[tuple[str, NameServers]]:
@@ -87,8 +87,8 @@ def _lists(text: str) -> Iterator[tuple[str, NameServers]]:
 
 
 def is_loopback(server: str) -> bool:
-    """Whether only the host itself reaches the server."""
-    return server.startswith("127.") or server in ("0.0.0.0", "::", "::1")  # noqa: S104 - a way to say the same
+    """Whether the server is reachable only from the host itself."""
+    return server.startswith("127.") or server in ("0.0.0.0", "::", "::1")  # noqa: S104 - equivalent to loopback
 
 
 def _is_reachable(server: str) -> bool:

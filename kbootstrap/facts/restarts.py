@@ -10,8 +10,8 @@ from kbootstrap.facts.fact import Single
 
 WINDOW_MINUTES = 5
 LOOP_RESTARTS = 5
-"""Restarts within the window that make a crash loop. A daemon that waits for a peer at boot restarts as often, which is
-why a loop also has to be going on still."""
+"""Restarts within the window that count as a crash loop. A daemon that waits for a peer at boot restarts as often, so
+the loop must also be ongoing."""
 
 _RESTART_SCHEDULED = "5eb03494b6584870a536b337290809b3"
 """SD_MESSAGE_UNIT_RESTART_SCHEDULED of systemd's sd-messages.h."""
@@ -42,7 +42,7 @@ class Restarts:
 
 @dataclass(frozen=True, slots=True)
 class RecentRestarts(Single[Mapping[str, Restarts]]):
-    """Those of `units` that were restarted automatically within the window, from the journal."""
+    """The `units` that were restarted automatically within the window, according to the journal."""
 
     units: tuple[str, ...]
 
@@ -67,4 +67,4 @@ done"""
         ages: dict[str, list[float]] = {}
         for match in filter(None, map(_RESTART.match, lines)):
             ages.setdefault(match[2], []).append(float(now) - float(match[1]))
-        return {unit: Restarts(tuple(of_unit), errors.get(unit, "")) for unit, of_unit in ages.items()}
+        return {unit: Restarts(tuple(unit_ages), errors.get(unit, "")) for unit, unit_ages in ages.items()}

@@ -1,4 +1,4 @@
-"""What a host notes of kbootstrap's runs: its journal and its lock."""
+"""A host's record of kbootstrap runs: the journal and the lock."""
 
 import shlex
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ HOST_JOURNAL = "/var/log/kbootstrap/journal.jsonl"
 
 @dataclass(frozen=True, slots=True)
 class LastLines(Single[str]):
-    """The end of a text file; empty when there is none."""
+    """The last lines of a text file; empty if it does not exist."""
 
     path: str
     count: int
@@ -25,9 +25,9 @@ class LastLines(Single[str]):
 
 @dataclass(frozen=True, slots=True)
 class LockNote(Single[str]):
-    """The note beside a lock, while the process that it names lives; empty otherwise.
+    """The content of a lock's info file if the process that it names is alive; empty otherwise.
 
-    The lock itself is not tried: for that moment it would be taken, and refuse whoever comes.
+    The lock itself is not tested: that would briefly acquire it and could make another run fail.
     """
 
     path: str

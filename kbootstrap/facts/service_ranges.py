@@ -1,4 +1,4 @@
-"""The ranges from which the API gives Services their addresses."""
+"""The CIDRs from which the API allocates Service addresses."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -9,13 +9,13 @@ from kbootstrap.facts.api import AS_TABLE, answers, ask, items
 from kbootstrap.facts.fact import Single
 
 BESIDE = "kbootstrap.io/services"
-"""Label of what is there while a range and its predecessors are side by side: the range, with a dash for its slash."""
+"""Label on objects that exist while old and new service CIDRs coexist. Its value is the new CIDR, with `-` for `/`."""
 
 MOVED_FROM = "kbootstrap.io/moved-from"
-"""Annotation of our ServiceCIDR: the former ranges from which the cluster's own Services have moved."""
+"""Annotation on kbootstrap's ServiceCIDR: the former CIDRs from which the cluster's own Services have moved."""
 
 DEFAULT = "kubernetes"
-"""The ServiceCIDR that apiservers make of their flag when there is none of that name."""
+"""The ServiceCIDR that apiservers create from their flag if none of that name exists."""
 
 _RANGES = "/apis/networking.k8s.io/v1/servicecidrs"
 _ADDRESSES = "/apis/networking.k8s.io/v1/ipaddresses?includeObject=None"
@@ -23,7 +23,7 @@ _ADDRESSES = "/apis/networking.k8s.io/v1/ipaddresses?includeObject=None"
 
 @dataclass(frozen=True, slots=True)
 class ServiceRange:
-    """A ServiceCIDR. One that is `leaving` gives no more addresses, and goes when no Service has one of its own."""
+    """A ServiceCIDR. One that is `leaving` (terminating) allocates no addresses and is deleted once it is unused."""
 
     name: str
     range: str
@@ -34,7 +34,7 @@ class ServiceRange:
 
 @dataclass(frozen=True, slots=True)
 class ServiceRanges:
-    """All ServiceCIDRs; while one of them is leaving also who has which address, as namespace/name."""
+    """All ServiceCIDRs and, while one is terminating, the Service (namespace/name) that owns each address."""
 
     ranges: tuple[ServiceRange, ...]
     owners: Mapping[IPv4Address, str] = field(default_factory=dict)
@@ -42,7 +42,7 @@ class ServiceRanges:
 
 @dataclass(frozen=True, slots=True)
 class KnownServiceRanges(Single[ServiceRanges | None]):
-    """What the API says of them; None when it did not answer. Asked on a control-plane host."""
+    """The ServiceCIDRs in the API; None if it did not respond. Read on a control-plane host."""
 
     waits = True
 
@@ -57,7 +57,7 @@ case $ranges in *'"deletionTimestamp"'*)
 esac"""
 
     def value(self, output: bytes) -> ServiceRanges | None:
-        found = {answer.get("kind"): answer for answer in answers(output)}
+        found = {response.get("kind"): response for response in answers(output)}
         if "ServiceCIDRList" not in found:
             return None
         rows = (row["cells"] for row in found.get("Table", {}).get("rows") or ())

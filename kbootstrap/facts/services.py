@@ -1,4 +1,4 @@
-"""Services that run on a host, and whether it was kbootstrap that started them."""
+"""Services that run on a host, and whether kbootstrap started them."""
 
 import shlex
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from kbootstrap.facts.fact import Single
 from kbootstrap.facts.units import STAMPS
 
 OWN_MARK = "kbootstrap"
-"""Stands in the unit, its drop-ins or its command line when the service is ours."""
+"""A string that appears in the unit, drop-ins or command line of a service managed by kbootstrap."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,13 +20,13 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class RunningServices(Single[tuple[Service, ...]]):
-    """Those of `units` that run."""
+    """The `units` that are running."""
 
     units: tuple[str, ...]
 
     @property
     def command(self) -> str:
-        # As patterns: those are compared with what is loaded, and everything else need not be looked for on disk.
+        # Pass the names as patterns: systemd matches those against loaded units only, without searching the disk.
         names = " ".join(shlex.quote(f"{unit[:-1]}[{unit[-1]}]") for unit in self.units)
         return (
             f"systemctl show --property=Id,ActiveState,FragmentPath,DropInPaths,ExecStart {names}\n"
@@ -38,23 +38,23 @@ class RunningServices(Single[tuple[Service, ...]]):
         started = set(stamps.split())
         found = []
         for block in shown.strip().split("\n\n"):
-            said = dict(line.partition("=")[::2] for line in block.splitlines())
-            unit = said.pop("Id", "")
-            if said.pop("ActiveState", "") in ("active", "activating", "reloading"):
-                ours = unit in started or any(OWN_MARK in text for text in said.values())
+            properties = dict(line.partition("=")[::2] for line in block.splitlines())
+            unit = properties.pop("Id", "")
+            if properties.pop("ActiveState", "") in ("active", "activating", "reloading"):
+                ours = unit in started or any(OWN_MARK in text for text in properties.values())
                 found.append(Service(unit, ours))
         return tuple(found)
 
 
 @dataclass(frozen=True, slots=True)
 class StartedAtBoot(Single[tuple[str, ...]]):
-    """Those of `units` that start with the next boot, whether they run now or not."""
+    """The `units` that will start at the next boot, whether or not they are running now."""
 
     units: tuple[str, ...]
 
     @property
     def command(self) -> str:
-        """systemd is asked only about units that another one wants, by a link: it looks for the rest on disk."""
+        """The command. It queries only units enabled by a symlink, because systemd searches the disk for others."""
         return f"""\
 set --
 for unit in {" ".join(map(shlex.quote, self.units))}; do
@@ -65,5 +65,5 @@ done
 
     def value(self, output: bytes) -> tuple[str, ...]:
         blocks = output.decode(errors="replace").strip().split("\n\n")
-        said = (dict(line.partition("=")[::2] for line in block.splitlines()) for block in blocks)
-        return tuple(unit["Id"] for unit in said if unit.get("UnitFileState") == "enabled")
+        properties = (dict(line.partition("=")[::2] for line in block.splitlines()) for block in blocks)
+        return tuple(unit["Id"] for unit in properties if unit.get("UnitFileState") == "enabled")

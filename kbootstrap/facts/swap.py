@@ -1,11 +1,11 @@
-"""What switches swap on when a host boots."""
+"""Configuration that enables swap at boot."""
 
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import Single
 
 SERVICES = ("zramswap.service", "zram-config.service", "dphys-swapfile.service")
-"""Those of Debian's and Ubuntu's packages that call swapon themselves: to mask swap.target does not stop them."""
+"""Debian and Ubuntu services that call swapon directly, so masking swap.target does not stop them."""
 
 _SCRIPT = f"""\
 found=$(
@@ -22,12 +22,12 @@ for unit in {" ".join(SERVICES)}; do
   done
 done
 """
-"""systemctl is asked only about what is there: it takes longer than all the rest."""
+"""Queries systemctl only for units that exist, because it takes longer than the rest of the script."""
 
 
 @dataclass(frozen=True, slots=True)
 class SwapAtBoot(Single[tuple[str, ...]]):
-    """What will switch swap on with the next boot: /etc/fstab, and units."""
+    """The sources that will enable swap at the next boot: /etc/fstab and units."""
 
     @property
     def command(self) -> str:

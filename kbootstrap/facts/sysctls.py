@@ -18,7 +18,7 @@ class SysctlValue(Fact[str | None]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        """Slashes in a key stand for the dots of an interface's name, as for sysctl(8)."""
+        """Return the script. As in sysctl(8), a slash in a key stands for a dot in an interface name."""
         names = " ".join(shlex.quote(proc_path(fact.key)) for fact in facts)
         return f'set --; for f in {names}; do [ ! -w "$f" ] || set -- "$@" "$f"; done; grep -H "" "$@" /dev/null'
 
@@ -29,7 +29,7 @@ class SysctlValue(Fact[str | None]):
 
 
 def _value(prefix: str, lines: Sequence[str]) -> str | None:
-    """What a parameter's file holds; an empty one is as good as none."""
+    """Return the content of a parameter's file; None if it is missing or empty."""
     found = [line.removeprefix(prefix) for line in lines if line.startswith(prefix)]
     return normalized(" ".join(found)) if found else None
 
@@ -61,7 +61,7 @@ grep -H = "$@" {SYSCTL_CONF}"""
 
 @dataclass(frozen=True, slots=True)
 class SysctlSettings(Single[tuple[SysctlSetting, ...]]):
-    """What configuration files other than ours set; of several lines for one key in a file, the last."""
+    """The settings in sysctl files other than kbootstrap's. If a file repeats a key, its last value is used."""
 
     @property
     def command(self) -> str:
@@ -77,12 +77,12 @@ _SWAPPED = str.maketrans("./", "/.")
 
 
 def _dotted(key: str) -> str:
-    """The first separator says which of the two notations a key has."""
+    """Convert a key to dotted notation. Its first separator shows which notation it uses."""
     return key.translate(_SWAPPED) if re.match(r"[^.]*/", key) else key
 
 
 def normalized(value: str) -> str:
-    """A value with single blanks between its parts: the kernel prints tabs."""
+    """Replace whitespace in a value with single spaces, because the kernel prints tabs."""
     return " ".join(value.split())
 
 

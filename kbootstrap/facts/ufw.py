@@ -1,4 +1,4 @@
-"""What ufw, Debian's and Ubuntu's firewall, lets in."""
+"""The inbound rules of ufw, the firewall of Debian and Ubuntu."""
 
 from dataclasses import dataclass
 from ipaddress import IPv4Network, ip_network
@@ -13,14 +13,14 @@ if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf; then
 fi
 """
 ANYWHERE = IPv4Network("0.0.0.0/0")
-_UNDERSTOOD = {"-A", "-s", "-d", "-i", "-p", "-m", "-j", "--dport", "--dports", "--comment"}
+_SUPPORTED_OPTIONS = {"-A", "-s", "-d", "-i", "-p", "-m", "-j", "--dport", "--dports", "--comment"}
 _NUMBERS = {"all": "", "vrrp": "112"}
 _VERDICTS = {"ACCEPT": True, "DROP": False, "REJECT": False}
 
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """One that begins a connection to the host; `port` is 0 where the protocol has none."""
+    """A packet that opens a connection to the host; `port` is 0 for protocols without ports."""
 
     sender: IPv4Network
     protocol: str
@@ -29,7 +29,7 @@ class Packet:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What is let in, or not. Empty fields hold for all packets."""
+    """An inbound rule. Empty fields match all packets."""
 
     accepts: bool
     sender: IPv4Network = ANYWHERE
@@ -37,7 +37,7 @@ class Rule:
     ports: tuple[tuple[int, int], ...] = ()
 
     def concerns(self, packet: Packet) -> bool:
-        """Whether it decides about a packet."""
+        """Whether the rule matches the packet."""
         return (
             packet.sender.subnet_of(self.sender)
             and self.protocol in ("", packet.protocol)
@@ -47,19 +47,19 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class Firewall:
-    """The rules in their order; the first that concerns a packet decides, and without any `accepts`."""
+    """An ordered list of rules. The first match decides; `accepts` is the default policy."""
 
     accepts: bool
     rules: tuple[Rule, ...] = ()
 
     def lets_in(self, packet: Packet) -> bool:
-        """Whether a packet reaches what listens on the host."""
+        """Whether the firewall accepts the packet."""
         return next((rule.accepts for rule in self.rules if rule.concerns(packet)), self.accepts)
 
 
 @dataclass(frozen=True, slots=True)
 class Ufw(Single[Firewall | None]):
-    """ufw as it is configured; None where it is off."""
+    """The ufw configuration; None if ufw is disabled."""
 
     @property
     def command(self) -> str:
@@ -74,16 +74,16 @@ class Ufw(Single[Firewall | None]):
 
 
 def _rule(words: list[str]) -> Rule | None:
-    """A rule as iptables-save writes it; None for one that does not decide about new connections from other hosts."""
-    said = {word: after for word, after in pairwise(words) if word.startswith("-")}
-    verdict = _VERDICTS.get(said.get("-j", ""))
-    if verdict is None or "!" in words or said.get("-i") == "lo" or set(said) - _UNDERSTOOD:
+    """Parse a rule in iptables-save format; None if it does not decide on new connections from other hosts."""
+    options = {word: after for word, after in pairwise(words) if word.startswith("-")}
+    verdict = _VERDICTS.get(options.get("-j", ""))
+    if verdict is None or "!" in words or options.get("-i") == "lo" or set(options) - _SUPPORTED_OPTIONS:
         return None
-    ports = said.get("--dport") or said.get("--dports") or ""
+    ports = options.get("--dport") or options.get("--dports") or ""
     ranges = (part.partition(":") for part in ports.split(",") if part)
     return Rule(
         accepts=verdict,
-        sender=IPv4Network(ip_network(said.get("-s", str(ANYWHERE)), strict=False)),
-        protocol=_NUMBERS.get(said.get("-p", ""), said.get("-p", "")),
+        sender=IPv4Network(ip_network(options.get("-s", str(ANYWHERE)), strict=False)),
+        protocol=_NUMBERS.get(options.get("-p", ""), options.get("-p", "")),
         ports=tuple((int(first), int(last or first)) for first, _, last in ranges),
     )

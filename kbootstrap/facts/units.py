@@ -1,4 +1,4 @@
-"""systemd units: whether they run, start at boot, and whether they run with their present inputs."""
+"""The state of systemd units: whether they are running, enabled, and started with their current inputs."""
 
 import hashlib
 import shlex
@@ -13,19 +13,19 @@ STAMPS = PurePosixPath("/var/lib/kbootstrap/stamps")
 """A file per unit: the digest of the unit's inputs, taken just before it was last started."""
 
 STEADY_SECONDS = 60
-"""A service that ran this long before it ended does not keep failing. kube-controller-manager ends by itself when the
-API did not answer for a few seconds, and systemd starts it again."""
+"""A service that ran this long before exiting is not in a crash loop. kube-controller-manager exits when the API is
+unavailable for a few seconds, and systemd restarts it."""
 
 _NO_INPUTS = "none"
 _MISSING = "missing"
 _BEGAN, _ENDED = "ExecMainStartTimestampMonotonic", "ExecMainExitTimestampMonotonic"
-"""In microseconds since the boot; 0 for what has not happened."""
+"""Timestamps in microseconds since boot; 0 if the event has not happened."""
 _PROPERTIES = ("Id", "LoadState", "ActiveState", "SubState", "UnitFileState", "NeedDaemonReload", _BEGAN, _ENDED)
 
 
 @dataclass(frozen=True, slots=True)
 class UnitStatus:
-    """What systemd says of a unit; `stamp` is what it was started with, `inputs` what its inputs are now."""
+    """A unit's status. `stamp` is the digest of the inputs that it was started with, `inputs` the current digest."""
 
     loaded: bool
     active: str
@@ -35,11 +35,11 @@ class UnitStatus:
     stamp: str
     inputs: str
     ran_seconds: float = 0.0
-    """How long its process ran, if that has ended."""
+    """How long the unit's process ran, if it has exited."""
 
     @property
     def running(self) -> bool:
-        """Up or on its way; not a unit that systemd starts over and over because it keeps failing."""
+        """Whether the unit is active or starting, and not in a crash loop."""
         if self.sub.startswith("auto-restart"):
             return self.ran_seconds >= STEADY_SECONDS
         return self.active in ("active", "activating", "reloading")
@@ -50,14 +50,14 @@ NO_UNIT = UnitStatus(False, "inactive", "dead", "", False, "", "")
 
 @dataclass(frozen=True, slots=True)
 class UnitState(Fact[UnitStatus]):
-    """A unit's state; `inputs` are the files that it must be restarted for when they change."""
+    """A unit's state; `inputs` are the files whose change requires a restart."""
 
     unit: str
     inputs: tuple[PurePosixPath, ...] = ()
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        """A handful of processes, however many units and inputs there are."""
+        """Return a script that starts only a few processes, regardless of the number of units and inputs."""
         names = " ".join(shlex.quote(fact.unit) for fact in facts)
         inputs = " ".join(dict.fromkeys(shlex.quote(str(path)) for fact in facts for path in fact.inputs))
         lines = [
@@ -76,20 +76,20 @@ class UnitState(Fact[UnitStatus]):
         shown, _, rest = output.decode(errors="replace").partition("\nstamps\n")
         stamped, _, rest = rest.partition("\nlinks\n")
         links, _, files = rest.partition("\nfiles\n")
-        # In the order asked for, not by Id: systemd answers for an alias under the unit's own name.
+        # Match by position, not by Id: systemd reports an alias under the unit's real name.
         blocks = (dict(_pairs(block)) for block in shown.strip().split("\n\n"))
         units = dict(zip((fact.unit for fact in facts), blocks, strict=False))
         stamps = dict(line.partition(":")[::2] for line in stamped.splitlines())
         targets = dict(line.partition("\t")[::2] for line in links.splitlines())
-        said = {path: f"{digest}  -" for digest, _, path in (line.partition("  ") for line in files.splitlines())}
+        digests = {path: f"{digest}  -" for digest, _, path in (line.partition("  ") for line in files.splitlines())}
         return {
-            fact: _status(units.get(fact.unit), stamps.get(fact.unit, ""), _digest(fact.inputs, said | targets))
+            fact: _status(units.get(fact.unit), stamps.get(fact.unit, ""), _digest(fact.inputs, digests | targets))
             for fact in facts
         }
 
 
 def inputs_digest(inputs: Sequence[PurePosixPath]) -> str:
-    """Shell that prints a digest of all inputs: of files' contents, and where links lead (a binary's version)."""
+    """Return a script that prints a digest of all inputs: file contents and symlink targets (a binary's version)."""
     if not inputs:
         return f"echo {_NO_INPUTS}"
     names = " ".join(shlex.quote(str(path)) for path in inputs)
@@ -99,11 +99,11 @@ def inputs_digest(inputs: Sequence[PurePosixPath]) -> str:
     )
 
 
-def _digest(inputs: Sequence[PurePosixPath], said: Mapping[str, str]) -> str:
-    """The same as `inputs_digest`, from what was read."""
+def _digest(inputs: Sequence[PurePosixPath], digests: Mapping[str, str]) -> str:
+    """Compute the same digest as `inputs_digest` from the gathered output."""
     if not inputs:
         return _NO_INPUTS
-    lines = "".join(f"{said.get(str(path), _MISSING)}\n" for path in inputs)
+    lines = "".join(f"{digests.get(str(path), _MISSING)}\n" for path in inputs)
     return hashlib.sha256(lines.encode()).hexdigest()
 
 

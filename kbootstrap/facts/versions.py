@@ -1,4 +1,4 @@
-"""Which versions of our programs a host has, uses, and runs."""
+"""The installed and running versions of the binaries that kbootstrap manages."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,7 +10,7 @@ from kbootstrap.model.versions import Version
 
 @dataclass(frozen=True, slots=True)
 class InUse:
-    """A program's version by its `current` link, and that of the process that runs (None: it does not)."""
+    """The version that a binary's `current` symlink points to, and the running version (None if not running)."""
 
     linked: Version
     running: Version | None
@@ -18,14 +18,14 @@ class InUse:
 
 @dataclass(frozen=True, slots=True)
 class VersionsInUse(Single[Mapping[str, InUse]]):
-    """The versions of `programs` by name, those that are installed under `folder/PROGRAM/VERSION/PROGRAM`."""
+    """The versions of the `programs` that are installed under `folder/PROGRAM/VERSION/PROGRAM`, by name."""
 
     folder: str
     programs: tuple[str, ...]
 
     @property
     def command(self) -> str:
-        """systemd is asked only about what is installed: it looks for other units on disk."""
+        """The command. It queries only installed units, because systemd searches the disk for others."""
         return f"""\
 units=
 for program in {" ".join(self.programs)}; do
@@ -41,13 +41,13 @@ done"""
         rows = (line.split(" ", 2) for line in output.decode(errors="replace").splitlines())
         found = {}
         for program, link, running in (row for row in rows if len(row) == 3):
-            with suppress(ValueError):  # a link of somebody else's
-                found[program] = InUse(Version.parse(link), _of_path(running))
+            with suppress(ValueError):  # a symlink that kbootstrap did not create
+                found[program] = InUse(Version.parse(link), _version_from_path(running))
         return found
 
 
-def _of_path(program: str) -> Version | None:
-    """From `/opt/kbootstrap/kubelet/1.36.4/kubelet`; the program may have been replaced since (` (deleted)`)."""
+def _version_from_path(program: str) -> Version | None:
+    """Parse the version in a path like `/opt/kbootstrap/kubelet/1.36.4/kubelet`, which may end in ` (deleted)`."""
     with suppress(ValueError, IndexError):
         return Version.parse(program.split("/")[-2])
     return None

@@ -1,4 +1,4 @@
-"""Volumes that lie on the disks of single nodes, and the claims that have them."""
+"""Node-local volumes and their claims."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -14,19 +14,19 @@ _HOSTNAME = "kubernetes.io/hostname"
 
 @dataclass(frozen=True, slots=True)
 class LocalVolume:
-    """The volume of a claim, and the nodes that have it; no other does."""
+    """A claim's volume, and the only nodes on which it is available."""
 
     namespace: str
     claim: str
     nodes: frozenset[str]
     name: str = ""
     path: str = ""
-    """Where its data are on those nodes; empty for the volume of a CSI driver."""
+    """The data path on the volume's nodes; empty for a CSI volume."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalVolumes(Single[tuple[LocalVolume, ...] | None]):
-    """Those whose claims stay; None when the API did not tell everything. Asked on a control-plane host."""
+    """Local volumes whose claims are not being deleted; None if a request failed. Read on a control-plane host."""
 
     waits = True
 
@@ -35,15 +35,15 @@ class LocalVolumes(Single[tuple[LocalVolume, ...] | None]):
         return ask(_QUERIES, patient=True)
 
     def value(self, output: bytes) -> tuple[LocalVolume, ...] | None:
-        lists = {answer.get("kind", ""): items(answer) for answer in answers(output)}
+        lists = {response.get("kind", ""): items(response) for response in answers(output)}
         if len(lists) != len(_QUERIES):
             return None
         staying = {
-            (one["metadata"]["namespace"], one["metadata"]["name"])
-            for one in lists["PersistentVolumeClaimList"]
-            if "deletionTimestamp" not in one["metadata"]
+            (item["metadata"]["namespace"], item["metadata"]["name"])
+            for item in lists["PersistentVolumeClaimList"]
+            if "deletionTimestamp" not in item["metadata"]
         }
-        found = (_volume(one) for one in lists["PersistentVolumeList"])
+        found = (_volume(item) for item in lists["PersistentVolumeList"])
         return tuple(volume for volume in found if volume.nodes and (volume.namespace, volume.claim) in staying)
 
 
@@ -58,8 +58,8 @@ class ClaimedVolumes(Single[tuple[LocalVolume, ...] | None]):
         return ask([_VOLUMES], patient=True)
 
     def value(self, output: bytes) -> tuple[LocalVolume, ...] | None:
-        answer = next(answers(output), None)
-        return None if answer is None else tuple(one for one in map(_volume, items(answer)) if one.claim)
+        response = next(answers(output), None)
+        return None if response is None else tuple(item for item in map(_volume, items(response)) if item.claim)
 
 
 def _volume(volume: Mapping[str, Any]) -> LocalVolume:
@@ -67,7 +67,7 @@ def _volume(volume: Mapping[str, Any]) -> LocalVolume:
     claim = spec.get("claimRef") or {}
     terms = ((spec.get("nodeAffinity") or {}).get("required") or {}).get("nodeSelectorTerms") or ()
     nodes = [frozenset(_hostnames(term)) for term in terms]
-    # One term is enough for a node: a volume with a term that names no host is not bound to any.
+    # Terms are ORed, so a single term without a hostname means that the volume is not bound to specific nodes.
     bound = frozenset().union(*nodes) if all(nodes) else frozenset()
     path = (spec.get("hostPath") or spec.get("local") or {}).get("path", "")
     return LocalVolume(claim.get("namespace", ""), claim.get("name", ""), bound, volume["metadata"]["name"], path)

@@ -1,6 +1,6 @@
-"""VRRP: the routers that a host hears, the virtual IP that it is configured for, and the state of its keepalived.
+"""VRRP: the routers that a host hears, its configured virtual IP, and the state of its keepalived.
 
-A router id is a name: two routers that have the same take each other's address.
+Router IDs must be unique: two routers with the same ID take over each other's address.
 """
 
 import re
@@ -12,7 +12,7 @@ from pathlib import PurePosixPath
 from kbootstrap.facts.fact import Single, scaled
 
 LISTEN_SECONDS = 3
-"""Routers speak once a second unless told otherwise (RFC 5798), and ours four times."""
+"""Routers advertise once a second by default (RFC 5798); kbootstrap's advertise four times a second."""
 
 # Perl is part of every Debian and Ubuntu (perl-base). 112: VRRP's protocol number; 224.0.0.18: its group.
 _LISTEN = """\
@@ -35,7 +35,7 @@ while (time < $end) {
 
 @dataclass(frozen=True, slots=True)
 class Advert:
-    """A router that said it is there."""
+    """A VRRP advertisement from a router."""
 
     source: IPv4Address
     router_id: int
@@ -43,7 +43,7 @@ class Advert:
 
 @dataclass(frozen=True, slots=True)
 class VrrpAdverts(Single[tuple[Advert, ...]]):
-    """The routers heard at the interface with `address` within three seconds, by multicast or to the host itself."""
+    """The multicast or unicast advertisements received within three seconds on the interface with `address`."""
 
     waits = True
 
@@ -60,7 +60,7 @@ class VrrpAdverts(Single[tuple[Advert, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class VirtualAddress(Single[IPv4Address | None]):
-    """The virtual IP of an `instance` in keepalived's `config`; None where there is none."""
+    """The virtual IP of an `instance` in keepalived's `config`; None if there is none."""
 
     config: PurePosixPath
     instance: str

@@ -1,4 +1,4 @@
-"""Admission webhooks without whose answer no pod is made, and whose pods answer for them."""
+"""Admission webhooks that can block pod creation, and the pods that serve them."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -21,34 +21,34 @@ _ANY = "*"
 
 @dataclass(frozen=True, slots=True)
 class Webhook:
-    """A webhook that must agree to new pods of these namespaces (`failurePolicy: Fail`).
+    """A webhook that must admit new pods in `namespaces` (`failurePolicy: Fail`).
 
-    `service` is the Service (namespace, name) that answers for it, by the pods that `selector` selects.
+    `service` is its Service (namespace, name), backed by the pods that match `selector`.
     """
 
     configuration: str
     name: str
     service: tuple[str, str]
     selector: Mapping[str, Any] | None
-    """None: there is no such Service, so nobody answers."""
+    """The Service's pod selector; None if the Service does not exist, so nothing serves the webhook."""
     namespaces: frozenset[str]
     objects: Mapping[str, Any]
 
     def is_served_by(self, pod: PodState) -> bool:
-        """Whether the pod answers for it."""
-        well = pod.ready and not pod.terminating
-        return well and pod.namespace == self.service[0] and selects(self.selector, pod.label_values)
+        """Whether the pod serves this webhook."""
+        healthy = pod.ready and not pod.terminating
+        return healthy and pod.namespace == self.service[0] and selects(self.selector, pod.label_values)
 
     def is_asked_about(self, pod: PodState) -> bool:
-        """Whether nobody can make the pod again without it."""
+        """Whether recreating the pod requires this webhook."""
         return pod.namespace in self.namespaces and selects(self.objects, pod.label_values)
 
 
 @dataclass(frozen=True, slots=True)
 class Webhooks(Single[tuple[Webhook, ...] | None]):
-    """Those whose Service has pods of its own; None when the API did not answer. Asked on a control-plane host.
+    """Blocking webhooks served by pods; None if the API did not respond. Read on a control-plane host.
 
-    Left out are those with `matchConditions`: only the apiserver can tell what they are asked about.
+    Webhooks with `matchConditions` are omitted, because only the apiserver can evaluate them.
     """
 
     waits = True
@@ -58,13 +58,13 @@ class Webhooks(Single[tuple[Webhook, ...] | None]):
         return ask(_QUERIES, patient=True)
 
     def value(self, output: bytes) -> tuple[Webhook, ...] | None:
-        lists = {answer.get("kind", ""): items(answer) for answer in answers(output)}
+        lists = {response.get("kind", ""): items(response) for response in answers(output)}
         if len(lists) != len(_QUERIES):
             return None
-        namespaces = {one["metadata"]["name"]: one["metadata"].get("labels", {}) for one in lists["NamespaceList"]}
+        namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in lists["NamespaceList"]}
         selectors = {
-            (one["metadata"]["namespace"], one["metadata"]["name"]): one["spec"].get("selector")
-            for one in lists["ServiceList"]
+            (item["metadata"]["namespace"], item["metadata"]["name"]): item["spec"].get("selector")
+            for item in lists["ServiceList"]
         }
         return tuple(
             webhook
@@ -86,9 +86,9 @@ def _webhooks(
         named = webhook["clientConfig"].get("service") or {}
         service = (named.get("namespace", ""), named.get("name", ""))
         selector = selectors.get(service)
-        has_pods_of_its_own = bool(named) and (bool(selector) or service not in selectors)
-        decides = webhook.get("failurePolicy", "Fail") == "Fail" and not webhook.get("matchConditions")
-        if not (has_pods_of_its_own and decides and any(map(_is_about_new_pods, webhook.get("rules") or ()))):
+        served_by_pods = bool(named) and (bool(selector) or service not in selectors)
+        blocking = webhook.get("failurePolicy", "Fail") == "Fail" and not webhook.get("matchConditions")
+        if not (served_by_pods and blocking and any(map(_matches_pod_creation, webhook.get("rules") or ()))):
             continue
         wanted = webhook.get("namespaceSelector") or {}
         yield Webhook(
@@ -101,7 +101,7 @@ def _webhooks(
         )
 
 
-def _is_about_new_pods(rule: Mapping[str, Any]) -> bool:
+def _matches_pod_creation(rule: Mapping[str, Any]) -> bool:
     return bool(
         {"CREATE", _ANY} & {*rule.get("operations", ())}
         and {"", _ANY} & {*rule.get("apiGroups", ())}

@@ -1,4 +1,4 @@
-"""The pods of workloads, as the API counts them."""
+"""Replica counts of workloads."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ from kbootstrap.facts.nodes import ANSWER_SECONDS, Replicas, replicas
 
 
 class Workload(NamedTuple):
-    """A Deployment, StatefulSet or DaemonSet; `name` as kubectl takes it, such as deployments/coredns."""
+    """A Deployment, StatefulSet or DaemonSet; `name` is in kubectl's form, such as deployments/coredns."""
 
     namespace: str
     name: str
@@ -18,7 +18,7 @@ class Workload(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class WorkloadPods(Single[Mapping[Workload, Replicas]]):
-    """The pods of those workloads that are there; of none where no apiserver answers. Asked on a control-plane host."""
+    """Replica counts of the `workloads` that exist; empty if no apiserver responds. Read on a control-plane host."""
 
     waits = True
 
@@ -26,7 +26,7 @@ class WorkloadPods(Single[Mapping[Workload, Replicas]]):
 
     @property
     def command(self) -> str:
-        paths = [f"/apis/apps/v1/namespaces/{one.namespace}/{one.name}" for one in self.workloads]
+        paths = [f"/apis/apps/v1/namespaces/{item.namespace}/{item.name}" for item in self.workloads]
         return ask(paths, seconds=ANSWER_SECONDS)
 
     def value(self, output: bytes) -> Mapping[Workload, Replicas]:

@@ -1,1 +1,1 @@
-"""Certificates and keys, in memory: no I/O. What is stored where is the components' business."""
+"""Certificates and keys in memory, without I/O. The components decide what is stored where."""

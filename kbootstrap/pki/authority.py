@@ -1,4 +1,4 @@
-"""What signs certificates, and what a cluster's whole key material is."""
+"""Certificate authorities and the key material of a cluster."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -15,17 +15,19 @@ class Authority:
     """A certificate authority: its certificate and private key, PEM."""
 
     certificate: bytes
-    """May be a bundle: all its certificates are trusted, and the one that belongs to the key signs."""
+    """The CA certificate or a bundle. All certificates in a bundle are trusted; the one that matches the key signs."""
     key: bytes = field(repr=False)
 
     @property
     def signer(self) -> x509.Certificate:
-        """The key's certificate; of several, the one that expires last. Raises ValueError if there is none."""
+        """The latest-expiring certificate that matches the key. Raises ValueError if there is none."""
         public = public_of(self.key)
-        own = [found for found in certificates(self.certificate) if public_pem(found.public_key()) == public]
-        if not own:
-            raise ValueError("the key belongs to none of the certificates")
-        return max(own, key=lambda found: found.not_valid_after_utc)
+        matching = [
+            candidate for candidate in certificates(self.certificate) if public_pem(candidate.public_key()) == public
+        ]
+        if not matching:
+            raise ValueError("the key matches none of the certificates")
+        return max(matching, key=lambda candidate: candidate.not_valid_after_utc)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,9 +40,9 @@ class KeyPair:
 
 @dataclass(frozen=True, slots=True)
 class Pki:
-    """A cluster's own secrets: three authorities, the service-account signer, the key of encryption at rest.
+    """A cluster's key material: three CAs, the service account signing key and the encryption-at-rest keys.
 
-    They lie on every control-plane host and nowhere else (certificates of the authorities excepted).
+    It is stored on every control-plane host and, except for the CA certificates, nowhere else.
     """
 
     kubernetes: Authority
@@ -49,4 +51,4 @@ class Pki:
     service_account: KeyPair
     encryption: Encryption
     loaded_encryption: Mapping[str, Encryption | None] = field(default_factory=dict, compare=False)
-    """What each host's apiserver runs with, or would start with; None for a host that could not be reached."""
+    """The configuration that each host's apiserver runs with or would start with; None for an unreachable host."""

@@ -1,4 +1,4 @@
-"""What a certificate says, and what is wrong with it."""
+"""Certificate inspection and validation."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -15,13 +15,13 @@ from kbootstrap.pki.pem import certificates, first_certificate, is_signed_by
 from kbootstrap.pki.spec import CertificateSpec
 
 LONGEST_RENEWAL_SHARE = 2 / 3
-"""A certificate is never renewed with more than this share of its life left, whatever `renew_before` says:
-one that is shorter than `renew_before` would be issued anew by every run."""
+"""A certificate is never renewed with more than this fraction of its lifetime left, regardless of `renew_before`.
+Otherwise every run would reissue a certificate whose lifetime is shorter than `renew_before`."""
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateFacts:
-    """What a certificate says. Times are in UTC."""
+    """The parsed fields of a certificate. Times are in UTC."""
 
     spec: CertificateSpec
     subject: str
@@ -31,12 +31,12 @@ class CertificateFacts:
 
 
 def inspect(pem: bytes) -> CertificateFacts:
-    """What the first certificate in `pem` says; raises ValueError when there is none."""
+    """Parse the first certificate in `pem`. Raises ValueError if there is none."""
     return _facts(first_certificate(pem))
 
 
 def inspect_all(pem: bytes) -> tuple[CertificateFacts, ...]:
-    """What every certificate in `pem` says, in order; none when one of them is broken."""
+    """Parse all certificates in `pem`, in order. Return an empty tuple if any is malformed."""
     try:
         return tuple(_facts(certificate) for certificate in certificates(pem))
     except ValueError:
@@ -44,22 +44,22 @@ def inspect_all(pem: bytes) -> tuple[CertificateFacts, ...]:
 
 
 def issued_by(pem: bytes, authority: Authority) -> bool:
-    """Whether a CA of the bundle signed the first certificate in `pem`; raises ValueError when there is none."""
+    """Return whether a CA in the bundle signed the first certificate in `pem`. Raises ValueError if there is none."""
     return is_signed_by(first_certificate(pem), certificates(authority.certificate))
 
 
 def is_due(not_before: datetime, not_after: datetime, now: datetime, renew_before: timedelta) -> bool:
-    """Whether so little of a certificate's lifetime is left that it is time for another."""
+    """Return whether a certificate is due for renewal."""
     return not_after - now < min(renew_before, (not_after - not_before) * LONGEST_RENEWAL_SHARE)
 
 
 def has_expired(pem: bytes, now: datetime) -> bool:
-    """Whether there is a certificate in `pem`, and clients refuse it by now."""
-    return any(said.not_after <= now for said in inspect_all(pem)[:1])
+    """Return whether `pem` contains a certificate and the first one has expired."""
+    return any(actual.not_after <= now for actual in inspect_all(pem)[:1])
 
 
 def days_left(not_after: datetime, now: datetime) -> int:
-    """Whole days until `not_after`; negative after it."""
+    """Return the number of whole days until `not_after`; negative once it has passed."""
     return (not_after - now) // timedelta(days=1)
 
 
@@ -72,22 +72,22 @@ def defects(
     renew_before: timedelta,
     since: datetime | None = None,
 ) -> tuple[str, ...]:
-    """Why a certificate (PEM, empty when there is none) must be issued anew, for people; empty when it is good.
+    """Return human-readable reasons to reissue a certificate (PEM, empty if missing); none if it is valid.
 
-    With `since`, one that was issued earlier is not.
+    If `since` is set, a certificate issued before that time must also be reissued.
     """
     if not certificate:
         return ("there is no certificate",)
     try:
         parsed = first_certificate(certificate)
-        said = _facts(parsed)
+        actual = _facts(parsed)
     except ValueError:
         return ("the certificate cannot be read",)
     signer = authority.signer
     return (
-        *(_lifetime_defects(said, signer, now, renew_before) or _age_defects(said, since)),
-        *_spec_defects(said.spec, spec),
-        *([] if is_signed_by(parsed, [signer]) else ["it was issued by another authority"]),
+        *(_lifetime_defects(actual, signer, now, renew_before) or _age_defects(actual, since)),
+        *_spec_defects(actual.spec, spec),
+        *([] if is_signed_by(parsed, [signer]) else ["it was issued by another CA"]),
         *_key_defects(parsed, key),
     )
 
@@ -132,54 +132,54 @@ def _usages(certificate: x509.Certificate) -> tuple[x509.ObjectIdentifier, ...]:
 
 
 def _lifetime_defects(
-    said: CertificateFacts, signer: x509.Certificate, now: datetime, renew_before: timedelta
+    actual: CertificateFacts, signer: x509.Certificate, now: datetime, renew_before: timedelta
 ) -> list[str]:
-    if said.not_before > now:
-        return [f"it is not valid before {said.not_before:%Y-%m-%d %H:%M} UTC"]
-    left = said.not_after - now
+    if actual.not_before > now:
+        return [f"it is not valid before {actual.not_before:%Y-%m-%d %H:%M} UTC"]
+    left = actual.not_after - now
     if left <= timedelta(0):
-        return [f"it expired on {said.not_after:%Y-%m-%d}"]
-    if said.not_after >= signer.not_valid_after_utc:
-        return []  # a new one would not last longer
-    if is_due(said.not_before, said.not_after, now, renew_before):
-        return [f"it has {days_left(said.not_after, now)} days left"]
+        return [f"it expired on {actual.not_after:%Y-%m-%d}"]
+    if actual.not_after >= signer.not_valid_after_utc:
+        return []  # the CA expires no later, so renewal would not extend it
+    if is_due(actual.not_before, actual.not_after, now, renew_before):
+        return [f"it has {days_left(actual.not_after, now)} days left"]
     return []
 
 
-def _age_defects(said: CertificateFacts, since: datetime | None) -> list[str]:
-    issued = said.not_before + CLOCK_SKEW
+def _age_defects(actual: CertificateFacts, since: datetime | None) -> list[str]:
+    issued = actual.not_before + CLOCK_SKEW
     return [f"it was issued at {issued:%Y-%m-%d %H:%M} UTC"] if since is not None and issued < since else []
 
 
-def _spec_defects(said: CertificateSpec, wanted: CertificateSpec) -> list[str]:
-    found = []
-    if said.common_name != wanted.common_name:
-        found.append(f"it is for {said.common_name or 'nobody'}, not for {wanted.common_name}")
-    if set(said.organizations) != set(wanted.organizations):
-        found.append(f"groups: {_difference(said.organizations, wanted.organizations)}")
-    before, after = (*said.names, *said.addresses), (*wanted.names, *wanted.addresses)
+def _spec_defects(actual: CertificateSpec, wanted: CertificateSpec) -> list[str]:
+    reasons = []
+    if actual.common_name != wanted.common_name:
+        reasons.append(f"it is for {actual.common_name or 'an empty common name'}, not for {wanted.common_name}")
+    if set(actual.organizations) != set(wanted.organizations):
+        reasons.append(f"groups: {_difference(actual.organizations, wanted.organizations)}")
+    before, after = (*actual.names, *actual.addresses), (*wanted.names, *wanted.addresses)
     if set(before) != set(after):
-        found.append(f"names: {_difference(before, after)}")
-    if (said.server, said.client) != (wanted.server, wanted.client):
-        found.append(f"usages: {usages_text(said)} -> {usages_text(wanted)}")
-    return found
+        reasons.append(f"names: {_difference(before, after)}")
+    if (actual.server, actual.client) != (wanted.server, wanted.client):
+        reasons.append(f"usages: {usages_text(actual)} -> {usages_text(wanted)}")
+    return reasons
 
 
 def _difference(before: tuple[object, ...], after: tuple[object, ...]) -> str:
-    gone = [f"-{name}" for name in sorted({str(name) for name in before} - {str(name) for name in after})]
+    removed = [f"-{name}" for name in sorted({str(name) for name in before} - {str(name) for name in after})]
     new = [f"+{name}" for name in sorted({str(name) for name in after} - {str(name) for name in before})]
-    return " ".join(new + gone)
+    return " ".join(new + removed)
 
 
 def purpose(spec: CertificateSpec) -> str:
-    """Whom a certificate is for, and what it may be used for, in words."""
+    """Describe a certificate's subject and usages."""
     name = spec.common_name or " ".join(spec.names)
     groups = f" ({', '.join(spec.organizations)})" if spec.organizations else ""
     return f"{name}{groups}, {usages_text(spec)}" if spec.server or spec.client else f"{name}{groups}"
 
 
 def usages_text(spec: CertificateSpec) -> str:
-    """What a certificate may be used for, in words."""
+    """Describe a certificate's usages."""
     return " and ".join(["server"] * spec.server + ["client"] * spec.client) or "none"
 
 
@@ -190,4 +190,4 @@ def _key_defects(certificate: x509.Certificate, key: bytes) -> list[str]:
         matches = public_of(key) == public_pem(certificate.public_key())
     except ValueError:
         return ["the key cannot be read"]
-    return [] if matches else ["the key belongs to another certificate"]
+    return [] if matches else ["the key does not match the certificate"]

@@ -10,11 +10,11 @@ from kbootstrap.pki.keys import new_key, private_pem, public_pem
 KUBERNETES_CA = "kubernetes-ca"
 ETCD_CA = "etcd-ca"
 FRONT_PROXY_CA = "kubernetes-front-proxy-ca"
-"""The authorities' common names, as the Kubernetes documentation has them."""
+"""The common names of the CAs, as in the Kubernetes documentation."""
 
 
 def create_pki(cluster_name: str, now: datetime, days: int) -> Pki:
-    """All that a new cluster needs; the authorities are valid for `days` days."""
+    """Create the key material for a new cluster. The CAs are valid for `days` days."""
     return Pki(
         kubernetes=create_authority(KUBERNETES_CA, cluster_name, now, days),
         etcd=create_authority(ETCD_CA, cluster_name, now, days),
@@ -25,6 +25,6 @@ def create_pki(cluster_name: str, now: datetime, days: int) -> Pki:
 
 
 def create_key_pair() -> KeyPair:
-    """A signer of service-account tokens."""
+    """Create a key pair for signing service account tokens."""
     key = new_key()
     return KeyPair(public_pem(key.public_key()), private_pem(key))

@@ -1,4 +1,4 @@
-"""What follows from a cluster's own key: the same in every run, so that nobody has to keep it."""
+"""Secrets derived from the cluster's CA key. They are the same in every run, so they need not be stored."""
 
 import base64
 import hashlib
@@ -22,16 +22,16 @@ _BASE64 = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 _BCRYPT64 = "./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789"
 
 _COST = 8
-"""Of a login: 15 ms of a processor, and clients log in anew for each request."""
+"""The bcrypt cost. It takes 15 ms of CPU time, and clients authenticate on every request."""
 _SYNCTHING = "syncthing"
-"""The only name that Syncthing accepts in a certificate, unless told otherwise."""
+"""The only name that Syncthing accepts in a certificate by default."""
 _GROUP, _DASHED = 13, 7
-"""A device's ID has a check digit after each 13 characters, and is written in groups of 7."""
+"""A device ID has a check digit after every 13 characters and is written in groups of 7."""
 
 
 @dataclass(frozen=True, slots=True)
 class Device:
-    """A host as Syncthing knows it: by its certificate's digest."""
+    """A host's Syncthing identity. The ID is the digest of its certificate."""
 
     id: str
     certificate: bytes
@@ -39,13 +39,13 @@ class Device:
 
 
 def secret(pki: Pki, purpose: str, length: int = 32) -> bytes:
-    """Random bytes to all who do not have the key of the cluster's authority."""
+    """Derive bytes for `purpose` that are unpredictable without the cluster's CA key."""
     key = load_private(pki.kubernetes.key).private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
     return HKDF(algorithm=SHA256(), length=length, salt=None, info=f"kbootstrap {purpose}".encode()).derive(key)
 
 
 def device(pki: Pki, host: str) -> Device:
-    """The identity of a host for Syncthing. Others know it before the host is there, and it never runs out."""
+    """Derive a host's Syncthing identity. Peers can know it before the host exists, and it never expires."""
     key = Ed25519PrivateKey.from_private_bytes(secret(pki, f"device {host}"))
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, _SYNCTHING)])
     builder = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
@@ -59,7 +59,7 @@ def device(pki: Pki, host: str) -> Device:
 
 
 def _device_id(digest: bytes) -> str:
-    """As Syncthing's documentation has it, "Understanding Device IDs"."""
+    """Format a device ID as described in "Understanding Device IDs" in the Syncthing documentation."""
     text = base64.b32encode(digest).decode().rstrip("=")
     groups = [text[at : at + _GROUP] for at in range(0, len(text), _GROUP)]
     checked = "".join(group + _check_digit(group) for group in groups)
@@ -67,16 +67,16 @@ def _device_id(digest: bytes) -> str:
 
 
 def _check_digit(group: str) -> str:
-    """Luhn's, modulo 32. Syncthing doubles every second digit from the left, not from the right."""
+    """Compute the Luhn mod 32 check digit. Syncthing doubles every second digit from the left, not the right."""
     total = 0
-    for place, character in enumerate(group):
-        number = _BASE32.index(character) * (1 + place % 2)
+    for position, character in enumerate(group):
+        number = _BASE32.index(character) * (1 + position % 2)
         total += number // 32 + number % 32
     return _BASE32[-total % 32]
 
 
 def htpasswd(pki: Pki, user: str, password: bytes) -> str:
-    """A line of a file of logins, with a salt that stays: the file changes when a password does."""
+    """Return an htpasswd line. The salt is deterministic, so the file changes only when a password does."""
     salt = base64.b64encode(secret(pki, f"salt {user} {hashlib.sha256(password).hexdigest()}", 16)).decode()[:22]
-    own = salt.translate(str.maketrans(_BASE64, _BCRYPT64))
-    return f"{user}:{bcrypt.hashpw(password, f'$2b${_COST:02}${own}'.encode()).decode()}\n"
+    bcrypt_salt = salt.translate(str.maketrans(_BASE64, _BCRYPT64))
+    return f"{user}:{bcrypt.hashpw(password, f'$2b${_COST:02}${bcrypt_salt}'.encode()).decode()}\n"

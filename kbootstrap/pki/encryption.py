@@ -58,12 +58,12 @@ class Encryption:
         return next((self.rules[pattern] for pattern in patterns if pattern in self.rules), (IDENTITY,))
 
     def updated(self, rules: Mapping[str, Providers]) -> "Encryption":
-        """This configuration with other providers for some resources; itself if that changes nothing."""
+        """Return a copy with the providers of some resources replaced, or this object if nothing changes."""
         changed = {name: providers for name, providers in rules.items() if providers != self.providers(name)}
         return Encryption({**self.rules, **changed}) if changed else self
 
     def switched(self, *, encrypt: bool) -> "Encryption":
-        """With encryption of Secrets on or off. The keys stay either way, for what is stored already."""
+        """Return the configuration with Secret encryption on or off. Keys are kept to decrypt existing data."""
         now = self.providers(SECRETS)
         if (now[0] != IDENTITY) == encrypt:
             return self
@@ -77,7 +77,7 @@ class Encryption:
 
     @property
     def summary(self) -> str:
-        """Which key encrypts and which only decrypt, by name."""
+        """A description of which key encrypts and which keys only decrypt, by name."""
         return "\n".join(
             f"{resource}: written with {writer}" + (f"; also read: {', '.join(map(str, others))}" if others else "")
             for resource, (writer, *others) in self.rules.items()
@@ -85,12 +85,12 @@ class Encryption:
 
 
 def secretbox(secret: str) -> Provider:
-    """A secretbox key (base64), named after its digest so that two keys never share a name."""
+    """Build a provider for a base64 secretbox key, named after its digest so that two keys never share a name."""
     return Provider("secretbox", f"key-{hashlib.sha256(secret.encode()).hexdigest()[:8]}", secret)
 
 
 def ensure_key(config: Encryption | None = None) -> Encryption:
-    """The configuration, with a new key for Secrets if it has none."""
+    """Return the configuration, adding a new key for Secrets if it has none."""
     config = config or Encryption({})
     if any(provider != IDENTITY for provider in config.providers(SECRETS)):
         return config
@@ -99,7 +99,7 @@ def ensure_key(config: Encryption | None = None) -> Encryption:
 
 
 def parse_encryption(content: bytes) -> Encryption:
-    """Raises ValueError for a file that the apiserver would not start with."""
+    """Parse an EncryptionConfiguration. Raises ValueError for a file that the apiserver would not start with."""
     try:
         document = json.loads(content) if _is_json(content) else yaml.safe_load(content)
         entries = document.pop("resources")
@@ -114,7 +114,7 @@ def parse_encryption(content: bytes) -> Encryption:
 
 
 def _is_json(content: bytes) -> bool:
-    """PyYAML rejects JSON that is indented with tabs."""
+    """Return whether the content is JSON. Needed because PyYAML rejects JSON indented with tabs."""
     try:
         json.loads(content)
     except ValueError:
@@ -167,7 +167,7 @@ def _key(kind: str, name: object, secret: str) -> Provider:
 
 
 def _render(rules: Mapping[str, Providers]) -> bytes:
-    """Wildcards come last: they mask what follows them."""
+    """Render the file. Wildcards come last, because they mask the entries after them."""
     groups: dict[tuple[int, Providers], list[str]] = {}
     for resource in sorted(rules, key=lambda name: name.count("*")):
         groups.setdefault((resource.count("*"), rules[resource]), []).append(resource)
@@ -175,7 +175,7 @@ def _render(rules: Mapping[str, Providers]) -> bytes:
     if len(plugins) != len(set(plugins)):
         raise PkiUnusable(
             f"{paths.ENCRYPTION_CONFIG} cannot be updated: a KMS provider would be in two entries of `resources`",
-            hint="edit the file by hand so that it is the same on all control-plane hosts and agrees with"
+            hint="edit the file manually so that it is the same on all control-plane hosts and agrees with"
             " kube_apiserver.encryption, restart their apiservers, and run this command again",
         )
     entries = [{"resources": names, "providers": list(_entries(providers))} for (_, providers), names in groups.items()]

@@ -1,4 +1,4 @@
-"""A cluster's own secrets as files."""
+"""A cluster's key material as files."""
 
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
@@ -9,7 +9,7 @@ from kbootstrap.pki.authority import Pki
 
 @dataclass(frozen=True, slots=True)
 class PkiFile:
-    """A file of a control-plane host."""
+    """A PKI file on a control-plane host."""
 
     path: PurePosixPath
     content: bytes = field(repr=False)
@@ -17,9 +17,9 @@ class PkiFile:
 
 
 def pki_files(pki: Pki) -> tuple[PkiFile, ...]:
-    """All files, in the order to write them in: each private key before what is public of it.
+    """Return all PKI files in write order: each private key before its certificate or public key.
 
-    So a run that dies half-way leaves nothing public whose private half is lost, and `recover_pki` can complete it.
+    An interrupted run then never leaves a public file without its private key, so `recover_pki` can complete it.
     """
     return (
         PkiFile(paths.CA_KEY, pki.kubernetes.key, secret=True),

@@ -1,4 +1,4 @@
-"""What tells one version of a file of the PKI from another, without showing a secret."""
+"""Digests that distinguish versions of a PKI file without revealing secrets."""
 
 import hashlib
 import re
@@ -11,20 +11,20 @@ from kbootstrap.pki.keys import public_of, public_pem
 from kbootstrap.pki.pem import certificates
 
 SHOWN = 16
-"""Hexadecimal digits: enough to tell a handful of versions apart."""
+"""Digest length in hexadecimal digits: enough to distinguish a few versions."""
 
 _PUBLIC_KEY = re.compile(rb"-----BEGIN (?:RSA )?PUBLIC KEY-----[^-]+-----END (?:RSA )?PUBLIC KEY-----")
 
 
 def identity(path: PurePosixPath, content: bytes) -> str:
-    """A short digest of what a PEM file means; a private key's is that of its public key.
+    """Return a short digest of a PEM file's parsed content. A private key has the digest of its public key.
 
-    Raises ValueError when the content is not what belongs at `path`.
+    Raises ValueError if the content is not of the type expected at `path`.
     """
-    return hashlib.sha256(_meaning(path, content)).hexdigest()[:SHOWN]
+    return hashlib.sha256(_canonical_content(path, content)).hexdigest()[:SHOWN]
 
 
-def _meaning(path: PurePosixPath, content: bytes) -> bytes:
+def _canonical_content(path: PurePosixPath, content: bytes) -> bytes:
     if path.suffix == ".key":
         return public_of(content)
     if path.suffix == ".pub":
@@ -39,7 +39,7 @@ def _meaning(path: PurePosixPath, content: bytes) -> bytes:
 
 
 def public_keys(content: bytes) -> list[bytes]:
-    """Every public key (PEM) in a file of certificates or public keys; raises ValueError at a damaged one."""
+    """Return all public keys (PEM) in a file of certificates or public keys. Raises ValueError if one is damaged."""
     try:
         keys = [load_pem_public_key(block) for block in _PUBLIC_KEY.findall(content)]
     except UnsupportedAlgorithm as error:

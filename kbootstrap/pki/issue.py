@@ -1,4 +1,4 @@
-"""Making certificates: authorities, and the leaves they sign."""
+"""Issuing of CA and leaf certificates."""
 
 from datetime import datetime, timedelta
 
@@ -14,13 +14,13 @@ from kbootstrap.pki.pem import PEM
 from kbootstrap.pki.spec import CertificateSpec
 
 CLOCK_SKEW = timedelta(minutes=5)
-"""How far back validity begins: hosts whose clocks are late must accept a new certificate at once."""
+"""How far certificates are backdated, so that hosts whose clocks are behind accept them immediately."""
 
 
 def create_authority(
     common_name: str, organization: str, now: datetime, days: int, key: bytes | None = None
 ) -> Authority:
-    """A self-signed authority; `key` gives an existing private key (PEM) a new certificate."""
+    """Create a self-signed CA. Pass `key` to issue a new certificate for an existing private key (PEM)."""
     private = new_key() if key is None else load_private(key)
     name = _name(common_name, (organization,))
     builder = _builder(name, name, private.public_key(), now, now + timedelta(days=days))
@@ -33,10 +33,10 @@ def create_authority(
 
 
 def issue(authority: Authority, spec: CertificateSpec, now: datetime, days: float) -> tuple[bytes, bytes]:
-    """A certificate that says what `spec` says, and its new private key, both PEM.
+    """Issue a certificate for `spec`. Return it and its new private key, both PEM.
 
-    It never outlives the authority. Raises InvalidInput for names that a certificate cannot carry, PkiUnusable
-    when the authority has expired or is damaged.
+    The certificate never outlives the CA. Raises InvalidInput for names that are not valid in a certificate, and
+    PkiUnusable if the CA has expired or is damaged.
     """
     try:
         signer = authority.signer
@@ -48,8 +48,8 @@ def issue(authority: Authority, spec: CertificateSpec, now: datetime, days: floa
     end = min(now + timedelta(days=days), signer.not_valid_after_utc)
     if end <= now:
         raise PkiUnusable(
-            f"the authority {signer.subject.rfc4514_string()} expired on {end:%Y-%m-%d}: it can sign nothing",
-            hint="the authority has to be replaced by hand; docs/certificates.md says what hangs on it",
+            f"the CA {signer.subject.rfc4514_string()} expired on {end:%Y-%m-%d} and cannot sign certificates",
+            hint="replace the CA manually; docs/certificates.md lists what depends on it",
         )
     key = new_key()
     try:
@@ -59,8 +59,8 @@ def issue(authority: Authority, spec: CertificateSpec, now: datetime, days: floa
             builder = builder.add_extension(extension, critical=critical)
     except ValueError as error:
         raise InvalidInput(
-            f"no certificate can be issued for {spec.common_name!r}: {error}",
-            hint="a name has at most 64 characters, host names are ASCII: shorten the names in the inventory",
+            f"cannot issue a certificate for {spec.common_name!r}: {error}",
+            hint="names are limited to 64 characters and hostnames must be ASCII: shorten the names in the inventory",
         ) from error
     return builder.sign(load_private(authority.key), SHA256()).public_bytes(PEM), private_pem(key)
 
@@ -102,16 +102,16 @@ def _leaf_extensions(spec: CertificateSpec, signer: x509.Certificate) -> list[tu
 
 
 def _signer_identifier(signer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    """As the authority names its key itself: an adopted one may not use the usual digest."""
+    """Return the CA's own key identifier if it has one: an adopted CA may not use the usual digest."""
     try:
-        own = signer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+        digest = signer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
     except x509.ExtensionNotFound:
-        own = x509.SubjectKeyIdentifier.from_public_key(signer.public_key()).digest
-    return x509.AuthorityKeyIdentifier(own, None, None)
+        digest = x509.SubjectKeyIdentifier.from_public_key(signer.public_key()).digest
+    return x509.AuthorityKeyIdentifier(digest, None, None)
 
 
 def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
-    """ECDSA keys sign handshakes; they encipher nothing."""
+    """Build the key usage extension. ECDSA keys sign handshakes and do not encipher."""
     return x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=signs_certificates,

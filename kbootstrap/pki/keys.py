@@ -1,7 +1,7 @@
 """Private and public keys: ECDSA on P-256.
 
-All of Kubernetes and etcd take them, service-account tokens included (kube-apiserver signs ES256), and making one
-costs microseconds where RSA costs tenths of a second.
+Kubernetes and etcd support them everywhere, including for service account tokens (kube-apiserver signs with ES256).
+Generating one takes microseconds, compared with tenths of a second for RSA.
 """
 
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -10,28 +10,28 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PublicKeyTypes
 
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
-"""RSA keys are not made, but those of an adopted cluster sign as well."""
+"""A key that can sign. RSA keys are never generated, but are supported for adopted clusters."""
 
 
 def new_key() -> ec.EllipticCurvePrivateKey:
-    """A fresh private key."""
+    """Generate a private key."""
     return ec.generate_private_key(ec.SECP256R1())
 
 
 def private_pem(key: SigningKey) -> bytes:
-    """A private key as unencrypted PKCS #8."""
+    """Serialize a private key as unencrypted PKCS #8."""
     return key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
 
 
 def public_pem(key: PublicKeyTypes) -> bytes:
-    """A public key as PEM; equal keys give equal bytes."""
+    """Serialize a public key as PEM; equal keys give equal bytes."""
     return key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
 def load_private(pem: bytes) -> SigningKey:
-    """The private key in `pem`; raises ValueError when there is none of a kind that signs here."""
+    """Load the private key in `pem`. Raises ValueError unless it is an unencrypted ECDSA or RSA key."""
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except TypeError as error:
@@ -44,5 +44,5 @@ def load_private(pem: bytes) -> SigningKey:
 
 
 def public_of(private: bytes) -> bytes:
-    """The public half, PEM, of a private key; raises ValueError when `private` is none."""
+    """Return the public key (PEM) of a private key. Raises ValueError if `private` is not a private key."""
     return public_pem(load_private(private).public_key())

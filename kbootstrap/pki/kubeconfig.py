@@ -1,4 +1,4 @@
-"""Kubeconfig files: written here, and what they embed read back."""
+"""Rendering of kubeconfig files, and parsing of their embedded credentials."""
 
 import base64
 import binascii
@@ -12,7 +12,7 @@ _EMBEDDED = re.compile(rb'^ +(server|[a-z-]+-data): "?([^"\s]+)"?$', re.MULTILIN
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What a kubeconfig embeds; empty where it has none."""
+    """The values embedded in a kubeconfig; missing ones are empty."""
 
     server: str
     authority: bytes
@@ -31,10 +31,10 @@ def kubeconfig_text(
     entry: str | None = None,
     namespaces: Sequence[str] = (),
 ) -> str:
-    """A kubeconfig for one cluster; `authority` is the certificate of the cluster's, all three are PEM.
+    """Render a kubeconfig for one cluster. `authority` (the CA certificate), `certificate` and `key` are PEM.
 
-    `entry` is what the user's entry is called, if not as the user. Each of the `namespaces` has a context, and kubectl
-    begins in the first. Every value is quoted as JSON, which YAML includes. Equal arguments give equal text.
+    `entry` is the name of the user entry and defaults to `user`. Each of the `namespaces` gets a context; the first is
+    the current context. Values are quoted as JSON, which is valid YAML. The output is deterministic.
     """
     cluster, name, context = (json.dumps(text) for text in (cluster_name, entry or user, f"{user}@{cluster_name}"))
     first, *others = namespaces or (None,)
@@ -53,26 +53,26 @@ users:
       client-certificate-data: {_encoded(certificate)}
       client-key-data: {_encoded(key)}
 contexts:
-{"".join(_context(called, cluster, name, begins) for called, begins in contexts.items())}current-context: {context}
+{"".join(_context(title, cluster, name, default) for title, default in contexts.items())}current-context: {context}
 """
 
 
-def _context(called: str, cluster: str, user: str, namespace: str | None) -> str:
-    """An entry of `contexts`; `cluster` and `user` are quoted."""
-    lines = [f"  - name: {json.dumps(called)}", "    context:", f"      cluster: {cluster}", f"      user: {user}"]
+def _context(title: str, cluster: str, user: str, namespace: str | None) -> str:
+    """Render an entry of `contexts`; `cluster` and `user` are already quoted."""
+    lines = [f"  - name: {json.dumps(title)}", "    context:", f"      cluster: {cluster}", f"      user: {user}"]
     if namespace is not None:
         lines.append(f"      namespace: {json.dumps(namespace)}")
     return "\n".join((*lines, ""))
 
 
 def embedded(text: bytes) -> Credentials:
-    """What a kubeconfig with one context embeds; lenient: what cannot be read is empty."""
-    found = {name.decode(): value for name, value in _EMBEDDED.findall(text)}
+    """Extract the credentials from a kubeconfig with one context. Unreadable values are returned as empty."""
+    values = {name.decode(): value for name, value in _EMBEDDED.findall(text)}
     return Credentials(
-        server=found.get("server", b"").decode(errors="replace"),
-        authority=_decoded(found.get("certificate-authority-data", b"")),
-        certificate=_decoded(found.get("client-certificate-data", b"")),
-        key=_decoded(found.get("client-key-data", b"")),
+        server=values.get("server", b"").decode(errors="replace"),
+        authority=_decoded(values.get("certificate-authority-data", b"")),
+        certificate=_decoded(values.get("client-certificate-data", b"")),
+        key=_decoded(values.get("client-key-data", b"")),
     )
 
 

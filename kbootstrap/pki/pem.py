@@ -1,4 +1,4 @@
-"""Certificates as text."""
+"""Parsing of PEM certificates."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -14,7 +14,7 @@ _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICAT
 
 
 def certificates(content: bytes) -> Iterator[x509.Certificate]:
-    """Every certificate in `content`, in order, whatever stands between them; raises ValueError at a broken one."""
+    """Yield the certificates in `content` in order, ignoring other text. Raises ValueError at a malformed one."""
     for block in _CERTIFICATE.findall(content):
         try:
             certificate = x509.load_pem_x509_certificate(block)
@@ -25,7 +25,7 @@ def certificates(content: bytes) -> Iterator[x509.Certificate]:
 
 
 def first_certificate(content: bytes) -> x509.Certificate:
-    """The first certificate in `content`; raises ValueError when there is none."""
+    """Return the first certificate in `content`. Raises ValueError if there is none."""
     for certificate in certificates(content):
         return certificate
     raise ValueError("no certificate")

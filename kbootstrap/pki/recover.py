@@ -1,8 +1,8 @@
-"""A cluster's own secrets, read back from its hosts.
+"""Recovery of a cluster's key material from its hosts.
 
-The rule: what a host has is never replaced by something new. A damaged copy gives way to a valid one, and encryption
-keys are merged. Where hosts have different valid CAs, or where something is missing everywhere although a cluster may
-exist, that is an error; only what a first run that died half-way did not get to is made.
+Existing material is never replaced with newly generated material. A valid copy replaces a damaged one, and encryption
+keys are merged. It is an error if hosts have different valid CAs, or if a file is missing on all hosts although a
+cluster may exist. Only files that an interrupted first run did not write are generated.
 """
 
 from collections import Counter, defaultdict
@@ -34,10 +34,10 @@ PAIRS = (
     (paths.FRONT_PROXY_CA_CERTIFICATE, paths.FRONT_PROXY_CA_KEY),
     (paths.SERVICE_ACCOUNT_PUBLIC, paths.SERVICE_ACCOUNT_PRIVATE),
 )
-"""What is public, and the private key that belongs to it."""
+"""Pairs of a public file and its private key."""
 
 PKI_PATHS = (*(path for pair in PAIRS for path in pair), paths.ENCRYPTION_CONFIG)
-"""All that a control-plane host has of it."""
+"""All PKI files on a control-plane host."""
 
 Files = dict[PurePosixPath, bytes]
 Versions = dict[str, dict[str, bytes]]
@@ -46,27 +46,27 @@ Versions = dict[str, dict[str, bytes]]
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """What was found on the hosts."""
+    """The PKI files and cluster remnants found on the hosts."""
 
     files: Mapping[str, Mapping[PurePosixPath, bytes]] = field(repr=False)
-    """By control-plane host: the content of those of PKI_PATHS that it has, and of RUNNING_ENCRYPTION_CONFIG."""
+    """The content of the existing PKI_PATHS and RUNNING_ENCRYPTION_CONFIG files, by control-plane host."""
     remains: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """By host: what shows that it has been part of a cluster, e.g. etcd's data."""
+    """Paths that show that a host was part of a cluster, such as etcd data, by host."""
     unread: tuple[str, ...] = ()
-    """Hosts that may have some of it, or remains, and could not be asked."""
+    """Hosts that could not be queried and may have PKI files or cluster remnants."""
     unread_apiservers: tuple[str, ...] = ()
-    """Those of `unread` that are control-plane hosts."""
+    """The control-plane hosts in `unread`."""
     former: Mapping[str, bytes] = field(default_factory=dict, repr=False)
     """The EncryptionConfiguration of hosts that are no longer in the control plane."""
 
 
 def recover_pki(survey: Survey, cluster_name: str, now: datetime, days: int) -> Pki | None:
-    """The one Pki that agrees with everything on the hosts; None when there is none and no cluster either.
+    """Return the Pki that is consistent with all hosts, or None if there is no key material and no cluster.
 
-    Raises PkiUnusable, with every reason, when there is no such Pki or a cluster may exist that needs what is
-    missing. `days` is for authorities whose making a first run did not finish.
+    Raises PkiUnusable, with all reasons, if the hosts conflict or a cluster may exist that needs a missing file.
+    `days` is the validity of any CA that an interrupted first run did not create.
     """
-    found, problems = _agreed(survey.files)
+    found, problems = _consistent_files(survey.files)
     problems += _unpaired(found, {problem.file for problem in problems})
     encryption, loaded = _encryption(survey)
     if encryption is None:
@@ -76,15 +76,15 @@ def recover_pki(survey: Survey, cluster_name: str, now: datetime, days: int) -> 
     else:
         found[paths.ENCRYPTION_CONFIG] = encryption.content
     if problems:
-        raise PkiUnusable("the cluster's own certificates and keys do not fit together", problems)
+        raise PkiUnusable("the cluster's certificates and keys are inconsistent", problems)
     missing = [path for path in PKI_PATHS if path not in found and not _derivable(path, found)]
     if missing:
         _require_no_cluster(survey, missing)
-    return replace(_completed(found, cluster_name, now, days), loaded_encryption=loaded) if found else None
+    return replace(_complete_pki(found, cluster_name, now, days), loaded_encryption=loaded) if found else None
 
 
 def _encryption(survey: Survey) -> tuple[Encryption | None, dict[str, Encryption | None]]:
-    """The configuration with the keys of all hosts, and what each apiserver runs with."""
+    """Return a configuration with the keys of all hosts, and the configuration that each apiserver runs with."""
     on_disk, running = (
         parse_valid({host: files.get(path, b"") for host, files in survey.files.items()})
         for path in (paths.ENCRYPTION_CONFIG, paths.RUNNING_ENCRYPTION_CONFIG)
@@ -98,8 +98,8 @@ def _encryption(survey: Survey) -> tuple[Encryption | None, dict[str, Encryption
     return merged, loaded
 
 
-def _agreed(files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> tuple[Files, list[Problem]]:
-    """The certificates and keys that at least one host has and no other contradicts."""
+def _consistent_files(files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> tuple[Files, list[Problem]]:
+    """Return the certificates and keys that at least one host has and no other host contradicts."""
     found: Files = {}
     problems: list[Problem] = []
     for public, private in PAIRS:
@@ -108,40 +108,40 @@ def _agreed(files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> tuple[Files, 
         problems += (*damaged_public, *damaged_private)
         for path, versions in zip((public, private), _matching(publics, privates), strict=True):
             if len(versions) > 1:
-                problems.append(_contradiction(path, versions))
+                problems.append(_conflict_problem(path, versions))
             elif versions:
                 (copies,) = versions.values()
-                found[path] = _usual(copies)
+                found[path] = _most_common(copies)
     return found, problems
 
 
 def _versions(
     files: Mapping[str, Mapping[PurePosixPath, bytes]], path: PurePosixPath, identify: Callable[[bytes], str]
 ) -> tuple[Versions, list[Problem]]:
-    """The valid copies of a file; a problem if there are only damaged ones."""
+    """Return the valid copies of a file, and a problem if all copies are damaged."""
     versions: Versions = defaultdict(dict)
     damaged = []
     for host in sorted(files):
         content = files[host].get(path, b"")
         if not content.strip():
-            continue  # a power cut can leave an empty file: as good as none
+            continue  # a power failure can leave an empty file: treat it as missing
         try:
             versions[identify(content)][host] = content
         except ValueError as error:
             damaged.append(f"{host}: {error}")
-    return versions, [_damage(path, damaged)] if damaged and not versions else []
+    return versions, [_damage_problem(path, damaged)] if damaged and not versions else []
 
 
 def _matching(publics: Versions, privates: Versions) -> tuple[Versions, Versions]:
-    """Without copies that still parse but are damaged: a signature fails, or no host has the other half of the pair."""
+    """Drop copies that parse but are damaged: a signature is invalid, or no host has the other half of the pair."""
 
     def prefer(versions: Versions, is_good: Callable[[bytes], bool]) -> Versions:
-        return {name: copies for name, copies in versions.items() if is_good(_usual(copies))} or versions
+        return {name: copies for name, copies in versions.items() if is_good(_most_common(copies))} or versions
 
-    keys = {public_of(_usual(copies)) for copies in privates.values()}
+    keys = {public_of(_most_common(copies)) for copies in privates.values()}
     publics = prefer(publics, lambda content: not keys.isdisjoint(public_keys(content)))
     publics = prefer(publics, _is_self_contained)
-    trusted = {key for copies in publics.values() for key in public_keys(_usual(copies))}
+    trusted = {key for copies in publics.values() for key in public_keys(_most_common(copies))}
     return publics, prefer(privates, lambda content: public_of(content) in trusted)
 
 
@@ -151,31 +151,31 @@ def _is_self_contained(bundle: bytes) -> bool:
     return all(is_signed_by(certificate, found) for certificate in found)
 
 
-def _usual(copies: Mapping[str, bytes]) -> bytes:
+def _most_common(copies: Mapping[str, bytes]) -> bytes:
     """The content that most hosts have: copies of one version can differ in the text around the PEM blocks."""
     return Counter(copies.values()).most_common(1)[0][0]
 
 
-def _contradiction(path: PurePosixPath, holders: Versions) -> Problem:
+def _conflict_problem(path: PurePosixPath, holders: Versions) -> Problem:
     versions = "; ".join(f"{', '.join(hosts)}: {name}" for name, hosts in holders.items())
     return Problem(
         f"hosts have different versions ({versions})",
         file=str(path),
-        hint="keep the one that the running cluster uses and remove the file from the other hosts; a host that comes "
-        "from another cluster must be reset before it joins this one",
+        hint="keep the version that the running cluster uses and remove the file from the other hosts; reset a host "
+        "from another cluster before it joins this one",
     )
 
 
-def _damage(path: PurePosixPath, damaged: list[str]) -> Problem:
+def _damage_problem(path: PurePosixPath, damaged: list[str]) -> Problem:
     return Problem(
-        f"no host has a copy that can be read ({'; '.join(damaged)})",
+        f"no host has a readable copy ({'; '.join(damaged)})",
         file=str(path),
-        hint="bring the file back from a backup; if there never was a cluster, remove it",
+        hint="restore the file from a backup; if there never was a cluster, remove it",
     )
 
 
 def _unpaired(found: Files, known: set[str | None]) -> list[Problem]:
-    """Public halves without their private key; `known` are the files that have a problem already."""
+    """Report public files without a matching private key. `known` lists files that already have a problem."""
     problems = []
     for public, private in PAIRS:
         if public not in found or str(private) in known:
@@ -183,47 +183,47 @@ def _unpaired(found: Files, known: set[str | None]) -> list[Problem]:
         if private not in found:
             problems.append(
                 Problem(
-                    f"there is {public}, but its key is on no control-plane host",
+                    f"{public} exists, but no control-plane host has its key",
                     file=str(private),
-                    hint="bring the key back from a backup; if there never was a cluster, remove the public file",
+                    hint="restore the key from a backup; if there never was a cluster, remove the public file",
                 )
             )
         elif public_of(found[private]) not in public_keys(found[public]):
             problems.append(
                 Problem(
-                    f"it is not the key of {public}",
+                    f"the key does not match {public}",
                     file=str(private),
-                    hint="the two come from different clusters: bring the right ones back from a backup",
+                    hint="the two files come from different clusters: restore the correct ones from a backup",
                 )
             )
     return problems
 
 
 def _derivable(path: PurePosixPath, found: Files) -> bool:
-    """A certificate cannot be derived from its key, a public key can."""
+    """Return whether the file can be derived from its private key: true for a public key, not for a certificate."""
     return path == paths.SERVICE_ACCOUNT_PUBLIC and paths.SERVICE_ACCOUNT_PRIVATE in found
 
 
 def _require_no_cluster(survey: Survey, missing: list[PurePosixPath]) -> None:
-    """Raises unless it is certain that nobody needs what is missing."""
+    """Raise PkiUnusable unless it is certain that no cluster needs the missing files."""
     if survey.unread:
         raise PkiUnusable(
-            f"{', '.join(survey.unread)} could not be asked, and no other host has all of the cluster's own keys",
-            [Problem("is on none of the hosts that were asked", file=str(path)) for path in missing],
-            hint="bring these hosts back, or restore the keys from a backup",
+            f"{', '.join(survey.unread)} could not be queried, and no other host has all of the cluster's keys",
+            [Problem("is missing on all queried hosts", file=str(path)) for path in missing],
+            hint="bring these hosts back online, or restore the keys from a backup",
         )
     if survey.remains:
         where = "; ".join(f"{host}: {', '.join(found)}" for host, found in sorted(survey.remains.items()))
         paths_found = sorted({path for found in survey.remains.values() for path in found})
         raise PkiUnusable(
-            f"there are remains of a cluster ({where}), but no control-plane host has all of its keys",
-            [Problem("is on no control-plane host", file=str(path)) for path in missing],
-            hint="restore the keys from a backup; to give that cluster up, run `kbootstrap reset`, or where it was"
-            f" another tool's, on these hosts: rm -r {' '.join(paths_found)}",
+            f"found remnants of a cluster ({where}), but no control-plane host has all of its keys",
+            [Problem("is missing on all control-plane hosts", file=str(path)) for path in missing],
+            hint="restore the keys from a backup; to discard that cluster, run `kbootstrap reset`, or, if another tool"
+            f" created it, run on these hosts: rm -r {' '.join(paths_found)}",
         )
 
 
-def _completed(found: Files, cluster_name: str, now: datetime, days: int) -> Pki:
+def _complete_pki(found: Files, cluster_name: str, now: datetime, days: int) -> Pki:
     def authority(certificate: PurePosixPath, key: PurePosixPath, common_name: str) -> Authority:
         if certificate in found:
             return Authority(found[certificate], found[key])

@@ -10,7 +10,7 @@ from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers,
 
 
 def parse_valid(files: Mapping[str, bytes]) -> dict[str, Encryption]:
-    """The configurations by host, without those that are missing or damaged."""
+    """Parse each host's configuration, skipping missing or damaged ones."""
     found = {}
     for host in sorted(files):
         try:
@@ -21,9 +21,9 @@ def parse_valid(files: Mapping[str, bytes]) -> dict[str, Encryption]:
 
 
 def merge(files: Sequence[Encryption], running: Sequence[Encryption] = ()) -> Encryption:
-    """One configuration with every key of `files`, and every key that a running apiserver encrypts with.
+    """Merge every key of `files`, and every key that a running apiserver encrypts with, into one configuration.
 
-    The order of keys is that of a file that has them all, since it is the one that was edited; else the majority's.
+    The key order comes from a file that has all keys, since that is the one that was edited; else from the majority.
     """
     rules = {}
     for resource in _resources((*files, *running)):
@@ -41,17 +41,18 @@ def merge(files: Sequence[Encryption], running: Sequence[Encryption] = ()) -> En
 
 
 def add_readers(config: Encryption, other: Encryption) -> Encryption:
-    """`config`, able to decrypt whatever `other` can."""
+    """Return `config`, extended to decrypt everything that `other` can."""
     resources = _resources((config, other))
     rules = {name: _extended(config.providers(name), other.providers(name)) for name in resources}
     return config if config.updated(rules) is config else Encryption(rules)
 
 
 def first_stage(wanted: Encryption, host: str, loaded: Mapping[str, Encryption | None]) -> Encryption:
-    """What the apiserver of `host` may be restarted with now: all keys, but a new one only to decrypt with until the
-    other apiservers have it.
+    """Return the configuration that the apiserver on `host` can safely restart with now.
 
-    `loaded` is what each apiserver runs with; None for a host that could not be reached.
+    It has all keys, but a new key only decrypts until the other apiservers have it.
+
+    `loaded` is the configuration that each apiserver runs with; None for an unreachable host.
     """
     others = [config for name, config in loaded.items() if name != host]
     current = loaded.get(host) or next((config for config in others if config), None)

@@ -1,4 +1,4 @@
-"""What a certificate should say."""
+"""The desired content of a certificate."""
 
 from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv6Address

@@ -1,1 +1,1 @@
-"""The way to a host: one SSH connection per host and run. Nothing else sees Fabric or paramiko."""
+"""SSH transport: one connection per host and run. The only package that uses Fabric or paramiko."""

@@ -1,7 +1,7 @@
-"""Tunnels that a process of its own keeps: who measures through them is not held up by what this one does.
+"""SSH tunnels in a separate process, so that work in the main process does not distort measurements through them.
 
-All threads of a Python process take turns. While this one looked at all hosts, requests through its tunnels waited for
-up to 1.6 s (measured on two cores).
+Python threads share the GIL. While the main process gathered facts from all hosts, requests through its own tunnels
+were delayed by up to 1.6 s (measured on two cores).
 """
 
 import multiprocessing
@@ -18,24 +18,25 @@ from kbootstrap.transport.forward import Address, tunnel
 from kbootstrap.transport.timeouts import Timeouts
 
 START_SECONDS = 30.0
-"""To begin and to connect; on an idle machine it takes half a second."""
+"""Timeout for the process to start and connect; this takes half a second on an idle machine."""
 END_SECONDS = 5.0
 
 
 @contextmanager
 def tunnels_apart(host: Host, remotes: Sequence[Address], timeouts: Timeouts) -> Iterator[tuple[int, ...]]:
-    """A port on the local loopback for each of `remotes`, which are addresses as the host sees them.
+    """Yield a local loopback port for each of `remotes`, which are addresses as seen from the host.
 
-    Over a connection of its own, as the login, without root. Raises Unreachable. When this process dies, it ends too.
+    Uses a separate SSH connection as the login user, without root. The tunnel process exits when this process dies.
+    Raises Unreachable.
     """
-    context = multiprocessing.get_context("spawn")  # a fork would have this one's locks, whoever holds them
+    context = multiprocessing.get_context("spawn")  # a fork would inherit locks held by other threads
     ours, theirs = context.Pipe()
-    login = replace(host, labels={}, taints=(), variables={})  # the rest may be something that cannot be sent
-    process = context.Process(target=_keep, args=(login, tuple(remotes), timeouts, theirs), daemon=True)
+    login = replace(host, labels={}, taints=(), variables={})  # these fields may not be picklable
+    process = context.Process(target=_serve_tunnels, args=(login, tuple(remotes), timeouts, theirs), daemon=True)
     process.start()
     theirs.close()
     try:
-        yield _told(ours, host)
+        yield _receive_ports(ours, host)
     finally:
         ours.close()
         process.join(END_SECONDS)
@@ -49,23 +50,23 @@ class _Failed:
     hint: str | None = None
 
 
-def _told(pipe: Pipe, host: Host) -> tuple[int, ...]:
-    """The ports. Raises what the other process could not do."""
+def _receive_ports(pipe: Pipe, host: Host) -> tuple[int, ...]:
+    """Receive the ports from the tunnel process. Raises Unreachable if it failed."""
     try:
-        said = pipe.recv() if pipe.poll(START_SECONDS) else _Failed(f"no tunnels within {START_SECONDS:.0f} s")
+        reply = pipe.recv() if pipe.poll(START_SECONDS) else _Failed(f"no tunnels within {START_SECONDS:.0f} s")
     except EOFError:
-        said = _Failed("the process for its tunnels has ended")
-    if isinstance(said, _Failed):
-        raise Unreachable(said.message, host=host.name, hint=said.hint)
-    ports: tuple[int, ...] = said
+        reply = _Failed("the tunnel process exited")
+    if isinstance(reply, _Failed):
+        raise Unreachable(reply.message, host=host.name, hint=reply.hint)
+    ports: tuple[int, ...] = reply
     return ports
 
 
-def _keep(host: Host, remotes: Sequence[Address], timeouts: Timeouts, pipe: Pipe) -> None:
-    """The whole life of the process: it ends with the other end of the pipe."""
+def _serve_tunnels(host: Host, remotes: Sequence[Address], timeouts: Timeouts, pipe: Pipe) -> None:
+    """Run the tunnel process until the other end of the pipe is closed."""
     from kbootstrap.transport.dial import Dialer  # noqa: PLC0415 - as in ssh.py
 
-    os.setsid()  # Ctrl-C is for the process that started us
+    os.setsid()  # only the parent process handles Ctrl-C
     go_first()
     dialer = Dialer(timeouts)
     with suppress(EOFError, OSError), ExitStack() as stack:

@@ -1,14 +1,14 @@
-"""A command's output, kept whole up to a bound, and beyond it the beginning and the end."""
+"""Capture of command output. Beyond a size limit, only the beginning and the end are kept."""
 
 from collections import deque
 from collections.abc import Callable
 
 OUTPUT_LIMIT = 64 * 1024 * 1024
-"""Bytes of output that are kept of a command. Facts of a host are well below 1 MiB; a file to `get` may be big."""
+"""Maximum bytes of output kept per command. Host facts are well below 1 MiB; a file read with `get` may be large."""
 
 
 class Capture:
-    """Collects bytes as they arrive."""
+    """A buffer that collects output up to a size limit."""
 
     def __init__(self, limit: int = OUTPUT_LIMIT) -> None:
         self._half = limit // 2
@@ -23,11 +23,11 @@ class Capture:
         return self._dropped > 0
 
     def add(self, chunk: bytes) -> None:
-        room = self._half - self._head_size
-        if room > 0:
-            self._head.append(chunk[:room])
+        capacity = self._half - self._head_size
+        if capacity > 0:
+            self._head.append(chunk[:capacity])
             self._head_size += len(self._head[-1])
-            chunk = chunk[room:]
+            chunk = chunk[capacity:]
         if not chunk:
             return
         self._tail.append(chunk)
@@ -36,11 +36,11 @@ class Capture:
             self._shorten(self._tail_size - self._half)
 
     def content(self) -> bytes:
-        """What was kept; a line in the middle says how much was not."""
+        """Return the captured bytes. If truncated, a line in the middle gives the number of bytes omitted."""
         tail = b"".join(self._tail)
         if not self.truncated:
             return b"".join(self._head) + tail
-        return b"".join((*self._head, f"\n[... {self._dropped} bytes left out ...]\n".encode(), tail))
+        return b"".join((*self._head, f"\n[... {self._dropped} bytes omitted ...]\n".encode(), tail))
 
     def _shorten(self, excess: int) -> None:
         first = self._tail.popleft()
@@ -52,7 +52,7 @@ class Capture:
 
 
 class Lines:
-    """Cuts a stream of bytes into lines and passes each on, without its end."""
+    """A splitter that passes each line of a byte stream to a callback, without the line ending."""
 
     def __init__(self, sink: Callable[[str], None]) -> None:
         self._sink = sink
@@ -64,7 +64,7 @@ class Lines:
             self._sink(line.decode(errors="replace").removesuffix("\r"))
 
     def finish(self) -> None:
-        """Passes on a last line that had no end."""
+        """Flush a last line that has no line ending."""
         if self._rest:
             self._sink(self._rest.decode(errors="replace"))
         self._rest = b""

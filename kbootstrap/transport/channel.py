@@ -1,9 +1,9 @@
-"""Channels that are safe to use from several threads: paramiko's are not quite.
+"""Thread-safe SSH channels, which fix a race in paramiko.
 
-paramiko decides under a channel's lock what to send, and sends it after letting the lock go. When one thread sends
-data or end-of-file while another closes the channel (or answers the server, which has closed it), the message can
-come after the close. OpenSSH takes a message for a channel that it no longer has as an attack and drops the whole
-connection, with all its other commands and tunnels. Seen within minutes on a busy machine.
+paramiko decides what to send under the channel's lock, but sends it after releasing the lock. If one thread sends data
+or EOF while another closes the channel (or acknowledges the server's close), the message can follow the close. OpenSSH
+treats a message for an unknown channel as an attack and drops the whole connection, including all other commands and
+tunnels. On a busy machine this happens within minutes.
 """
 
 import threading
@@ -15,20 +15,20 @@ from paramiko.common import MSG_CHANNEL_CLOSE, cMSG_CHANNEL_REQUEST
 REKEY_BYTES = 2**36
 """64 GiB, as OpenSSH does for AES-GCM; paramiko's 512 MiB is for old ciphers.
 
-While paramiko renegotiates keys, a channel that is closed by the server makes it wait for itself for 30 s and then
-drop the connection: not to happen in the middle of delivering artifacts.
+If the server closes a channel during a rekey, paramiko deadlocks for 30 s and then drops the connection. This must not
+happen during an artifact transfer.
 """
 
 
 class Silent(SSHException):
-    """sshd does not answer a request, though its host's kernel keeps the connection alive."""
+    """sshd does not respond to a request, although the host's kernel keeps the connection alive."""
 
 
 class OrderedChannel(Channel):
-    """A channel on which nothing is sent after its close. Made from one of paramiko's by `ordered`."""
+    """A channel that sends nothing after it is closed. `ordered` creates it from a paramiko channel."""
 
     order: threading.Lock
-    """Held while something is decided and sent."""
+    """Lock held while a message is prepared and sent."""
 
     def _send(self, data: bytes, message: Message) -> int:
         with self.order:
@@ -36,10 +36,10 @@ class OrderedChannel(Channel):
             return sent
 
     def _wait_for_event(self) -> None:
-        """paramiko waits without a deadline for the answer to a request, such as the start of a command."""
+        """Wait for the response to a request, such as starting a command. paramiko's version has no timeout."""
         private: Any = self
         if not self.event.wait(private.transport.channel_timeout):
-            raise Silent("no answer to a request")
+            raise Silent("no response to a request")
         super()._wait_for_event()  # type: ignore[misc]
 
     def shutdown(self, how: int) -> None:
@@ -49,14 +49,17 @@ class OrderedChannel(Channel):
     def close(self) -> None:
         private: Any = self
         with self.lock:
-            # What fileno() made.
+            # The pipe created by fileno().
             pipe, private._pipe = private._pipe, None
             if pipe is not None:
                 pipe.close()
-        self._close(answering=False)
+        self._close(acknowledging=False)
 
     def signal(self, name: str) -> None:
-        """Has sshd send a signal to the command's processes, as far as the login may; RFC 4254, 6.9. `name`: KILL."""
+        """Request that sshd signal the command's processes, with the login user's permissions (RFC 4254, 6.9).
+
+        `name` is a signal name such as KILL.
+        """
         message = Message()
         message.add_byte(cMSG_CHANNEL_REQUEST)
         message.add_int(self.remote_chanid)
@@ -69,14 +72,14 @@ class OrderedChannel(Channel):
                 private._send_user_message(message)
 
     def _handle_close(self, _message: Message) -> None:
-        self._close(answering=True)
+        self._close(acknowledging=True)
 
-    def _close(self, *, answering: bool) -> None:
+    def _close(self, *, acknowledging: bool) -> None:
         private: Any = self
         with self.lock:
-            # First, because it wakes a thread that holds `order` and waits for room to send.
+            # Do this first: it wakes a thread that holds `order` while waiting for send window space.
             messages = private._close_internal()
-            if answering:
+            if acknowledging:
                 private.transport._unlink_channel(private.chanid)
         with self.order:
             for message in messages:
@@ -85,8 +88,8 @@ class OrderedChannel(Channel):
 
 
 def ordered(channel: Channel) -> OrderedChannel:
-    """The same channel, ordered. Only for one that nothing has been sent on yet."""
-    # paramiko has no way to say which class its channels are to be of.
+    """Convert a channel to an OrderedChannel in place. Nothing may have been sent on it yet."""
+    # paramiko has no option to set the channel class.
     channel.__class__ = OrderedChannel
     assert isinstance(channel, OrderedChannel)  # noqa: S101 - for mypy
     channel.order = threading.Lock()
@@ -94,12 +97,12 @@ def ordered(channel: Channel) -> OrderedChannel:
 
 
 def _handle_close(channel: Any, message: Message) -> None:  # noqa: ANN401 - either class
-    """What the channel's own class does; paramiko's table names its own class's way."""
+    """Dispatch to the channel's own class; paramiko's handler table refers to the base class method."""
     channel._handle_close(message)
 
 
 class OrderedTransport(Transport):
-    """A session whose own channels are ordered. (The server's, of reverse tunnels, are when they arrive.)"""
+    """A transport that opens OrderedChannels. Channels of reverse tunnels are converted when they arrive."""
 
     _channel_handler_table: ClassVar[dict[int, Any]] = {
         **Transport._channel_handler_table,  # type: ignore[attr-defined]

@@ -1,4 +1,4 @@
-"""What the rest of the tool knows of a connection. `ssh.py` has the real one, the tests a fake one."""
+"""The connection interface used by the rest of the tool. `ssh.py` provides the real connection; tests use a fake."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -8,12 +8,12 @@ from typing import Protocol
 from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
 
 COMMAND_TIMEOUT = 120.0
-"""Seconds that a command may take unless its caller says otherwise."""
+"""Default command timeout in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """How a command ended. Output is captured whole, up to a bound (see `truncated`)."""
+    """The result of a command. Output is captured up to a size limit (see `truncated`)."""
 
     host: str
     command: str
@@ -38,11 +38,11 @@ class Result:
         return self.stderr.decode(errors="replace").strip()
 
     def require(self, message: str | None = None, *, hint: str | None = None) -> "Result":
-        """Itself, or CommandFailed with the output when the command failed."""
+        """Return this result if the command succeeded. Raises CommandFailed, with the output, otherwise."""
         if self.ok:
             return self
         raise CommandFailed(
-            message or f"command ended with exit code {self.exit_code}",
+            message or f"command failed with exit code {self.exit_code}",
             host=self.host,
             command=self.command,
             output="\n".join(part for part in (self.text, self.errors) if part),
@@ -51,7 +51,7 @@ class Result:
 
 
 class RunsNothing(Unreachable):
-    """The login does not begin the commands that it is given. The output is all its own."""
+    """The login shell does not start commands. All output comes from the login itself."""
 
 
 class DialFailed(CheckFailed):
@@ -59,7 +59,7 @@ class DialFailed(CheckFailed):
 
 
 class Stream(Protocol):
-    """A TCP connection that a host has opened for this machine. The methods are those of a socket."""
+    """A socket-like TCP connection that a host opened on behalf of this machine."""
 
     def recv(self, size: int, /) -> bytes: ...
 
@@ -85,7 +85,7 @@ class Connection(Protocol):
 
     @property
     def scale(self) -> float:
-        """The factor for deadlines on this host; `timeout`, wherever it is said, has it already."""
+        """The timeout multiplier for this host. Callers have already applied it to `timeout` arguments."""
         ...
 
     def run(
@@ -96,10 +96,10 @@ class Connection(Protocol):
         timeout: float = COMMAND_TIMEOUT,
         on_line: Callable[[str], None] | None = None,
     ) -> Result:
-        """Runs a shell command line as root and returns its result, whatever the exit code.
+        """Run a shell command line as root and return its result, regardless of the exit code.
 
-        `stdin` carries what must not appear in a process list. `on_line` sees standard output line by line
-        as it arrives. Raises CommandFailed after `timeout` seconds (the remote process is ended).
+        Use `stdin` for data that must not appear in a process list. `on_line` receives each line of standard output
+        as it arrives. Raises CommandFailed after `timeout` seconds, and terminates the remote process.
         """
         ...
 
@@ -110,58 +110,58 @@ class Connection(Protocol):
         timeout: float = COMMAND_TIMEOUT,
         on_line: Callable[[str], None] | None = None,
     ) -> Result:
-        """Runs a POSIX shell script that is sent through stdin, so its text never shows in a process list."""
+        """Run a POSIX shell script. It is sent through stdin, so its text never appears in a process list."""
         ...
 
     def hold(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> AbstractContextManager[str]:
-        """Starts a command as root, yields its first line of output, and keeps it running while open.
+        """Start a command as root, yield its first line of output, and keep it running while the context is open.
 
-        Its stdin stays open until the context ends, and is closed by the host when this machine or the
-        connection dies: a lock held by `flock … cat` therefore never outlives its owner. `timeout` bounds the
-        wait for the first line; an empty line means that the command ended without output.
+        The command's stdin stays open until the context exits. The host closes it if this machine or the connection
+        dies, so a lock held by `flock … cat` never outlives its owner. `timeout` limits the wait for the first line;
+        an empty line means that the command exited without output.
         """
         ...
 
     def put(self, content: bytes, path: str, *, mode: int = 0o600) -> None:
-        """Writes a file atomically, owned by root."""
+        """Write a file atomically, owned by root."""
         ...
 
     def put_file(self, source: str, path: str, *, mode: int = 0o644) -> None:
-        """Sends a (large) local file to `path`, atomically, in a bounded amount of memory."""
+        """Upload a local file of any size to `path`, atomically and with bounded memory use."""
         ...
 
     def get(self, path: str) -> bytes:
-        """A file's content; raises CommandFailed when it cannot be read, or has more than 64 MiB."""
+        """Return a file's content. Raises CommandFailed if it cannot be read or is larger than 64 MiB."""
         ...
 
     def serve_locally(self, port: int) -> AbstractContextManager[int]:
-        """While open, connections to the yielded port on the host's loopback reach local `port` (ssh -R)."""
+        """Yield a loopback port on the host that forwards to local `port` (ssh -R)."""
         ...
 
     def tunnel(self, remote_host: str, remote_port: int) -> AbstractContextManager[int]:
-        """While open, connections to the yielded local loopback port reach the remote address (ssh -L)."""
+        """Yield a local loopback port that forwards to the remote address (ssh -L)."""
         ...
 
     def dial(self, remote_host: str, remote_port: int, *, timeout: float) -> Stream:
-        """Opens one TCP connection from the host to the remote address (ssh -W).
+        """Open one TCP connection from the host to the remote address (ssh -W).
 
         Raises DialFailed when the address does not accept it, Unreachable when sshd does not allow forwarding.
         """
         ...
 
     def reconnect(self, *, timeout: float) -> None:
-        """Opens the connection anew, for instance after a reboot; tries until `timeout` seconds have passed.
+        """Reopen the connection, for example after a reboot, retrying for up to `timeout` seconds.
 
         Raises Unreachable with the last attempt's reason.
         """
         ...
 
     def close(self) -> None:
-        """Ends the connection; may be called twice."""
+        """Close the connection. Safe to call twice."""
         ...
 
 
 class Connector(Protocol):
-    """Opens connections; the runner asks it for each host once."""
+    """A function that opens a connection; the runner calls it once per host."""
 
     def __call__(self, host: str) -> Connection: ...

@@ -1,4 +1,4 @@
-"""Opens SSH connections: Fabric and paramiko, set up for many hosts, low latency, and host keys that are verified."""
+"""Opening SSH connections with Fabric and paramiko, tuned for many hosts and low latency, with verified host keys."""
 
 import functools
 import logging
@@ -21,7 +21,7 @@ from kbootstrap.transport.proxy import ProxySocket
 from kbootstrap.transport.route import Routes, Target
 from kbootstrap.transport.timeouts import Timeouts
 
-# paramiko logs tracebacks of what it also raises; without a handler Python would print them.
+# paramiko also logs a traceback for the errors that it raises; without a handler, Python would print them.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 CIPHERS = (
@@ -42,17 +42,17 @@ KEY_EXCHANGES = (
     "diffie-hellman-group16-sha512",
     "diffie-hellman-group14-sha256",
 )
-"""The fast curve first (with its post-quantum companion, which new servers have); no group exchange, the slowest."""
+"""Fast curve25519 first (its post-quantum hybrid on new servers). Group exchange, the slowest, is excluded."""
 
 RSA_SIGNATURES = ("rsa-sha2-512", "rsa-sha2-256")
 
 PROXY_COMMANDS = 8
-"""That connect at once. Most log in to the same bastion, whose sshd drops logins beyond 10 (MaxStartups)."""
+"""Maximum ProxyCommands connecting at once. Most share a bastion, whose sshd drops logins beyond 10 (MaxStartups)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """An open connection: the host's own, and its share of a jump host's."""
+    """An open connection to a host, and the shared jump host connection that it uses, if any."""
 
     target: Target
     connection: fabric.Connection
@@ -65,17 +65,17 @@ class Line:
 
 
 class Dialer:
-    """Opens connections for one run: asks for each way and reads each key once, and shares jump hosts' connections."""
+    """Connection factory for one run. Caches routes and keys, and shares jump host connections."""
 
     def __init__(self, timeouts: Timeouts, routes: Routes | None = None) -> None:
         self.timeouts = timeouts
         self._routes = routes or Routes()
         self._key = functools.cache(PKey.from_path)
-        self._jumps = Jumps(self._chain)
+        self._jumps = Jumps(self._open_chain)
         self._proxy_commands = Semaphore(PROXY_COMMANDS)
 
     def open(self, host: Host) -> Line:
-        """A verified, authenticated connection. Raises Unreachable, or InvalidInput for a wrong SSH configuration."""
+        """Open a verified, authenticated connection. Raises Unreachable, or InvalidInput for a bad SSH config."""
         *hops, target = self._routes.to(host)
         try:
             return self._through_jump(tuple(hops), target) if hops else Line(target, self._connect(target))
@@ -86,7 +86,7 @@ class Dialer:
             ) from error
 
     def close(self, line: Line) -> None:
-        """Ends a connection, and that of its jump host when nobody else uses it."""
+        """Close a connection, and its jump host connection if no other host uses it."""
         hang_up(line.connection)
         if line.jump is not None:
             self._jumps.leave(line.jump)
@@ -99,8 +99,8 @@ class Dialer:
             self._jumps.leave(jump)
             raise
 
-    def _chain(self, hops: tuple[Target, ...]) -> fabric.Connection:
-        """Opens one hop after another, each through the one before, and returns the last."""
+    def _open_chain(self, hops: tuple[Target, ...]) -> fabric.Connection:
+        """Connect to each hop through the previous one, and return the last connection."""
         opened: fabric.Connection | None = None
         for hop in hops:
             try:
@@ -126,8 +126,8 @@ class Dialer:
             target.address,
             user=target.user,
             port=target.port,
-            # Lazy, as everything is resolved here already: Fabric reads no configurations of its own. One for each
-            # connection (0.2 ms): making a connection rewrites its Config, which another thread would see half empty.
+            # Lazy: all settings are already resolved, so Fabric must not read config files. One Config per connection
+            # (0.2 ms): creating a connection rewrites its Config, so another thread could see it half empty.
             config=fabric.Config(lazy=True),
             # False, not None: with None, Fabric would look for a gateway of its own.
             gateway=gateway or False,
@@ -141,7 +141,7 @@ class Dialer:
                 "transport_factory": functools.partial(_transport, target.identity, limits),
             },
         )
-        # In place of Fabric's, which accepts every host key.
+        # Replace Fabric's client, which accepts every host key.
         connection.client = SSHClient()
         connection.client.set_missing_host_key_policy(_Verify(target.identity))
         try:
@@ -150,23 +150,23 @@ class Dialer:
             hang_up(connection)
             if not isinstance(error, Exception):
                 raise
-            # Of any type: paramiko passes on whatever its thread met in what a server sent.
-            place = f"{target.address}:{target.port}"
-            failure = unreachable(error, place, limits)
+            # The error can have any type: paramiko re-raises whatever its thread hit while parsing server data.
+            endpoint = f"{target.address}:{target.port}"
+            failure = unreachable(error, endpoint, limits)
             if proxy is not None:
                 proxy.close()
                 if failure is not error:
                     failure = Unreachable(
-                        f"{place} is not reached by its ProxyCommand",
+                        f"{endpoint} is unreachable through its ProxyCommand",
                         output=proxy.complaint() or failure.message,
-                        hint="try the command by hand",
+                        hint="try the command manually",
                     )
             raise failure from error
         return connection
 
 
 class _Verify(MissingHostKeyPolicy):
-    """Checks a server's key. As the client is given no keys of its own, it asks this policy about every key."""
+    """Host key verification policy. The client has no keys loaded, so it calls this policy for every key."""
 
     def __init__(self, identity: Identity) -> None:
         self._identity = identity
@@ -177,12 +177,12 @@ class _Verify(MissingHostKeyPolicy):
 
 
 def _transport(identity: Identity, limits: Timeouts, sock: socket.socket | Channel, **options: object) -> Transport:
-    """What SSHClient makes its session with, before the first byte is exchanged."""
+    """Create and configure the transport for SSHClient, before any data is exchanged."""
     if isinstance(sock, socket.socket) and not isinstance(sock, ProxySocket):
-        # Without it, every command waits for a delayed acknowledgement: 48 ms instead of 3.
+        # Without this, every command waits for a delayed ACK: 48 ms instead of 3.
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if hasattr(socket, "TCP_USER_TIMEOUT"):
-            # paramiko sends signs of life and does not miss the answers; the kernel does.
+            # paramiko sends keepalives but does not detect missing replies; the kernel does.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(limits.silence * 1000))
     transport = OrderedTransport(sock)
     transport.handshake_timeout = limits.banner + limits.connect
@@ -190,11 +190,11 @@ def _transport(identity: Identity, limits: Timeouts, sock: socket.socket | Chann
     security = transport.get_security_options()
     security.ciphers = [name for name in CIPHERS if name in security.ciphers]
     security.kex = [name for name in KEY_EXCHANGES if name in security.kex]
-    # As OpenSSH does: the types first of which a key is known, or a host with several keys seems to have changed.
+    # Like OpenSSH, prefer the types of known keys. Otherwise a host with several keys appears to have changed its key.
     listed = identity.known()
-    known = [name for one in listed if not one.marker for name in _algorithms(one.key.kind)]
+    known = [name for entry in listed if not entry.marker for name in _algorithms(entry.key.kind)]
     offered = [name for name in dict.fromkeys((*known, *security.key_types)) if name in security.key_types]
-    certified = [f"{name}{SUFFIX}" for name in offered] if any(one.marker == AUTHORITY for one in listed) else []
+    certified = [f"{name}{SUFFIX}" for name in offered] if any(entry.marker == AUTHORITY for entry in listed) else []
     security.key_types = [*certified, *offered]
     return transport
 

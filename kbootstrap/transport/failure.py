@@ -1,4 +1,4 @@
-"""What went wrong while connecting, in words that say what to do."""
+"""Translation of connection errors into messages and hints."""
 
 import socket
 
@@ -8,11 +8,11 @@ from paramiko.ssh_exception import IncompatiblePeer, NoValidConnectionsError
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.transport.timeouts import Timeouts
 
-_NETWORK_HINT = "is the host up, the address and port right, and does a firewall let SSH through?"
+_NETWORK_HINT = "check that the host is up, the address and port are correct, and the firewall allows SSH"
 
 
 def unreachable(error: Exception, place: str, limits: Timeouts) -> KbootstrapError:
-    """The typed error for what Fabric, paramiko or the system raised while connecting to `place`."""
+    """Convert an error that Fabric, paramiko or the OS raised while connecting to `place` to a KbootstrapError."""
     if isinstance(error, KbootstrapError):
         return error
     message, hint = _explain(error, place, limits)
@@ -21,41 +21,40 @@ def unreachable(error: Exception, place: str, limits: Timeouts) -> KbootstrapErr
 
 def _explain(error: Exception, place: str, limits: Timeouts) -> tuple[str, str]:
     if isinstance(error, NoValidConnectionsError):
-        # One per address of the name; the first is as good as any.
+        # There is one error per resolved address; any of them will do.
         error = next(iter(error.errors.values()))
     if type(error) is SSHException:
-        return _handshake(str(error), place, limits)
-    for kind, message, hint in _MEANINGS:
+        return _explain_handshake(str(error), place, limits)
+    for kind, message, hint in _EXPLANATIONS:
         if isinstance(error, kind):
             return f"{place} {message.format(error=error, limits=limits)}", hint
     return f"{place}: {error or type(error).__name__}", _NETWORK_HINT
 
 
-_MEANINGS: tuple[tuple[type[Exception], str, str], ...] = (
-    (socket.gaierror, "cannot be found: the name is unknown", "check the name, or give an address"),
-    (UnicodeError, "cannot be found: this is no name", "check the name, or give an address"),
-    (TimeoutError, "does not answer within {limits.connect:g} s", _NETWORK_HINT),
-    (ConnectionRefusedError, "refuses connections", "is sshd running, and on this port?"),
+_EXPLANATIONS: tuple[tuple[type[Exception], str, str], ...] = (
+    (socket.gaierror, "cannot be resolved: unknown hostname", "check the hostname, or use an IP address"),
+    (UnicodeError, "cannot be resolved: invalid hostname", "check the hostname, or use an IP address"),
+    (TimeoutError, "did not respond within {limits.connect:g} s", _NETWORK_HINT),
+    (ConnectionRefusedError, "refused the connection", "check that sshd is running and listens on this port"),
     (
         ChannelException,
         "cannot be reached from the jump host: {error.text}",
-        "can the jump host reach it, and does its sshd allow it (AllowTcpForwarding yes)?",
+        "check that the jump host can reach it and that its sshd allows forwarding (AllowTcpForwarding yes)",
     ),
     (
         IncompatiblePeer,
         "has no SSH algorithm in common with this tool: {error}",
         "its sshd is very old or very restricted: allow an AES-GCM or AES-CTR cipher, and curve25519",
     ),
-    (EOFError, "closed the connection", "see its sshd's log; MaxStartups may be exceeded"),
+    (EOFError, "closed the connection", "check the sshd log; MaxStartups may be exceeded"),
 )
 
 
-def _handshake(reason: str, place: str, limits: Timeouts) -> tuple[str, str]:
-    # paramiko has no types for these; where its wording changes, the reason still stands as it is.
+def _explain_handshake(reason: str, place: str, limits: Timeouts) -> tuple[str, str]:
+    # paramiko has no exception types for these. If its wording changes, the raw reason is still reported.
     if "banner" in reason or reason in {"No existing session", "Negotiation failed."}:
         return (
-            f"{place} accepts connections, but does not greet like an SSH server within "
-            f"{max(limits.connect, limits.banner):g} s",
-            "is it overloaded, is MaxStartups exceeded, or is something else listening on this port?",
+            f"{place} accepts connections, but sent no SSH banner within {max(limits.connect, limits.banner):g} s",
+            "the host may be overloaded, MaxStartups may be exceeded, or another service may listen on this port",
         )
-    return f"{place}: the SSH handshake failed: {reason}", "see the log of its sshd"
+    return f"{place}: the SSH handshake failed: {reason}", "check the sshd log"

@@ -1,4 +1,4 @@
-"""TCP forwarding over a connection: `ssh -L` and `ssh -R`, with threads that end with it."""
+"""TCP forwarding over an SSH connection (`ssh -L` and `ssh -R`). Its threads exit with the connection."""
 
 import socket
 import threading
@@ -15,16 +15,16 @@ from kbootstrap.transport.connection import DialFailed, Stream
 LOOPBACK = "127.0.0.1"
 
 CHUNK = 256 * 1024
-"""Bytes moved at once."""
+"""Bytes copied at once."""
 
 CONNECT_SECONDS = 10.0
-"""For a connection to the local end of a forwarded port."""
+"""Timeout for connecting to the local end of a forwarded port."""
 
 Address = tuple[str, int]
 
 
 class Pipes:
-    """The forwarded connections that are open: two threads each, one per direction."""
+    """The open forwarded connections. Each uses two threads, one per direction."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -32,32 +32,32 @@ class Pipes:
         self._closed = False
 
     def join(self, local: socket.socket, channel: Stream) -> None:
-        """Moves bytes both ways until both sides have ended."""
+        """Copy bytes in both directions until both sides have closed."""
         pair = (local, channel)
         with self._lock:
             if self._closed:
-                _end(pair)
+                _close_pair(pair)
                 return
             self._open.add(pair)
-        outward = threading.Thread(target=_move, args=(local.recv, channel.sendall, channel), daemon=True)
+        outward = threading.Thread(target=_copy, args=(local.recv, channel.sendall, channel), daemon=True)
         outward.start()
-        _move(channel.recv, local.sendall, local)
+        _copy(channel.recv, local.sendall, local)
         outward.join()
         with self._lock:
             self._open.discard(pair)
-        _end(pair)
+        _close_pair(pair)
 
     def close(self) -> None:
-        """Ends all of them."""
+        """Close all forwarded connections."""
         with self._lock:
             self._closed = True
             pairs = list(self._open)
         for pair in pairs:
-            _end(pair)
+            _close_pair(pair)
 
 
-def _move(read: Callable[[int], bytes], write: Callable[[bytes], None], target: Stream) -> None:
-    """One direction; passes on the end of the stream, so that the other direction may go on."""
+def _copy(read: Callable[[int], bytes], write: Callable[[bytes], None], target: Stream) -> None:
+    """Copy one direction, then propagate EOF as a half-close so that the other direction can continue."""
     with suppress(OSError, EOFError, SSHException):
         while chunk := read(CHUNK):
             write(chunk)
@@ -65,7 +65,7 @@ def _move(read: Callable[[int], bytes], write: Callable[[bytes], None], target: 
         target.shutdown(socket.SHUT_WR)
 
 
-def _end(pair: tuple[socket.socket, Stream]) -> None:
+def _close_pair(pair: tuple[socket.socket, Stream]) -> None:
     local, channel = pair
     with suppress(OSError):
         # Wakes the thread that reads it; closing alone does not.
@@ -75,13 +75,13 @@ def _end(pair: tuple[socket.socket, Stream]) -> None:
 
 
 def close_stream(channel: Stream) -> None:
-    """Closes a stream, also when its SSH connection is lost already."""
+    """Close a stream, even if its SSH connection is already lost."""
     with suppress(OSError, EOFError, SSHException):
         channel.close()
 
 
 def open_stream(transport: Transport, remote: Address, timeout: float | None = None) -> Stream:
-    """A TCP connection from the host to `remote`. Raises DialFailed, or Unreachable when SSH is the obstacle."""
+    """Open a TCP connection from the host to `remote`. Raises DialFailed, or Unreachable for an SSH problem."""
     try:
         return transport.open_channel("direct-tcpip", remote, (LOOPBACK, 0), timeout=timeout)
     except (SSHException, EOFError, OSError) as error:
@@ -99,19 +99,19 @@ def open_stream(transport: Transport, remote: Address, timeout: float | None = N
 
 @contextmanager
 def tunnel(transport: Transport, remote: Address) -> Iterator[int]:
-    """A port on the local loopback that leads to `remote` as the host sees it."""
+    """Yield a local loopback port that forwards to `remote`, an address as seen from the host."""
     with listen(0) as listener, forward(listener, lambda: open_stream(transport, remote)):
         yield listener.getsockname()[1]
 
 
 def listen(port: int) -> socket.socket:
-    """A listening socket on the local loopback; port 0 picks a free one. Raises OSError."""
+    """Listen on a local loopback port; port 0 picks a free one. Raises OSError."""
     return socket.create_server((LOOPBACK, port), backlog=128)
 
 
 @contextmanager
 def forward(listener: socket.socket, dial: Callable[[], Stream]) -> Iterator[None]:
-    """While open, joins each connection that `listener` accepts to a new stream from `dial`."""
+    """Forward each connection that `listener` accepts to a new stream from `dial`, while the context is open."""
     pipes = Pipes()
     thread = threading.Thread(target=_accept, args=(listener, dial, pipes), daemon=True)
     thread.start()
@@ -130,22 +130,22 @@ def _accept(listener: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -
             local, _ = listener.accept()
         except OSError:
             return
-        threading.Thread(target=_outward, args=(local, dial, pipes), daemon=True).start()
+        threading.Thread(target=_forward_outbound, args=(local, dial, pipes), daemon=True).start()
 
 
-def _outward(local: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
+def _forward_outbound(local: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
     try:
         local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         channel = dial()
     except (DialFailed, Unreachable, OSError):
-        # Refused at the other end: what is connected here sees its connection end.
+        # The remote end refused: close the local client's connection.
         local.close()
         return
     pipes.join(local, channel)
 
 
 class ReverseTunnels:
-    """Ports on the host's loopback that lead to local ports. paramiko has one handler for all of a connection."""
+    """Loopback ports on the host that forward to local ports. paramiko allows only one handler per connection."""
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
@@ -154,14 +154,14 @@ class ReverseTunnels:
 
     @contextmanager
     def serve(self, local_port: int) -> Iterator[int]:
-        """Opens a port on the host, which chooses its number. Raises Unreachable when sshd does not allow it."""
+        """Open a port on the host, which chooses the number. Raises Unreachable if sshd does not allow it."""
         pipes = Pipes()
         with self._lock:
             try:
-                port = self.transport.request_port_forward(LOOPBACK, 0, self._arrived)
+                port = self.transport.request_port_forward(LOOPBACK, 0, self._on_channel)
             except (SSHException, EOFError, OSError) as error:
                 raise Unreachable(
-                    f"its sshd does not open a port for the reverse tunnel: {error}",
+                    f"sshd did not open a port for the reverse tunnel: {error}",
                     hint="allow it in its sshd_config: AllowTcpForwarding yes (or remote)",
                 ) from error
             self._served[port] = (local_port, pipes)
@@ -177,17 +177,17 @@ class ReverseTunnels:
             with suppress(SSHException, EOFError, OSError):
                 self.transport.global_request("cancel-tcpip-forward", (LOOPBACK, port), wait=True)
 
-    def _arrived(self, channel: Channel, _origin: Address, server: Address) -> None:
-        """Called by the connection's own thread, which must not be kept."""
+    def _on_channel(self, channel: Channel, _origin: Address, server: Address) -> None:
+        """Handle an incoming channel. Runs on the transport's thread, so it must not block."""
         channel = ordered(channel)
         served = self._served.get(server[1])
         if served is None:
             close_stream(channel)
         else:
-            threading.Thread(target=_inward, args=(channel, *served), daemon=True).start()
+            threading.Thread(target=_forward_inbound, args=(channel, *served), daemon=True).start()
 
 
-def _inward(channel: Channel, local_port: int, pipes: Pipes) -> None:
+def _forward_inbound(channel: Channel, local_port: int, pipes: Pipes) -> None:
     try:
         local = socket.create_connection((LOOPBACK, local_port), CONNECT_SECONDS)
         local.settimeout(None)

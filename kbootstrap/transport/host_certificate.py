@@ -1,4 +1,4 @@
-"""The certificate that a host may show with its key, signed by an authority that known_hosts names."""
+"""SSH host certificates, signed by a CA listed in known_hosts."""
 
 import base64
 import time
@@ -15,43 +15,43 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 SUFFIX = "-cert-v01@openssh.com"
-"""Of the types of keys that come with a certificate."""
+"""Suffix of SSH certificate key types."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostCertificate:
-    """A certificate, and its bytes on the wire."""
+    """A parsed host certificate and its wire encoding."""
 
     content: SSHCertificate
     blob: bytes
 
     @property
     def authority(self) -> bytes:
-        """The public key of who signed it, as on the wire."""
+        """The public key of the signing CA, in wire format."""
         text = self.content.signature_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
         return base64.b64decode(text.split()[1])
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Whom it is for, with wildcards."""
+        """The certificate's principals, which may contain wildcards."""
         return tuple(name.decode(errors="replace") for name in self.content.valid_principals)
 
     def fault(self) -> str | None:
-        """Why it proves nothing, whoever shows it. The checks are those of OpenSSH's sshkey_cert_check_host."""
+        """Return why the certificate is invalid for any host, or None. Mirrors OpenSSH's sshkey_cert_check_host."""
         now = time.time()
         if self.content.type is not SSHCertificateType.HOST:
-            return "is for a user"
+            return "is a user certificate"
         if now < self.content.valid_after:
             return "is not valid yet"
         if now >= self.content.valid_before:
             return "has expired"
         if self.content.critical_options:
-            return "has options that are not understood"
-        return None if self._is_signed() else "is not signed well"
+            return "has unsupported critical options"
+        return None if self._is_signed() else "has an invalid signature"
 
     def _is_signed(self) -> bool:
         signer = self.content.signature_key()
-        if isinstance(signer, RSAPublicKey):  # by SHA-1 is not enough: the algorithm stands before length and signature
+        if isinstance(signer, RSAPublicKey):  # reject SHA-1; the algorithm name precedes the length and signature
             before = self.blob[: -4 - (signer.key_size + 7) // 8]
             if not before.endswith((b"rsa-sha2-256", b"rsa-sha2-512")):
                 return False
@@ -63,7 +63,7 @@ class HostCertificate:
 
 
 def read_certificate(blob: bytes) -> HostCertificate | None:
-    """The certificate in these bytes of the wire; None for anything else."""
+    """Parse a certificate in wire format. Return None for anything else."""
     kind = blob[4 : 4 + int.from_bytes(blob[:4])]
     try:
         content = load_ssh_public_identity(kind + b" " + base64.b64encode(blob))

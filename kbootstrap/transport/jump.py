@@ -1,4 +1,4 @@
-"""Connections to jump hosts, shared by the hosts behind them: one connection for fifty, not fifty."""
+"""Jump host connections, each shared by all hosts behind it."""
 
 import threading
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from kbootstrap.transport.route import Target
 
 @dataclass(slots=True, eq=False)
 class Jump:
-    """The way through one or more jump hosts, and how many use it."""
+    """A chain of one or more jump hosts, with a reference count."""
 
     hops: tuple[Target, ...]
     opened: "Future[fabric.Connection]" = field(default_factory=Future)
@@ -22,7 +22,7 @@ class Jump:
 
     @property
     def connection(self) -> fabric.Connection:
-        """The last hop's connection; waits for whoever opens it, and raises what that one met."""
+        """The connection to the last hop. Blocks until it is open, and raises the error if opening failed."""
         return self.opened.result()
 
     @property
@@ -33,7 +33,7 @@ class Jump:
 
 
 class Jumps:
-    """The jump hosts in use. Whoever comes first opens one, whoever leaves last closes it."""
+    """The jump hosts in use. The first user opens a connection and the last one closes it."""
 
     def __init__(self, open_chain: Callable[[tuple[Target, ...]], fabric.Connection]) -> None:
         self._open_chain = open_chain
@@ -41,7 +41,7 @@ class Jumps:
         self._jumps: dict[tuple[Target, ...], Jump] = {}
 
     def enter(self, hops: tuple[Target, ...]) -> Jump:
-        """Raises what opening raised, to all who waited for it; the next one to come tries again."""
+        """Acquire a jump chain. If opening fails, all waiting callers get the error and the next caller retries."""
         with self._lock:
             jump = self._jumps.get(hops)
             first = jump is None or jump.lost
@@ -67,13 +67,13 @@ class Jumps:
 
 
 def close_chain(connection: fabric.Connection) -> None:
-    """Closes a connection and all that it goes through, the innermost first."""
+    """Close a connection and all of its gateways, innermost first."""
     while isinstance(connection, fabric.Connection):
         hang_up(connection)
         connection = connection.gateway
 
 
 def hang_up(connection: fabric.Connection) -> None:
-    """Closes one connection, however dead it is, or what it goes through."""
+    """Close one connection, ignoring errors if it or its gateway is already dead."""
     with suppress(SSHException, OSError, EOFError):
         connection.client.close()

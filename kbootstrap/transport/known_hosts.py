@@ -1,4 +1,4 @@
-"""Which host keys are known, in OpenSSH's known_hosts format, and whether a key that a host shows is one of them."""
+"""Host key verification against OpenSSH known_hosts files."""
 
 import base64
 import binascii
@@ -22,16 +22,16 @@ from kbootstrap.transport.host_certificate import HostCertificate
 DEFAULT_PORT = 22
 AUTHORITY = "@cert-authority"
 _PATTERN = re.compile(r"[*?!|]")
-"""Is in names that are not compared as they stand: with wildcards, negated or hashed."""
+"""Matches names that cannot be compared literally: wildcards, negations and hashes."""
 
 
 class HostKeyRefused(Unreachable):
-    """A host's key is unknown, has changed or was revoked. Trying again does not help."""
+    """A host key is unknown, has changed or was revoked. Retrying does not help."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostKey:
-    """A public host key: its type as in known_hosts (`ssh-ed25519`), and its bytes on the wire."""
+    """A public host key: its type as in known_hosts (`ssh-ed25519`) and its wire encoding."""
 
     kind: str
     blob: bytes
@@ -39,28 +39,28 @@ class HostKey:
 
     @property
     def fingerprint(self) -> str:
-        """As `ssh-keygen -l` prints it."""
+        """The fingerprint, as `ssh-keygen -l` prints it."""
         digest = base64.b64encode(hashlib.sha256(self.blob).digest()).decode().rstrip("=")
         return f"{self.kind} SHA256:{digest}"
 
     def line(self, name: str) -> str:
-        """The line of known_hosts that makes it known."""
+        """Return the known_hosts line for this key."""
         return f"{name} {self.kind} {base64.b64encode(self.blob).decode()}"
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """A key that known_hosts lists for a name, and where."""
+    """A key listed in known_hosts, and its location."""
 
     key: HostKey
     place: str
     marker: str | None = None
-    """`@revoked` or `@cert-authority`: not the host's own key."""
+    """`@revoked` or `@cert-authority`; None for the host's own key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Under which name a host's key is kept, where, and what to do with a new one."""
+    """A host's name in known_hosts, the files to search, and the policy for new keys."""
 
     name: str
     port: int
@@ -69,72 +69,72 @@ class Identity:
 
     @property
     def entry(self) -> str:
-        """The name in known_hosts: with the port in brackets unless it is the usual one."""
+        """The name in known_hosts: `[name]:port` unless the port is 22."""
         return self.name if self.port == DEFAULT_PORT else f"[{self.name}]:{self.port}"
 
     def known(self) -> list[Known]:
-        """The keys listed for it, and those of authorities that sign for it, in the files' order.
+        """Return the keys listed for the host and for CAs that sign for it, in file order.
 
-        Like OpenSSH, an entry without a port serves when there is none with it.
+        As in OpenSSH, an entry without a port is used if there is none with the port.
         """
         listed = [self._listed(name) for name in dict.fromkeys((self.entry, self.name))]
-        keys = ([one for one in of_name if not one.marker] for of_name in listed)
-        authorities = (one for of_name in listed for one in of_name if one.marker == AUTHORITY)
+        keys = ([item for item in of_name if not item.marker] for of_name in listed)
+        authorities = (item for of_name in listed for item in of_name if item.marker == AUTHORITY)
         return [*next(filter(None, keys), ()), *authorities]
 
     def verify(self, shown: HostKey) -> None:
-        """Accepts `shown` or raises HostKeyRefused. With accept-new, a first key is written to the first file."""
+        """Accept `shown` or raise HostKeyRefused. With accept-new, a new host's key is added to the first file."""
         if self._is_known(shown):
             return
         if self.policy is HostKeys.STRICT or not self.files:
-            raise self._unknown(shown)
+            raise self._unknown_key_error(shown)
         self._accept(shown)
 
     def _is_known(self, shown: HostKey) -> bool:
-        """Raises HostKeyRefused when this key is revoked, or the host has another one.
+        """Return whether the key is trusted. Raises HostKeyRefused if it is revoked or another key is listed.
 
-        A key without a port may belong to another host behind the same name: it proves this one, and says nothing
-        against it.
+        An entry without a port may belong to another host behind the same name, so a match is accepted but a
+        mismatch is not an error.
         """
-        # Read once: meanwhile, somebody else may make the host known.
+        # Read only once: another thread or process may add the host concurrently.
         listed = self._listed(self.entry)
         certificate = shown.certificate
-        for one in listed:
-            if one.marker == "@revoked" and one.key.blob in (shown.blob, certificate and certificate.authority):
-                whose = "host key" if one.key == shown else "certificate's authority"
+        for item in listed:
+            if item.marker == "@revoked" and item.key.blob in (shown.blob, certificate and certificate.authority):
+                subject = "host key" if item.key == shown else "host certificate CA"
                 raise HostKeyRefused(
-                    f"its {whose} {one.key.fingerprint} is marked as revoked in {one.place}",
-                    hint="give the host a new one, or remove the @revoked line if it is wrong",
+                    f"the {subject} {item.key.fingerprint} is marked as revoked in {item.place}",
+                    hint="replace it, or remove the @revoked line if it is wrong",
                 )
-        if any(one.key == shown and not one.marker for one in listed):
+        if any(item.key == shown and not item.marker for item in listed):
             return True
-        if certificate and not self._fault_of(certificate):
+        if certificate and not self._certificate_problem(certificate):
             return True
-        if others := [one for one in listed if not one.marker]:
-            raise self._changed(shown, others)
-        return {one.marker for one in self._listed(self.name) if one.key == shown} == {None}
+        if others := [item for item in listed if not item.marker]:
+            raise self._changed_key_error(shown, others)
+        return {item.marker for item in self._listed(self.name) if item.key == shown} == {None}
 
-    def _fault_of(self, certificate: HostCertificate) -> str | None:
-        """Why a certificate that came with the key does not prove the host."""
-        if not any(one.marker == AUTHORITY and one.key.blob == certificate.authority for one in self.known()):
-            return "is signed by an authority that is not known"
+    def _certificate_problem(self, certificate: HostCertificate) -> str | None:
+        """Return why the certificate does not authenticate the host, or None."""
+        if not any(item.marker == AUTHORITY and item.key.blob == certificate.authority for item in self.known()):
+            return "is signed by an unknown CA"
         if not any(_matches(name, self.name) for name in certificate.names):
-            return f"is for {', '.join(certificate.names) or 'nobody'}, not for {self.name}"
+            return f"is for {', '.join(certificate.names) or 'no principal'}, not for {self.name}"
         return certificate.fault()
 
     def _listed(self, entry: str) -> list[Known]:
-        return [one for file in self.files for one in _listed(file, entry)]
+        return [item for file in self.files for item in _listed(file, entry)]
 
     def _accept(self, shown: HostKey) -> None:
-        """Appends under a lock, in one write, unless somebody else has just made the host known."""
+        """Append the key under a lock, in a single write, unless it was just added concurrently."""
         file = self.files[0]
         try:
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             descriptor = os.open(file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         except OSError as error:
             raise HostKeyRefused(
-                f"its new host key cannot be written to {file}: {error.strerror}",
-                hint="make the file writable, or name another with `known_hosts`",
+                f"cannot write the new host key to {file}: {error.strerror}",
+                hint="make the file writable, or set `known_hosts` to another file",
             ) from error
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -146,45 +146,45 @@ class Identity:
         finally:
             os.close(descriptor)
 
-    def _unknown(self, shown: HostKey) -> HostKeyRefused:
+    def _unknown_key_error(self, shown: HostKey) -> HostKeyRefused:
         file = shlex.quote(str(self.files[0])) if self.files else "~/.ssh/known_hosts"
-        fault = f"; its certificate {self._fault_of(shown.certificate)}" if shown.certificate else ""
+        fault = f"; its certificate {self._certificate_problem(shown.certificate)}" if shown.certificate else ""
         return HostKeyRefused(
-            f"its host key is not known: {shown.fingerprint}{fault}",
+            f"unknown host key: {shown.fingerprint}{fault}",
             hint=(
-                "compare the fingerprint with the host's own (there: ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub), "
+                "compare the fingerprint with the host's (on the host: ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub), "
                 f"then accept it with: echo '{shown.line(self.entry)}' >> {file}\n"
-                "or set `host_keys: accept-new` to trust hosts that are seen for the first time"
+                "or set `host_keys: accept-new` to trust hosts on first use"
             ),
         )
 
-    def _changed(self, shown: HostKey, known: Iterable[Known]) -> HostKeyRefused:
+    def _changed_key_error(self, shown: HostKey, known: Iterable[Known]) -> HostKeyRefused:
         listed = ", ".join(f"{item.key.fingerprint} ({item.place})" for item in known)
         forget = "; ".join(
             f"ssh-keygen -R {shlex.quote(self.entry)} -f {shlex.quote(file)}"
             for file in dict.fromkeys(item.place.rpartition(":")[0] for item in known)
         )
         return HostKeyRefused(
-            f"its host key has changed: known is {listed}; it shows {shown.fingerprint}",
+            f"the host key has changed: expected {listed}; got {shown.fingerprint}",
             hint=(
-                f"if the host was reinstalled, forget the old key with: {forget}\n"
-                "if not, somebody may be between you and the host: do not go on"
+                f"if the host was reinstalled, remove the old key with: {forget}\n"
+                "otherwise this may be a man-in-the-middle attack: do not continue"
             ),
         )
 
 
 def _listed(file: Path, entry: str) -> Iterator[Known]:
-    """The lines for `entry`; those that cannot be read are skipped, as OpenSSH does."""
+    """Yield the keys for `entry`. Like OpenSSH, skip malformed lines."""
     try:
         content = file.read_bytes()
     except FileNotFoundError:
         return
     except OSError as error:
         raise HostKeyRefused(
-            f"the known host keys in {file} cannot be read: {error.strerror}",
-            hint="make the file readable, or name another with `known_hosts`",
+            f"cannot read the known host keys in {file}: {error.strerror}",
+            hint="make the file readable, or set `known_hosts` to another file",
         ) from error
-    for line in _lines(content)(entry):
+    for line in _index_lines(content)(entry):
         try:
             key = HostKey(line.kind, base64.b64decode(line.key, validate=True))
         except (binascii.Error, ValueError):
@@ -193,7 +193,7 @@ def _listed(file: Path, entry: str) -> Iterator[Known]:
 
 
 class _Line(NamedTuple):
-    """A line of known_hosts; whether its key can be read does not matter yet."""
+    """A known_hosts line whose key is not decoded yet."""
 
     number: int
     marker: str | None
@@ -203,8 +203,8 @@ class _Line(NamedTuple):
 
 
 @lru_cache(maxsize=4)
-def _lines(content: bytes) -> Callable[[str], Sequence[_Line]]:
-    """What finds the lines for an entry. Every connection asks several times, also when there are a thousand.
+def _index_lines(content: bytes) -> Callable[[str], Sequence[_Line]]:
+    """Return a lookup function from entry to lines. Cached: each of up to a thousand connections does several lookups.
 
     Hashed names, which Debian's ssh writes, can only be tried one by one.
     """
@@ -226,17 +226,17 @@ def _lines(content: bytes) -> Callable[[str], Sequence[_Line]]:
 
     @cache
     def of(entry: str) -> Sequence[_Line]:
-        return sorted((*plain.get(entry.lower(), ()), *(line for line in others if _names(line.names, entry))))
+        return sorted((*plain.get(entry.lower(), ()), *(line for line in others if _matches_any(line.names, entry))))
 
     return of
 
 
-def _names(patterns: str, entry: str) -> bool:
-    """Whether a line's names (plain, hashed, with wildcards, negated with `!`) mean `entry`."""
+def _matches_any(patterns: str, entry: str) -> bool:
+    """Return whether a line's names (plain, hashed, with wildcards, negated with `!`) match `entry`."""
     found = False
     for pattern in patterns.split(","):
         if pattern.startswith("|1|"):
-            found = found or _hashes(pattern, entry)
+            found = found or _matches_hash(pattern, entry)
         elif pattern.startswith("!"):
             if _matches(pattern[1:], entry):
                 return False
@@ -249,11 +249,11 @@ def _matches(pattern: str, entry: str) -> bool:
     pattern, entry = pattern.lower(), entry.lower()
     if "*" not in pattern and "?" not in pattern:
         return pattern == entry
-    # fnmatch gives brackets a meaning that they do not have here: [host]:port.
+    # Escape brackets: fnmatch would read [host]:port as a character class.
     return fnmatch.fnmatchcase(entry, pattern.replace("[", "[[]"))
 
 
-def _hashes(pattern: str, entry: str) -> bool:
+def _matches_hash(pattern: str, entry: str) -> bool:
     try:
         salt, expected = (base64.b64decode(part) for part in pattern.removeprefix("|1|").split("|"))
     except (binascii.Error, ValueError):

@@ -1,4 +1,4 @@
-"""Which keys are offered to a server, and in which order."""
+"""Public key authentication: which keys are offered to a server, and in which order."""
 
 import base64
 import socket
@@ -16,9 +16,9 @@ from kbootstrap.transport.route import Target
 
 
 class Login:
-    """Logs in to `target`: with the identity files, then with the agent's keys, each after the certificates for it.
+    """Authentication strategy for `target`: identity files first, then agent keys; certificates precede their key.
 
-    The agent is asked only when it is needed: fifty connections would ask it fifty times.
+    The agent is queried only when needed, because every connection would query it separately.
     """
 
     def __init__(self, target: Target, load: Callable[[Path], PKey] = PKey.from_path) -> None:
@@ -28,43 +28,43 @@ class Login:
         self._missing: list[str] = []
 
     def authenticate(self, transport: Transport) -> list[str]:
-        """What paramiko calls once the host key has been verified. Raises Unreachable."""
+        """Authenticate; paramiko calls this after verifying the host key. Raises Unreachable."""
         for name, key in self._offers():
             try:
                 remaining = transport.auth_publickey(self._target.user, key)
             except AuthenticationException as error:
                 self._tried.append(f"{name}: {_reason(error)}")
                 if not transport.is_active():
-                    raise self._refused() from error
+                    raise self._login_error() from error
             except SSHException as error:
                 self._tried.append(f"{name}: {_reason(error)}")
-                raise self._refused() from error
+                raise self._login_error() from error
             else:
                 if not remaining:
                     return remaining
-                self._tried.append(f"{name}: accepted, but the server asks for {', '.join(remaining)} as well")
-        raise self._refused()
+                self._tried.append(f"{name}: accepted, but the server also requires {', '.join(remaining)}")
+        raise self._login_error()
 
     def _offers(self) -> Iterator[tuple[str, PKey]]:
-        """None twice: a server allows only a few tries."""
+        """Yield the keys to offer, without duplicates: a server allows only a few attempts."""
         beside = [Path(f"{file}-cert.pub") for file in self._target.identity_files]
         certificates = [_blob(file) for file in (*self._target.certificate_files, *beside)]
         offered = set()
-        for name, key in chain(self._of_files(), self._of_agent()):
+        for name, key in chain(self._file_keys(), self._agent_keys()):
             own = key.asbytes()
-            for blob in (*(one for one in certificates if one and _certifies(one, own)), own):
+            for blob in (*(candidate for candidate in certificates if candidate and _certifies(candidate, own)), own):
                 if blob not in offered:
                     offered.add(blob)
                     yield name, _Offer(key, blob)
 
-    def _of_files(self) -> Iterator[tuple[str, PKey]]:
+    def _file_keys(self) -> Iterator[tuple[str, PKey]]:
         for file in self._target.identity_files:
             key = self._load(file)
             if key is not None:
                 yield str(file), key
 
-    def _of_agent(self) -> Iterator[tuple[str, PKey]]:
-        """Those of the identity files first. All others would use up the tries that the server allows."""
+    def _agent_keys(self) -> Iterator[tuple[str, PKey]]:
+        """Yield the agent's keys, those matching an identity file first: the others could use up all attempts."""
         if self._target.agent is None:
             return
         try:
@@ -76,7 +76,7 @@ class Login:
         listed = []
         for key in keys:
             blob = key.asbytes()
-            listed.append((any(blob == one or _certifies(blob, one) for one in wanted), key))
+            listed.append((any(blob == candidate or _certifies(blob, candidate) for candidate in wanted), key))
         for is_wanted, key in sorted(listed, key=lambda item: not item[0]):
             if is_wanted or not (wanted and self._target.only):
                 yield f"agent ({key.comment or key.get_name()})", key
@@ -89,17 +89,17 @@ class Login:
         except OSError as error:
             self._tried.append(f"{file}: {error.strerror}")
         except (SSHException, ValueError, TypeError) as error:
-            # paramiko, and cryptography below it, have several types for a missing passphrase, and one wording.
+            # paramiko and cryptography raise several types for a missing passphrase, but the wording is the same.
             if "password" in str(error).lower():
                 why = f"protected by a passphrase (add it to the agent: ssh-add {file})"
             elif _blob(file) is not None:
-                why = "the public half of a key (the agent must have it: ssh-add -L)"
+                why = "a public key (the agent must have the private key: ssh-add -L)"
             else:
-                why = f"not a private key that can be read ({_reason(error)})"
+                why = f"not a readable private key ({_reason(error)})"
             self._tried.append(f"{file}: {why}")
         return None
 
-    def _refused(self) -> Unreachable:
+    def _login_error(self) -> Unreachable:
         missing = [f"{', '.join(self._missing)}: no such file"] if self._missing else []
         return Unreachable(
             f"{self._target} refused the login",
@@ -112,7 +112,7 @@ class Login:
 
 
 class _Offer(PKey):
-    """A key as a server is shown it: bare, or in a certificate."""
+    """A key as offered to a server: plain, or in a certificate."""
 
     def __init__(self, key: PKey, blob: bytes) -> None:
         self._key = key
@@ -123,7 +123,7 @@ class _Offer(PKey):
 
 
 class _Agent(AgentSSH):
-    """An agent at any socket; paramiko's own class knows only SSH_AUTH_SOCK."""
+    """An SSH agent client for any socket; paramiko's class supports only SSH_AUTH_SOCK."""
 
     def __init__(self, path: str) -> None:
         super().__init__()
@@ -132,23 +132,23 @@ class _Agent(AgentSSH):
         private: Any = self
         private._connect(connection)
         for key in private.get_keys():
-            # A certificate is to be itself, not the key in it: the agent may have only the certificate.
+            # Treat a certificate as itself, not as the key inside it: the agent may have only the certificate.
             key.inner_key = None
 
 
 def _certifies(certificate: bytes, key: bytes) -> bool:
-    """Whether a certificate is for a key: it has the key's numbers, after another type."""
+    """Return whether a certificate is for a key: it contains the key's parameters, under a different type name."""
     kind = Message(key).get_binary()
     return certificate != key and key[4 + len(kind) :] in certificate
 
 
 def _public_blob(file: Path) -> bytes | None:
-    """The public half of an identity: the file itself, the one beside it, or what the private key shows."""
-    return _blob(file) or _blob(Path(f"{file}.pub")) or _unencrypted(file)
+    """Return an identity's public key: from the file itself, its .pub file, or the private key's header."""
+    return _blob(file) or _blob(Path(f"{file}.pub")) or _embedded_public_key(file)
 
 
 def _blob(file: Path) -> bytes | None:
-    """The public key or certificate in a file; None where there is none."""
+    """Return the public key or certificate in a file, or None."""
     try:
         kind, text, *_ = file.read_text(errors="replace").split()
         return None if kind.startswith("-") else base64.b64decode(text, validate=True)
@@ -156,8 +156,8 @@ def _blob(file: Path) -> bytes | None:
         return None
 
 
-def _unencrypted(file: Path) -> bytes | None:
-    """The public half that a private key in OpenSSH's own format shows without its passphrase."""
+def _embedded_public_key(file: Path) -> bytes | None:
+    """Return the public key that an OpenSSH-format private key stores unencrypted."""
     magic = b"openssh-key-v1\0"
     try:
         content = base64.b64decode("".join(file.read_text(errors="replace").split("-----")[2].split()), validate=True)

@@ -1,43 +1,43 @@
-"""A command's own output, cut out of everything that its login prints.
+"""Separation of a command's output from anything else that the login prints.
 
-Profiles greet, banners warn, and a ForceCommand takes its leave, on either stream. Therefore the wrapper on the host
-(see shell.py) prints a mark before the command's first byte, and one after its last, which has the exit code: that of
-the connection may be the login's.
+Profiles, banners and a ForceCommand can print to either stream. The wrapper on the host (see shell.py) therefore prints
+a marker before the command's first byte and another after its last. The end marker carries the exit code, because the
+SSH channel's exit code may be the login's.
 """
 
 import secrets
 from dataclasses import dataclass, field
 
 BANNER_LIMIT = 16 * 1024
-"""Bytes that are kept of what a login prints before the command begins: the last ones say what is wrong."""
+"""Maximum bytes kept of the login's output before the command starts. The last bytes are kept: they show the error."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """Words of one command that nothing else prints."""
+    """Unique markers that delimit the output of one command."""
 
     begin: str = field(default_factory=lambda: f"kbootstrap-{secrets.token_hex(8)}")
-    """A line of its own, before the output."""
+    """The marker printed on its own line before the output."""
 
     @property
     def end(self) -> str:
-        """After the output; the exit code follows."""
+        """The marker printed after the output, followed by the exit code."""
         return f"{self.begin}-end"
 
 
 class Marked:
-    """One stream of a login: takes it as it arrives, and gives back what is the command's."""
+    """An incremental filter that extracts the command's output from one stream."""
 
     def __init__(self, mark: Mark) -> None:
         self._begin = f"\n{mark.begin}\n".encode()
         self._end = f"{mark.end} ".encode()
         self._held = b""
-        """What has arrived and is not given back: it may be the login's, or the beginning of a mark."""
+        """Buffered bytes that may be login output or the start of a marker."""
         self.begun = False
         self.ended = False
 
     def take(self, chunk: bytes) -> bytes:
-        """What of the stream is certainly the command's, now that `chunk` has arrived."""
+        """Consume `chunk` and return the bytes that are now known to be command output."""
         arrived, self._held = self._held + chunk, b""
         if self.ended:
             self._held = arrived[:BANNER_LIMIT]
@@ -55,20 +55,20 @@ class Marked:
         return output[: len(output) - kept]
 
     def finish(self) -> bytes:
-        """The rest, at the end of the stream: all that came last where the command did not begin."""
+        """Return the buffered bytes at the end of the stream: the login's last output if the command never started."""
         return b"" if self.ended else self._held
 
     def count(self, word: str) -> int:
-        """How often the login has printed this, before the command began."""
+        """Count the occurrences of `word` in the login's output. Return 0 once the command has started."""
         return 0 if self.begun else self._held.count(word.encode())
 
     @property
     def exit_code(self) -> int | None:
-        """The command's; None where it did not come to its end."""
+        """The command's exit code; None if it did not finish."""
         code, newline, _ = self._held.partition(b"\n")
         return int(code) if self.ended and newline and code.isdigit() else None
 
 
 def _overlap(output: bytes, mark: bytes) -> int:
-    """How many of the last bytes may be the beginning of a mark."""
+    """Return how many trailing bytes may be the start of a marker."""
     return next((size for size in range(len(mark) - 1, 0, -1) if output.endswith(mark[:size])), 0)

@@ -1,4 +1,4 @@
-"""What OpenSSH makes of its configuration for a host: `ssh -G` says it, so a login that works with `ssh` works here."""
+"""Resolution of a host's OpenSSH configuration with `ssh -G`, so that a login that works with `ssh` works here."""
 
 import os
 import pwd
@@ -17,70 +17,70 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.transport.known_hosts import DEFAULT_PORT
 
 SECONDS = 30.0
-"""For an answer, which may have to wait for the commands of `Match exec`."""
+"""Timeout for `ssh -G`, which may have to wait for `Match exec` commands."""
 
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """A host as one would give it to `ssh`."""
+    """A host and its options, as passed to `ssh`."""
 
     host: str
     user: str | None = None
     port: int | None = None
     config_file: Path | None = None
     default_user: str | None = None
-    """Who logs in when neither `user` nor the configuration says it; None: whoever runs this."""
+    """The login user if neither `user` nor the configuration sets one; None means the local user."""
 
 
 class Account(NamedTuple):
-    """Who runs this."""
+    """The local user."""
 
     name: str
     home: Path
 
 
 class Settings:
-    """What `ssh -G` has printed for a host: a setting and its value on each line, the values partly as written."""
+    """The parsed output of `ssh -G` for a host: one setting per line, some with unexpanded values."""
 
     def __init__(self, text: str, host: str, me: Account) -> None:
-        self._said: dict[str, list[str]] = {}
+        self._values: dict[str, list[str]] = {}
         for line in text.splitlines():
             name, _, value = line.partition(" ")
-            self._said.setdefault(name, []).append(value)
+            self._values.setdefault(name, []).append(value)
         self._host = host
         self._me = me
 
     def __getitem__(self, name: str) -> str:
-        return self._said[name][0]
+        return self._values[name][0]
 
     def get(self, name: str) -> str | None:
-        """The value as printed; None where nothing is printed."""
-        return self._said.get(name, [None])[0]
+        """Return the value as printed, or None if the setting is absent."""
+        return self._values.get(name, [None])[0]
 
     def expanded(self, name: str) -> str | None:
-        """The value with its tokens, such as %h, filled in; None for `none`, too."""
-        return next((self._expand(value) for value in self._several(name)), None)
+        """Return the value with tokens such as %h expanded, or None if it is absent or `none`."""
+        return next((self._expand(value) for value in self._all_values(name)), None)
 
     def files(self, name: str) -> tuple[Path, ...]:
-        """The files of a setting that can be given several times."""
-        return tuple(self._file(value) for value in self._several(name))
+        """Return the files of a repeatable setting."""
+        return tuple(self._file(value) for value in self._all_values(name))
 
     def listed(self, name: str) -> tuple[Path, ...]:
-        """The files of a setting that has them all in one line; `ssh -G` prints no quotes around spaces."""
-        return tuple(Path(file) for value in self._several(name) for file in re.split(r" (?=/)", value))
+        """Return the files of a setting that lists them on one line. `ssh -G` does not quote paths with spaces."""
+        return tuple(Path(file) for value in self._all_values(name) for file in re.split(r" (?=/)", value))
 
-    def _several(self, name: str) -> Iterator[str]:
-        return (value for value in self._said.get(name, ()) if value.lower() != "none")
+    def _all_values(self, name: str) -> Iterator[str]:
+        return (value for value in self._values.get(name, ()) if value.lower() != "none")
 
     def _file(self, value: str) -> Path:
         text = self._expand(re.sub(r"^~(?=/)", str(self._me.home), value))
-        return Path(re.sub(r"\$\{(\w+)\}", lambda found: os.environ.get(found[1], found[0]), text)).expanduser()
+        return Path(re.sub(r"\$\{(\w+)\}", lambda match: os.environ.get(match[1], match[0]), text)).expanduser()
 
     def _expand(self, value: str) -> str:
         return re.sub(r"%(.)", self._token, value)
 
-    def _token(self, found: re.Match[str]) -> str:
-        """What a token of OpenSSH's stands for; the unknown ones stay."""
+    def _token(self, match: re.Match[str]) -> str:
+        """Expand an OpenSSH token; leave unknown tokens unchanged."""
         name = socket.gethostname()
         tokens = {
             "%": "%",
@@ -95,33 +95,33 @@ class Settings:
             "r": self["user"],
             "u": self._me.name,
         }
-        return tokens.get(found[1], found[0])
+        return tokens.get(match[1], match[0])
 
 
 def ask(question: Question) -> Settings:
-    """What holds for a host. Raises InvalidInput."""
+    """Resolve the SSH settings for a host. Raises InvalidInput."""
     account = _account()
     if account is None or shutil.which("ssh") is None:
         me = account or Account(os.environ.get("LOGNAME", str(os.getuid())), Path.home())
-        return Settings(_without_program(question, me), question.host, me)
+        return Settings(_default_settings(question, me), question.host, me)
     with _options(question) as options:
-        answer = _run(question.host, options)
-        if "jumphost loop" in answer.stderr:
-            # A ProxyJump for all hosts is not for the jump host itself.
-            answer = _run(question.host, [*options, "-o", "ProxyJump=none"])
-    if answer.returncode != 0:
-        complaint = answer.stderr.strip()
+        result = _run(question.host, options)
+        if "jumphost loop" in result.stderr:
+            # A ProxyJump for all hosts does not apply to the jump host itself.
+            result = _run(question.host, [*options, "-o", "ProxyJump=none"])
+    if result.returncode != 0:
+        stderr = result.stderr.strip()
         if question.config_file:
-            complaint = complaint.replace(options[-1], str(question.config_file))  # not its copy
+            stderr = stderr.replace(options[-1], str(question.config_file))  # not the temporary copy
         raise InvalidInput(
-            f"OpenSSH cannot say how to reach {question.host}: {complaint}",
-            hint=f"mend the SSH configuration, or the name; to compare: ssh -G {question.host}",
+            f"OpenSSH cannot resolve the configuration for {question.host}: {stderr}",
+            hint=f"fix the SSH configuration or the hostname; to compare: ssh -G {question.host}",
         )
-    return Settings(answer.stdout, question.host, account)
+    return Settings(result.stdout, question.host, account)
 
 
 def _account() -> Account | None:
-    """Who runs this, as OpenSSH sees it; None for a user without a name, as in some containers: `ssh` refuses them."""
+    """Return the local user; None for a UID without a name (as in some containers), which `ssh` rejects."""
     try:
         entry = pwd.getpwuid(os.getuid())
     except KeyError:
@@ -137,14 +137,14 @@ def _run(host: str, options: list[str]) -> subprocess.CompletedProcess[str]:
         )
     except subprocess.TimeoutExpired as error:
         raise InvalidInput(
-            f"OpenSSH does not say within {SECONDS:g} s how to reach {host}",
-            hint="does a `Match exec` in the SSH configuration wait for something?",
+            f"OpenSSH did not resolve the configuration for {host} within {SECONDS:g} s",
+            hint="check whether a `Match exec` in the SSH configuration hangs",
         ) from error
 
 
 @contextmanager
 def _options(question: Question) -> Iterator[list[str]]:
-    """The question in the words of `ssh`."""
+    """Yield the `ssh` command-line options for a query."""
     options = ["-p", str(question.port)] if question.port is not None else []
     file = question.config_file
     if question.user or not question.default_user:
@@ -152,12 +152,12 @@ def _options(question: Question) -> Iterator[list[str]]:
         options += ["-F", str(file)] if file else []
         yield options
         return
-    # `ssh` has no option for a default: it stands after everything else, at the end of a file.
-    with NamedTemporaryFile("wb", prefix="kbootstrap-ssh-") as whole:
-        whole.write(_content(file) if file else b"Include ~/.ssh/config /etc/ssh/ssh_config")
-        whole.write(f"\nHost *\nUser {question.default_user}\n".encode())
-        whole.flush()
-        yield [*options, "-F", whole.name]
+    # `ssh` has no option for a default user, so append it to the end of a config file.
+    with NamedTemporaryFile("wb", prefix="kbootstrap-ssh-") as config:
+        config.write(_content(file) if file else b"Include ~/.ssh/config /etc/ssh/ssh_config")
+        config.write(f"\nHost *\nUser {question.default_user}\n".encode())
+        config.flush()
+        yield [*options, "-F", config.name]
 
 
 def _content(file: Path) -> bytes:
@@ -169,13 +169,13 @@ def _content(file: Path) -> bytes:
         ) from error
 
 
-def _without_program(question: Question, me: Account) -> str:
-    """What `ssh -G` would say if there were no configuration."""
+def _default_settings(question: Question, me: Account) -> str:
+    """Return what `ssh -G` would print without any configuration."""
     file = question.config_file or me.home / ".ssh/config"
     if file.is_file():
         raise InvalidInput(
-            f"{file} can only be read with OpenSSH's program `ssh`, which cannot run here",
-            hint="install OpenSSH's client, or do without the file: `config_file: /dev/null`",
+            f"reading {file} requires the OpenSSH `ssh` binary, which cannot run here",
+            hint="install the OpenSSH client, or ignore the file with `config_file: /dev/null`",
         )
     return f"""\
 hostname {question.host}

@@ -1,4 +1,4 @@
-"""One command on a channel: its input sent, its output collected, its deadline kept."""
+"""Execution of one command on a channel: send its input, collect its output and enforce its timeout."""
 
 import itertools
 import threading
@@ -20,20 +20,20 @@ CHUNK = 128 * 1024
 """Bytes read or sent at once: a few SSH packets."""
 
 LINGER_SECONDS = 3.0
-"""How long output may still be on its way after the exit code, when something in the background holds it open."""
+"""Seconds to wait for more output after the exit code, if a background process keeps the stream open."""
 
 SESSION_PATIENCE = 10.0
 """Seconds to wait for a free session."""
 
 STOPPING_SECONDS = ENDING_SECONDS + 2.0
-"""How long a command that was told to stop may take to be gone."""
+"""Seconds to wait for a command to exit after it is signaled to stop."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a process ended. `exit_code` is None when it did not say: a signal, or the connection was lost.
+    """The result of a process. `exit_code` is None if it was killed by a signal or the connection was lost.
 
-    Where the login did not even begin it, the output is the login's.
+    If the command never started, the output is the login's.
     """
 
     begun: bool
@@ -45,7 +45,7 @@ class Outcome:
 
     @property
     def output(self) -> str:
-        """Both streams, for people."""
+        """Both streams combined, for display."""
         parts = (part.decode(errors="replace").strip() for part in (self.stdout, self.stderr))
         return "\n".join(part for part in parts if part)
 
@@ -57,50 +57,50 @@ def execute(
     timeout: float,
     on_line: Callable[[str], None] | None = None,
 ) -> Outcome:
-    """Runs an invocation with its payload, for at most `timeout` seconds. Raises Unreachable (without the host)."""
-    with _lost_connection(), closing(_session(transport)) as channel:
+    """Run an invocation with its payload, for at most `timeout` seconds. Raises Unreachable (with no host set)."""
+    with _translate_errors(), closing(_open_session(transport)) as channel:
         channel.exec_command(invocation.line)
         return Process(channel, invocation.mark, timeout, on_line).finish(invocation, payload)
 
 
 @contextmanager
 def held(transport: Transport, invocation: Invocation, timeout: float) -> Iterator[Outcome]:
-    """Starts an invocation that waits on its input, yields what came up to its first line, and ends it afterwards.
+    """Start an invocation that blocks on its input, yield its output up to the first line, and stop it afterward.
 
-    Raises Unreachable (without the host).
+    Raises Unreachable (with no host set).
     """
-    with _lost_connection():
-        channel = _session(transport)
+    with _translate_errors():
+        channel = _open_session(transport)
     try:
-        with _lost_connection():
+        with _translate_errors():
             channel.exec_command(invocation.line)
             outcome = Process(channel, invocation.mark, timeout).first_line(invocation)
         yield outcome
     finally:
-        _end(channel)
+        _release(channel)
 
 
-def _end(channel: Channel) -> None:
-    """Ends its input, and waits for the end of the command: what it held is free again."""
+def _release(channel: Channel) -> None:
+    """Close the command's input and wait for it to exit, which releases whatever it held."""
     with suppress(SSHException, OSError, EOFError), closing(channel):
         channel.shutdown_write()
         channel.status_event.wait(STOPPING_SECONDS)
 
 
 @contextmanager
-def _lost_connection() -> Iterator[None]:
-    """Turns what paramiko raises into Unreachable."""
+def _translate_errors() -> Iterator[None]:
+    """Convert paramiko's exceptions to Unreachable."""
     try:
         yield
     except Silent as error:
         raise Unreachable(
-            "its sshd no longer answers",
-            hint="a host that is out of memory, or whose disk hangs, does that: see its console",
+            "sshd stopped responding",
+            hint="the host may be out of memory, or its disk may hang: check its console",
         ) from error
     except _SessionRefused as error:
         raise Unreachable(
-            f"its sshd refuses another session: {error}",
-            hint="raise MaxSessions in its sshd_config (10 is usual)",
+            f"sshd refused another session: {error}",
+            hint="raise MaxSessions in its sshd_config (the default is 10)",
         ) from error
     except TimeoutError:
         raise
@@ -109,8 +109,8 @@ def _lost_connection() -> Iterator[None]:
 
 
 @contextmanager
-def _ended_early() -> Iterator[None]:
-    """A command that ends before it has taken its input: its output says why."""
+def _ignore_early_exit() -> Iterator[None]:
+    """Ignore write errors from a command that exits before reading its input; its output gives the reason."""
     try:
         yield
     except TimeoutError:
@@ -120,7 +120,7 @@ def _ended_early() -> Iterator[None]:
 
 
 class _SessionRefused(Exception):
-    """sshd opens no further channel on a connection that is well."""
+    """sshd refuses to open another channel on a healthy connection."""
 
 
 @tenacity.retry(
@@ -129,12 +129,12 @@ class _SessionRefused(Exception):
     stop=tenacity.stop_after_delay(SESSION_PATIENCE),
     reraise=True,
 )
-def _session(transport: Transport) -> OrderedChannel:
-    """A channel; waits where sshd allows fewer than we use, or has not yet counted down."""
+def _open_session(transport: Transport) -> OrderedChannel:
+    """Open a session channel. Retry if sshd allows fewer sessions than we use, or still counts a closed one."""
     try:
         channel = transport.open_session()
     except SSHException as error:
-        # Not always a ChannelException: of two refusals at once, paramiko knows the reason of one.
+        # Not always a ChannelException: of two concurrent refusals, paramiko keeps the reason for only one.
         if transport.is_active() and not isinstance(error, Silent):
             raise _SessionRefused(str(error)) from error
         raise
@@ -143,22 +143,22 @@ def _session(transport: Transport) -> OrderedChannel:
 
 
 class _Arrivals(threading.Event):
-    """Set whenever output arrives on either stream, and at the end of both; `take` resets it.
+    """An event set when output arrives on either stream and at EOF; `take` resets it.
 
-    Channel.fileno() would do for one stream. For two, paramiko loses a wake-up now and then.
+    Channel.fileno() works for one stream. With two, paramiko occasionally loses a wake-up.
     """
 
     def clear(self) -> None:
-        """For paramiko, which clears it when one stream is empty: the other may not be."""
+        """Do nothing. paramiko calls this when one stream is empty, but the other may not be."""
 
     def take(self, timeout: float) -> None:
-        """Waits for it, and resets it before what has arrived is read."""
+        """Wait for the event, then reset it before the caller reads the output."""
         self.wait(timeout)
         super().clear()
 
 
 class Process:
-    """A command that was started on `channel`. What its login prints around it is left out."""
+    """A command started on `channel`. Output that the login prints around it is filtered out."""
 
     def __init__(
         self, channel: OrderedChannel, mark: Mark, timeout: float, on_line: Callable[[str], None] | None = None
@@ -174,10 +174,10 @@ class Process:
         self._lines = Lines(on_line) if on_line else None
 
     def finish(self, invocation: Invocation, payload: Iterable[bytes]) -> Outcome:
-        """Sends the input, reads until the process has ended, or past the deadline makes it end.
+        """Send the input and read until the process exits. Stop the process at the deadline.
 
-        The wrapper on the host (see shell.py) reads all input before it prints more than its marks, so that sending
-        first and reading then cannot block both sides.
+        The wrapper on the host (see shell.py) prints only its markers until it has read all input, so sending first
+        and reading afterward cannot deadlock.
         """
         try:
             self._send(invocation, payload)
@@ -190,7 +190,7 @@ class Process:
         return self._outcome()
 
     def first_line(self, invocation: Invocation) -> Outcome:
-        """Sends the input, and reads until there is a line, or no more to come."""
+        """Send the input and read until the first line or the end of the output."""
         lines: list[str] = []
         self._lines = Lines(lines.append)
         try:
@@ -201,7 +201,7 @@ class Process:
         return self._outcome()
 
     def _outcome(self) -> Outcome:
-        self._keep(self._out.finish(), self._err.finish())
+        self._capture(self._out.finish(), self._err.finish())
         if self._lines:
             self._lines.finish()
         return Outcome(
@@ -218,21 +218,21 @@ class Process:
             if stream.exit_code is not None:
                 return stream.exit_code
         code = self._channel.exit_status if self._channel.exit_status_ready() else -1
-        # That of a login's wrapper says nothing good of a command that did not come to its end.
+        # Exit code 0 from a login wrapper does not mean that an unfinished command succeeded.
         return None if code < 0 or (code == 0 and self._out.begun) else code
 
     def _send(self, invocation: Invocation, payload: Iterable[bytes]) -> None:
-        """Raises TimeoutError when not all of it was taken before the deadline."""
-        with _ended_early():
-            self._give(invocation, payload)
+        """Send the input. Raises TimeoutError if it is not all accepted before the deadline."""
+        with _ignore_early_exit():
+            self._write_input(invocation, payload)
 
-    def _give(self, invocation: Invocation, payload: Iterable[bytes]) -> None:
+    def _write_input(self, invocation: Invocation, payload: Iterable[bytes]) -> None:
         if invocation.password:
             self._feed((invocation.password,))
             if not self._read(lambda: self._out.begun or self._err.count(PROMPT) > 1):
                 raise TimeoutError
             if not self._out.begun:
-                # It was refused. Some sudo-rs take the end of the input for further tries, which lock accounts.
+                # Wrong password. Some sudo-rs versions count EOF as further attempts, which locks accounts.
                 self._channel.signal("KILL")
                 self._channel.shutdown_write()
                 return
@@ -242,18 +242,18 @@ class Process:
         for part in parts:
             view = memoryview(part)
             for start in range(0, len(view), CHUNK):
-                # A time already past would mean "do not block" to paramiko, which raises the same TimeoutError.
+                # Past the deadline, the timeout 0 means non-blocking to paramiko, which raises the same TimeoutError.
                 self._channel.settimeout(max(0.0, self._deadline - time.monotonic()))
                 self._channel.sendall(bytes(view[start : start + CHUNK]))
 
     def _stop(self) -> None:
-        """End-of-file tells the wrapper to end the command; see shell.py."""
+        """Send EOF, which makes the wrapper terminate the command; see shell.py."""
         self._timed_out = True
         self._deadline = time.monotonic() + STOPPING_SECONDS
         self._channel.shutdown_write()
 
     def _read(self, enough: Callable[[], bool] = lambda: False) -> bool:
-        """Reads until it is enough, or to the end of both streams and the exit code. False: the deadline came first."""
+        """Read until `enough()`, or until both streams end and the exit code arrives. Return False on timeout."""
         channel = self._channel
         quiet_since = time.monotonic()
         while not channel.eof_received and not channel.closed:
@@ -263,20 +263,20 @@ class Process:
             if now >= self._deadline:
                 return False
             self._arrivals.take(min(self._deadline - now, LINGER_SECONDS))
-            while self._take() and time.monotonic() < self._deadline:
+            while self._receive() and time.monotonic() < self._deadline:
                 quiet_since = time.monotonic()
-        while self._take():
+        while self._receive():
             pass
         return channel.status_event.wait(max(0.0, self._deadline - time.monotonic()))
 
-    def _take(self) -> bool:
-        """Takes some of what has arrived, if anything."""
+    def _receive(self) -> bool:
+        """Read a chunk of any available output. Return whether there was any."""
         out = self._channel.recv(CHUNK) if self._channel.recv_ready() else b""
         err = self._channel.recv_stderr(CHUNK) if self._channel.recv_stderr_ready() else b""
-        self._keep(self._out.take(out), self._err.take(err))
+        self._capture(self._out.take(out), self._err.take(err))
         return bool(out or err)
 
-    def _keep(self, out: bytes, err: bytes) -> None:
+    def _capture(self, out: bytes, err: bytes) -> None:
         self._stdout.add(out)
         self._stderr.add(err)
         if self._lines:

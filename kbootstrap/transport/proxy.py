@@ -1,4 +1,4 @@
-"""ProxyCommand: a program that speaks to a server in place of a connection."""
+"""ProxyCommand support: a subprocess that replaces the TCP connection to a server."""
 
 import os
 import socket
@@ -10,28 +10,28 @@ END_SECONDS = 1.0
 
 
 class ProxySocket(socket.socket):
-    """The program's standard input and output. Like OpenSSH, the user's shell starts it.
+    """A socket connected to the command's stdin and stdout. As in OpenSSH, the user's shell runs the command.
 
-    paramiko's own class has no shell, and waits in a busy loop for a program that has ended.
+    paramiko's own class uses no shell, and busy-waits on a command that has exited.
     """
 
     def __init__(self, command: str) -> None:
         ours, theirs = socket.socketpair()
         super().__init__(fileno=ours.detach())
-        self._errors = TemporaryFile()  # noqa: SIM115 - open as long as this
+        self._errors = TemporaryFile()  # noqa: SIM115 - stays open for the life of the socket
         shell = os.environ.get("SHELL") or "/bin/sh"
         with theirs:
             end = theirs.fileno()
             self._process = Popen([shell, "-c", f"exec {command}"], stdin=end, stdout=end, stderr=self._errors)
 
     def close(self) -> None:
-        """Ends the program as well."""
+        """Close the socket and terminate the command."""
         super().close()
         self._process.terminate()
         with suppress(TimeoutExpired):
             self._process.wait(END_SECONDS)
 
     def complaint(self) -> str:
-        """What the program has printed on standard error."""
+        """Return the command's standard error."""
         self._errors.seek(0)
         return self._errors.read().decode(errors="replace").strip()

@@ -1,4 +1,4 @@
-"""How to reach a host: the inventory's settings, completed by what OpenSSH says."""
+"""Routes to hosts: the inventory's SSH settings, combined with the OpenSSH configuration."""
 
 import os
 import re
@@ -17,71 +17,71 @@ _DEFAULTS = Ssh()
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One SSH server on the way: where it is, who logs in, and with what."""
+    """One SSH server on a route: its address, the login user and the credentials."""
 
     address: str
     port: int
     user: str
     identity_files: tuple[Path, ...]
-    """Private keys, or the public halves of keys that the agent has. Some may not exist."""
+    """Private key files, or public key files for keys in the agent. Some may not exist."""
     certificate_files: tuple[Path, ...]
     agent: str | None
     """The agent's socket."""
     only: bool
-    """Whether the agent is asked for these keys alone."""
+    """Whether to offer only the agent keys that match `identity_files`."""
     identity: Identity
     proxy_command: str | None = None
-    """What speaks to the server, unless it is reached through a jump host."""
+    """The ProxyCommand; ignored if the server is reached through a jump host."""
 
     def __str__(self) -> str:
         return f"{self.user}@{self.address}:{self.port}"
 
 
 class Routes:
-    """The ways to hosts. OpenSSH is asked once for each host and jump host, and for many at the same time."""
+    """A thread-safe route resolver. It queries OpenSSH once per host and jump host, for many hosts concurrently."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._answers: dict[Question, Future[Settings]] = {}
+        self._cache: dict[Question, Future[Settings]] = {}
 
     def to(self, host: Host) -> tuple[Target, ...]:
-        """The jump hosts, outermost first, and the host itself. What the inventory says wins. Raises InvalidInput.
+        """Return the jump hosts, outermost first, then the host. The inventory takes precedence. Raises InvalidInput.
 
-        As with `ssh -J`, each jump host has its own settings, and the outermost one is reached by its own way. What the
-        inventory says of this host holds for jump hosts that it does not have.
+        As with `ssh -J`, each jump host has its own settings, and the outermost one has its own route. Jump hosts that
+        are not in the inventory use this host's inventory settings.
         """
         ssh = host.ssh
-        settings = self._ask(_question(host))
+        settings = self._resolve(_query_for(host))
         keys = (ssh.identity_file,) if ssh.identity_file else settings.files("identityfile")
-        way = [_target(ssh, settings, keys, only=ssh.identity_file is not None)]
+        route = [_target(ssh, settings, keys, only=ssh.identity_file is not None)]
         jump = ssh.jump or _jump(settings)
-        passed: set[Question] = set()
+        visited: set[Question] = set()
         while jump:
             hops = [_hop(text, ssh) for text in jump]
-            questions = [question for question, _ in hops]
-            if passed.intersection(questions):
-                break  # a ProxyJump for all hosts is not for the jump host itself
-            passed.update(questions)
-            answers = [self._ask(question) for question in questions]
-            way[:0] = [_through(login, answer) for (_, login), answer in zip(hops, answers, strict=True)]
-            jump = _jump(answers[0])
-        return tuple(way)
+            queries = [query for query, _ in hops]
+            if visited.intersection(queries):
+                break  # a ProxyJump for all hosts does not apply to the jump host itself
+            visited.update(queries)
+            results = [self._resolve(query) for query in queries]
+            route[:0] = [_jump_target(login, result) for (_, login), result in zip(hops, results, strict=True)]
+            jump = _jump(results[0])
+        return tuple(route)
 
-    def _ask(self, question: Question) -> Settings:
+    def _resolve(self, query: Question) -> Settings:
         with self._lock:
-            answer = self._answers.get(question)
-            first = answer is None
-            if answer is None:
-                answer = self._answers[question] = Future()
+            result = self._cache.get(query)
+            first = result is None
+            if result is None:
+                result = self._cache[query] = Future()
         if first:
             try:
-                answer.set_result(ask(question))
+                result.set_result(ask(query))
             except BaseException as error:
-                answer.set_exception(error)
-        return answer.result()
+                result.set_exception(error)
+        return result.result()
 
 
-def _question(host: Host) -> Question:
+def _query_for(host: Host) -> Question:
     ssh = host.ssh
     return Question(
         host.ssh_address or str(host.address),
@@ -93,24 +93,24 @@ def _question(host: Host) -> Question:
 
 
 def _hop(text: str, ssh: Ssh) -> tuple[Question, Ssh]:
-    """What to ask of a jump host, and the inventory's settings that hold for it."""
+    """Return the OpenSSH query for a jump host, and the inventory settings that apply to it."""
     if text in ssh.gates:
         gate = ssh.gates[text]
-        return _question(gate), gate.ssh
+        return _query_for(gate), gate.ssh
     match = re.fullmatch(r"(?:ssh://)?(?:(?P<user>.+)@)?(?P<host>\[[^]]+\]|[^:@]+)(?::(?P<port>\d+))?", text.strip())
     if match is None:
-        raise InvalidInput(f"a jump host that cannot be read: {text!r}", hint="write it as [user@]host[:port]")
+        raise InvalidInput(f"invalid jump host: {text!r}", hint="write it as [user@]host[:port]")
     port = int(match["port"]) if match["port"] else None
     return Question(match["host"].strip("[]"), match["user"], port, ssh.config_file), ssh
 
 
 def _jump(settings: Settings) -> tuple[str, ...]:
-    said = settings.expanded("proxyjump")
-    return tuple(said.split(",")) if said else ()
+    value = settings.expanded("proxyjump")
+    return tuple(value.split(",")) if value else ()
 
 
-def _through(ssh: Ssh, hop: Settings) -> Target:
-    """A jump host. The inventory's key comes first: the others may be too many for a strict server."""
+def _jump_target(ssh: Ssh, hop: Settings) -> Target:
+    """Build a jump host's target. The inventory's key comes first: a strict server may allow too few attempts."""
     own = [ssh.identity_file] if ssh.identity_file else []
     return _target(ssh, hop, (*own, *hop.files("identityfile")))
 
@@ -129,13 +129,13 @@ def _target(ssh: Ssh, settings: Settings, keys: tuple[Path, ...], *, only: bool 
     )
 
 
-def _agent(said: str | None) -> str | None:
-    """The agent's socket, which may be in a variable."""
-    if said in (None, "SSH_AUTH_SOCK"):
-        said = "$SSH_AUTH_SOCK"
-    if said.startswith("$"):
-        return os.environ.get(said[1:])
-    return said if said != "none" else None
+def _agent(value: str | None) -> str | None:
+    """Return the agent's socket path, which may come from an environment variable."""
+    if value in (None, "SSH_AUTH_SOCK"):
+        value = "$SSH_AUTH_SOCK"
+    if value.startswith("$"):
+        return os.environ.get(value[1:])
+    return value if value != "none" else None
 
 
 def _identity(ssh: Ssh, settings: Settings) -> Identity:

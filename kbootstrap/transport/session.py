@@ -21,20 +21,20 @@ from kbootstrap.transport.shell import Invocation, Shell
 from kbootstrap.transport.sudo import root_shell, why_nothing_runs
 
 MAX_SESSIONS = 8
-"""Commands at once on one connection. sshd's MaxSessions is 10, and it counts one for a moment after its end."""
+"""Maximum concurrent commands per connection. sshd's MaxSessions is 10, and a closed session still counts briefly."""
 
 TRANSFER_TIMEOUT = 900.0
-"""Seconds that a large file may take."""
+"""Timeout in seconds for transferring a large file."""
 
 RECONNECT_PAUSE = 0.5
 """Seconds between attempts to reach a host that reboots."""
 
 KILLED = -1
-"""The exit code of a command that a signal ended."""
+"""The exit code of a command killed by a signal."""
 
 
 class SshConnection:
-    """One host, over one SSH connection. May be used by several threads at once."""
+    """An SSH connection to one host. Thread-safe."""
 
     def __init__(
         self, host: Host, dialer: Dialer, sudo_password: str | None = None, direct: Sequence[str] = ()
@@ -61,7 +61,7 @@ class SshConnection:
         return self._dialer.timeouts.scale
 
     def open(self) -> None:
-        """Connects, and proves that commands can be run as root. Raises Unreachable, InvalidInput."""
+        """Connect, and verify that commands can run as root. Raises Unreachable, InvalidInput."""
         self._line = self._dialer.open(self._host)
         try:
             self._shell = replace(self._root_shell(self._line), direct=self._direct)
@@ -78,7 +78,7 @@ class SshConnection:
         attempts = tenacity.Retrying(
             stop=tenacity.stop_after_delay(timeout),
             wait=tenacity.wait_fixed(RECONNECT_PAUSE),
-            # A changed key stays changed.
+            # Retrying does not fix a rejected host key.
             retry=tenacity.retry_if_exception(
                 lambda error: isinstance(error, Unreachable) and not isinstance(error, HostKeyRefused)
             ),
@@ -114,9 +114,9 @@ class SshConnection:
     def hold(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Iterator[str]:
         line = self._open_line()
         with self._sessions, ExitStack() as stack:
-            with self._named():
+            with self._with_host_name():
                 outcome = stack.enter_context(held(line.transport, self._shell.held(command), timeout))
-            self._require_begun(outcome, command)
+            self._require_started(outcome, command)
             if outcome.timed_out:
                 raise CommandFailed(f"printed nothing within {timeout:g} s", host=self.name, command=command)
             yield outcome.stdout.partition(b"\n")[0].decode(errors="replace")
@@ -136,12 +136,12 @@ class SshConnection:
         result = self.run(f"cat -- {shlex.quote(path)}", timeout=TRANSFER_TIMEOUT)
         result.require(f"{path} cannot be read")
         if result.truncated:
-            raise CommandFailed(f"{path} is too big to be read into memory", host=self.name)
+            raise CommandFailed(f"{path} is too large to read into memory", host=self.name)
         return result.stdout
 
     @contextmanager
     def serve_locally(self, port: int) -> Iterator[int]:
-        with self._named(), self._reverse_tunnels().serve(port) as remote_port:
+        with self._with_host_name(), self._reverse_tunnels().serve(port) as remote_port:
             yield remote_port
 
     @contextmanager
@@ -150,7 +150,7 @@ class SshConnection:
             yield local_port
 
     def dial(self, remote_host: str, remote_port: int, *, timeout: float) -> Stream:
-        with self._named():
+        with self._with_host_name():
             return open_stream(self._open_line().transport, (remote_host, remote_port), timeout)
 
     def _reverse_tunnels(self) -> ReverseTunnels:
@@ -183,12 +183,12 @@ class SshConnection:
                 host=self.name,
                 command=title,
                 output=outcome.output or None,
-                hint="is the host up? then run again: what was done is found and kept",
+                hint="check that the host is up, then run the command again: completed work is kept",
             )
-        self._require_begun(outcome, title)
+        self._require_started(outcome, title)
         if outcome.timed_out:
             raise CommandFailed(
-                f"did not end within {timeout:g} s and was stopped",
+                f"timed out after {timeout:g} s and was stopped",
                 host=self.name,
                 command=title,
                 output=outcome.output or None,
@@ -203,7 +203,7 @@ class SshConnection:
             truncated=outcome.truncated,
         )
 
-    def _require_begun(self, outcome: Outcome, title: str) -> None:
+    def _require_started(self, outcome: Outcome, title: str) -> None:
         if not outcome.begun:
             user = self._open_line().target.user
             message, hint = (text.format(user=user) for text in why_nothing_runs(outcome.output))
@@ -223,7 +223,7 @@ class SshConnection:
         timeout: float,
         on_line: Callable[[str], None] | None = None,
     ) -> Outcome:
-        with self._sessions, self._named():
+        with self._sessions, self._with_host_name():
             return execute(line.transport, invocation, payload, timeout, on_line)
 
     def _root_shell(self, line: Line) -> Shell:
@@ -236,8 +236,8 @@ class SshConnection:
         )
 
     @contextmanager
-    def _named(self) -> Iterator[None]:
-        """Puts the host's name into what the layers below, which do not know it, raise."""
+    def _with_host_name(self) -> Iterator[None]:
+        """Add the host's name to errors from lower layers, which do not know it."""
         try:
             yield
         except Unreachable as error:

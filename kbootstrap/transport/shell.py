@@ -1,22 +1,21 @@
 """The command lines that are sent to a host.
 
-Every command runs inside a small wrapper, because of what happens when nobody listens any more. sshd does not
-end a command whose connection is lost: it would run on, unwatched, while a second run of the tool starts. So our
-side keeps standard input open for as long as it wants the command to live, and the wrapper's watchdog, which
-waits there, ends the command's process group as soon as it reads end-of-file: because the deadline passed, because
-the tool was killed, or because the connection broke. (sshd gives each command a session, and so a process group, of
-its own.) What a command has put into a session of its own, as daemons do, is left alone. Only a network that is cut
-without a word leaves a command running, to its end or until sshd notices; the lock of the run, which hangs on the
-same connection, is then held for as long, and keeps a second run out.
+Every command runs inside a small wrapper, because sshd does not terminate a command whose connection is lost: it would
+keep running unattended while a second run starts. The client keeps stdin open for as long as the command should live.
+A watchdog in the wrapper reads stdin and kills the command's process group on EOF: after a timeout, when the tool is
+killed, or when the connection breaks. (sshd gives each command its own session, and so its own process group.)
+Processes that start their own session, as daemons do, are not affected. Only a silent network failure leaves a command
+running, until it finishes or sshd notices. The run lock uses the same connection, so it is held just as long and
+blocks a second run.
 
-That leaves no place for the command itself, nor for its input. Both are therefore sent ahead with their length, and
-checked for completeness: the command into a variable, its input into a file that has no name any more when its content
-arrives. A command never sees half of its input, nothing in a script can eat the script, it shows in no process list,
-and nothing stays behind after a power cut.
+Because the watchdog uses stdin, the command and its input are sent first, with their lengths, and checked for
+completeness. The command goes into a variable, and its input into a file that is unlinked before it is written. So a
+command never sees partial input, a script cannot consume its own text from stdin, it appears in no process list, and
+nothing is left behind after a power failure.
 
-Logins have shells of many kinds, and some a ForceCommand that quotes badly. The wrapper is therefore one line that
-means the same to each of them. It has no line break, backslash, apostrophe or exclamation mark (csh and fish read
-those between apostrophes as well), and is still the same after it was cut into words and put together again.
+Login shells vary, and some logins have a ForceCommand that quotes incorrectly. The wrapper is therefore a single line
+that all of them parse the same way. It has no newline, backslash, single quote or exclamation mark (csh and fish
+interpret these even inside single quotes), and it survives being split into words and rejoined.
 """
 
 import shlex
@@ -27,20 +26,20 @@ from enum import StrEnum
 from kbootstrap.transport.mark import Mark
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-"""What a restricted login shell or sudo's secure_path may lack."""
+"""Directories that a restricted login shell or sudo's secure_path may lack."""
 
 PROMPT = "password for kbootstrap: "
-"""What sudo asks with: asking twice, it has refused the first answer."""
+"""The sudo password prompt. A second prompt means that sudo rejected the password."""
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 ENDING_SECONDS = 5
-"""Between asking a command to end (TERM) and making it (KILL)."""
+"""Seconds between SIGTERM and SIGKILL."""
 
-# Of each wrapper, $1 is the mark (see mark.py), $2 who is asked without a proxy, $3 the command's size; $4 and $5 are
+# Wrapper arguments: $1 is the marker (see mark.py), $2 the no_proxy list, $3 the command's size; $4 and $5 are
 # the payload's size and mode.
 
-# A proxy that the login has for the world outside must not come between the cluster's hosts.
+# The login's HTTP proxy must not be used for traffic between the cluster's hosts.
 _SETTING = (
     f"export LC_ALL=C PATH={PATH}; umask 022; no_proxy=${{no_proxy:-$NO_PROXY}}; "
     '[ "$no_proxy" = "*" ] || no_proxy=${no_proxy:+$no_proxy,}$2; export no_proxy NO_PROXY="$no_proxy"; '
@@ -48,7 +47,7 @@ _SETTING = (
 
 _ARRIVED = '[ "$line" = "$1" ] || { echo "the input of the command did not arrive whole" >&2; exit 1; }; '
 
-# A line too many before it is a password that sudo did not need after all.
+# An extra line before the marker is a password that sudo turned out not to need.
 _TAKE = (
     '{ echo; echo "$1"; } >&2; echo; echo "$1"; '
     f'read -r line; [ "$line" = "$1" ] || read -r line; {_ARRIVED}'
@@ -67,7 +66,7 @@ _WATCH = (
     "exec 3<&-; "
 )
 
-# In a subshell of its own, where it may exit; without the variables and arguments that are ours.
+# Run in a subshell, so that the command can call exit, and without the wrapper's variables and arguments.
 _EVAL = '(unset line file; set --; eval "$command")'
 
 _UNWATCH = "; code=$?; kill -KILL $! 2>/dev/null; "
@@ -88,65 +87,65 @@ _FILE = f"{_SETTING}{_TAKE}{_WRITE}{_END}"
 
 
 class Become(StrEnum):
-    """How a login's commands become root's."""
+    """The privilege escalation method."""
 
     ALREADY = "already"
     SUDO = "sudo"
-    SUDO_PASSWORD = "sudo-password"  # noqa: S105 - a way, not a password
+    SUDO_PASSWORD = "sudo-password"  # noqa: S105 - a method name, not a password
 
 
 @dataclass(frozen=True, slots=True)
 class Invocation:
-    """A line for the login's shell, and what goes before and after the payload on its standard input."""
+    """A command line for the login shell, and the data sent on its stdin before and after the payload."""
 
     line: str
     mark: Mark
     before: bytes
     after: bytes
     password: bytes = field(default=b"", repr=False)
-    """Goes first, and alone: sudo-rs takes whatever has arrived with it."""
+    """The sudo password. Sent first and separately: sudo-rs consumes any input that arrives with it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shell:
-    """Makes invocations for one login."""
+    """A builder of invocations for one login."""
 
     become: Become = Become.ALREADY
     password: bytes = field(default=b"", repr=False)
     direct: Sequence[str] = ()
-    """Whom commands ask without a proxy, beside those that the login names: addresses, names, networks."""
+    """Addresses, names and CIDRs to add to the login's no_proxy list."""
 
     def command(self, command: str) -> Invocation:
-        """Runs a command line, or a script; its standard input is empty."""
+        """Build an invocation that runs a command line or script with empty stdin."""
         return self._invoke(_COMMAND, command)
 
     def command_with_input(self, command: str, size: int) -> Invocation:
-        """Runs a command line whose standard input is the `size` bytes that follow."""
+        """Build an invocation that runs a command line with the next `size` bytes as stdin."""
         return self._invoke(_COMMAND_WITH_INPUT, command, size)
 
     def held(self, command: str) -> Invocation:
-        """Runs a command line whose standard input stays open until we, or the connection, end."""
+        """Build an invocation whose stdin stays open until the client closes it or the connection ends."""
         return self._invoke(_HELD, command)
 
     def write(self, path: str, size: int, mode: int) -> Invocation:
-        """Writes the `size` bytes that follow to `path`: whole, or not at all."""
+        """Build an invocation that writes the next `size` bytes to `path` atomically."""
         return self._invoke(_FILE, path, size, f"{mode:04o}")
 
     def _invoke(self, wrapper: str, command: str, *payload: int | str) -> Invocation:
-        """`payload` is the size of what follows, and what else the wrapper has to know of it."""
+        """Build an invocation. `payload` is the payload's size, followed by any other wrapper arguments."""
         mark, content = Mark(), command.encode()
         line = f"{mark.begin}\n".encode()
         arguments = (mark.begin, ",".join((*LOOPBACK, *self.direct)), str(len(content)), *map(str, payload))
         return Invocation(
-            line=shlex.join(("exec", *self._root(), "/bin/sh", "-c", wrapper, "sh", *arguments)),
+            line=shlex.join(("exec", *self._sudo_prefix(), "/bin/sh", "-c", wrapper, "sh", *arguments)),
             mark=mark,
             before=line + content + line,
             after=line if payload else b"",
             password=self.password + b"\n" if self.become is Become.SUDO_PASSWORD else b"",
         )
 
-    def _root(self) -> Sequence[str]:
-        """Through env: sudo may lie outside a restricted PATH, and its messages are to be in a known language."""
+    def _sudo_prefix(self) -> Sequence[str]:
+        """Return the sudo prefix. It uses env: sudo may be outside a restricted PATH, and must use the C locale."""
         sudo = ("/usr/bin/env", "LC_ALL=C", f"PATH={PATH}", "sudo")
         match self.become:
             case Become.ALREADY:
@@ -154,5 +153,5 @@ class Shell:
             case Become.SUDO:
                 return (*sudo, "-n")
             case Become.SUDO_PASSWORD:
-                # -k: neither use nor write its memory. It holds within a session, and sshd gives each command its own.
+                # -k: do not use or update cached credentials. They are per session, and each command gets a new one.
                 return (*sudo, "-k", "-S", "-p", PROMPT)

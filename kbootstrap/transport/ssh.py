@@ -1,6 +1,6 @@
 """Connections to hosts over SSH: `connect` for one, `connect_all` for many at once.
 
-Light to import: paramiko and Fabric, a quarter of a second, are loaded by the first connection.
+Fast to import: paramiko and Fabric, which take a quarter of a second, are loaded on the first connection.
 """
 
 import resource
@@ -14,19 +14,19 @@ from kbootstrap.transport.route import Routes
 from kbootstrap.transport.timeouts import Timeouts
 
 PARALLEL = 50
-"""Connections that are opened at once."""
+"""Maximum number of connections opened concurrently."""
 
 SPARE_FILES = 1024
-"""What a program may usually open in all: each connection takes one more, or two with a ProxyCommand."""
+"""The usual open file limit of a process. Each connection needs one more file, or two with a ProxyCommand."""
 
 SudoPassword = Callable[[Host], str]
-"""Where the sudo password of a host comes from; asked only for hosts whose sudo wants one."""
+"""A function that returns a host's sudo password; called only for hosts whose sudo requires one."""
 
 
 def connect(host: Host, *, timeouts: Timeouts | None = None, sudo_password: SudoPassword | None = None) -> Connection:
-    """A connection to `host`, logged in and proven to be root's.
+    """Connect to `host` and verify that commands can run as root.
 
-    Raises Unreachable, with the remedy in its hint, or InvalidInput when the user's SSH configuration is wrong.
+    Raises Unreachable, with the fix in its hint, or InvalidInput if the user's SSH configuration is invalid.
     """
     connected = connect_all([host], timeouts=timeouts, sudo_password=sudo_password)[host.name]
     if isinstance(connected, KbootstrapError):
@@ -41,17 +41,17 @@ def connect_all(
     sudo_password: SudoPassword | None = None,
     direct: Sequence[str] = (),
 ) -> dict[str, Connection | KbootstrapError]:
-    """Connects to all hosts at once; for each, in the order given, the connection or why there is none.
+    """Connect to all hosts concurrently. Return each host's connection or error, in the order given.
 
-    Passwords are asked for one after the other, before anything is opened. `direct` are addresses, names and networks
-    that commands on the hosts reach without a proxy, whatever the login's environment says.
+    Passwords are requested one at a time, before any connection is opened. `direct` lists addresses, names and CIDRs
+    that commands on the hosts reach without an HTTP proxy, regardless of the login's environment.
     """
     allow_files(SPARE_FILES + 2 * len(hosts))
     passwords = {host.name: sudo_password(host) for host in hosts if sudo_password and host.ssh.sudo is Sudo.PASSWORD}
     routes = Routes()
     with ThreadPoolExecutor(max_workers=PARALLEL, thread_name_prefix="connect") as pool:
         for host in hosts:
-            # OpenSSH answers while paramiko is loaded; the answers are kept.
+            # Run `ssh -G` while paramiko is being imported; the results are cached.
             pool.submit(routes.to, host)
         from kbootstrap.transport.dial import Dialer  # noqa: PLC0415 - see the module's docstring
         from kbootstrap.transport.session import SshConnection  # noqa: PLC0415
@@ -70,7 +70,7 @@ def connect_all(
 
 
 def allow_files(number: int) -> None:
-    """Lets this process open so many files, or as many as the system allows."""
+    """Raise this process's open file limit to `number`, or to the hard limit if that is lower."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = number if hard == resource.RLIM_INFINITY else min(number, hard)
     if resource.RLIM_INFINITY != soft < wanted:

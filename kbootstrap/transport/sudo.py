@@ -1,4 +1,4 @@
-"""How a login's commands become root's, proven once after connecting rather than guessed from each failure."""
+"""Privilege escalation, verified once after connecting instead of being diagnosed from each failure."""
 
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
@@ -8,16 +8,16 @@ from kbootstrap.model.cluster import Sudo
 from kbootstrap.transport.process import Outcome
 from kbootstrap.transport.shell import Become, Invocation, Shell
 
-_Meaning: TypeAlias = tuple[tuple[str, ...], tuple[str, str]]
-"""Words of an output; what is wrong, and what to do."""
+_Diagnosis: TypeAlias = tuple[tuple[str, ...], tuple[str, str]]
+"""Phrases to look for in the output, and the corresponding message and hint."""
 
 
 def root_shell(
     host: str, user: str, sudo: Sudo, password: str | None, execute: Callable[[Invocation], Outcome]
 ) -> Shell:
-    """The shell that runs commands as root for `user`. Raises Unreachable, naming the remedy.
+    """Return the shell that runs commands as root for `user`. Raises Unreachable, with a hint.
 
-    `execute` runs an invocation over the connection. Root itself needs no proof and no sudo.
+    `execute` runs an invocation over the connection. The root user needs neither sudo nor verification.
     """
     if user == "root":
         return Shell()
@@ -39,74 +39,74 @@ def _shell(host: str, sudo: Sudo, password: str | None) -> Shell:
         case Sudo.PASSWORD:
             if not password or "\n" in password:
                 raise Unreachable(
-                    "sudo needs a password, and none that can be used was given",
+                    "sudo requires a password, but no usable password was provided",
                     host=host,
-                    hint="say where it comes from (prompt, environment or file): one line, not empty",
+                    hint="provide it as one non-empty line, from a prompt, an environment variable or a file",
                 )
             return Shell(Become.SUDO_PASSWORD, password.encode())
 
 
 def _explain(sudo: Sudo, output: str, *, begun: bool) -> tuple[str, str]:
-    """What went wrong, and the remedy."""
+    """Return the error message and hint."""
     if sudo is Sudo.NONE:
         return _NOT_ROOT if begun else why_nothing_runs(output)
-    return _meaning(output, _OF_SUDO) or _UNKNOWN
+    return _diagnose(output, _SUDO_ERRORS) or _UNKNOWN
 
 
 def why_nothing_runs(output: str) -> tuple[str, str]:
-    """What is wrong where a login does not even begin a command, and the remedy; both name the `{user}`."""
-    return _meaning(output, _OF_LOGINS) or _NO_COMMANDS
+    """Return the message and hint for a login that does not start commands. Both contain a `{user}` placeholder."""
+    return _diagnose(output, _LOGIN_ERRORS) or _NO_COMMANDS
 
 
-def _meaning(output: str, meanings: Sequence[_Meaning]) -> tuple[str, str] | None:
+def _diagnose(output: str, diagnoses: Sequence[_Diagnosis]) -> tuple[str, str] | None:
     text = output.lower()
-    return next((meaning for words, meaning in meanings if any(word in text for word in words)), None)
+    return next((diagnosis for words, diagnosis in diagnoses if any(word in text for word in words)), None)
 
 
 _NO_COMMANDS = (
-    "the login of {user} runs no commands",
-    "`ssh {user}@HOST true` must end at once, without an error: look at the login's shell (`getent passwd {user}`) and"
-    " profile. Every shell will do that knows `exec`",
+    "the login shell of {user} does not run commands",
+    "`ssh {user}@HOST true` must exit immediately without an error: check the login shell (`getent passwd {user}`) and"
+    " profile. Any shell that supports `exec` works",
 )
-_OF_LOGINS: tuple[_Meaning, ...] = (
+_LOGIN_ERRORS: tuple[_Diagnosis, ...] = (
     (
         ("password has expired", "password is expired", "required to change your password"),
         (
-            "the password of {user} has expired: until it has a new one, it runs no commands",
-            "`ssh {user}@HOST` asks for one; or on the host: passwd {user}",
+            "the password of {user} has expired: commands cannot run until it is changed",
+            "`ssh {user}@HOST` prompts for a new one; or on the host: passwd {user}",
         ),
     ),
     (("restricted", "not available"), _NO_COMMANDS),
 )
 _NOT_ROOT = (
-    "logs in as {user}, who is not root",
-    "set `sudo: nopasswd` or `sudo: password` for it, or log in as root",
+    "the login user {user} is not root",
+    "set `sudo: nopasswd` or `sudo: password` for this host, or log in as root",
 )
-_UNKNOWN = ("{user} cannot become root through sudo", "log in by hand and try: sudo id -u")
-_OF_SUDO: tuple[_Meaning, ...] = (
-    *_OF_LOGINS,
+_UNKNOWN = ("{user} cannot become root through sudo", "log in manually and try: sudo id -u")
+_SUDO_ERRORS: tuple[_Diagnosis, ...] = (
+    *_LOGIN_ERRORS,
     (
         ("must have a tty", "no tty present"),
-        ("sudo wants a terminal (requiretty)", "add to its sudoers: Defaults:{user} !requiretty"),
+        ("sudo requires a terminal (requiretty)", "add to its sudoers: Defaults:{user} !requiretty"),
     ),
     (
         ("not in the sudoers", "may not run sudo", "not allowed to execute", "i'm afraid i can't do that"),
-        ("{user} may not run everything through sudo", "add to its sudoers: {user} ALL=(ALL) ALL"),
+        ("{user} is not allowed to run all commands with sudo", "add to its sudoers: {user} ALL=(ALL) ALL"),
     ),
     (
         ("incorrect password", "try again", "no password was provided"),
         (
-            "sudo does not accept the password of {user}",
-            "give the right one: the prompt, the environment variable or the file that `sudo_password` names",
+            "sudo rejected the password of {user}",
+            "provide the correct one at the prompt, or in the environment variable or file set by `sudo_password`",
         ),
     ),
     (
         ("password is required", "authentication is required"),
-        ("sudo wants a password", "set `sudo: password`, or add to its sudoers: {user} ALL=(ALL) NOPASSWD: ALL"),
+        ("sudo requires a password", "set `sudo: password`, or add to its sudoers: {user} ALL=(ALL) NOPASSWD: ALL"),
     ),
     (
         ("not found", "no such file"),
-        ("there is no sudo on the host", "install sudo there, or log in as root"),
+        ("sudo is not installed on the host", "install sudo, or log in as root"),
     ),
 )
-"""In sudo's C locale."""
+"""The phrases are those that sudo prints in the C locale."""

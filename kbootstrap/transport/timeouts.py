@@ -1,25 +1,26 @@
-"""How long the transport waits for what."""
+"""Transport timeouts."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Timeouts:
-    """Seconds, but for `scale`. A host behind a slow resolver takes several seconds to let somebody in, so none is
-    below ten.
+    """Timeouts in seconds, except for `scale`.
+
+    None is below ten seconds, because logging in to a host with a slow DNS resolver takes several.
     """
 
     connect: float = 10.0
-    """For the TCP connection, and again for the key exchange."""
+    """Timeout for the TCP connection, and again for the key exchange."""
     banner: float = 15.0
-    """For the server's first line."""
+    """Timeout for the server's SSH banner."""
     auth: float = 30.0
-    """For each key that is offered."""
+    """Authentication timeout for each key offered."""
     channel: float = 15.0
-    """For a channel within the connection: a command to start, a tunnel to open. A `scale` above 1 counts."""
+    """Timeout for opening a channel to start a command or a tunnel. Multiplied by `scale` if that is above 1."""
     keepalive: float = 10.0
-    """Between signs of life on an idle connection."""
+    """Keepalive interval on an idle connection."""
     silence: float = 20.0
-    """Without an acknowledgement for so long, a connection is given up."""
+    """Time without a TCP acknowledgment after which a connection is dropped."""
     scale: float = 1.0
-    """The inventory's factor for deadlines of commands, which callers use: above 1 for slow hosts."""
+    """The inventory's multiplier for command timeouts, applied by callers. Above 1 for slow hosts."""
