@@ -1,1 +1,1 @@
-"""What gets installed, one file per thing: pure functions from a site to the steps that make it so."""
+"""The installed components, one module each: pure functions from a `Site` to the steps that configure it."""

@@ -1,7 +1,7 @@
-"""Programs in versioned folders: `/opt/kbootstrap/COMPONENT/VERSION/NAME`, with a `current` link beside them.
+"""Binaries in versioned directories: `/opt/kbootstrap/COMPONENT/VERSION/NAME`, with a `current` link beside them.
 
-A change of version is a new folder, a link and a restart; going back is the same. What several hosts' phases need
-is delivered ahead of time (the components `…-binaries`): as long as the link stays, nothing runs it.
+An upgrade or a rollback is a new directory, a link and a restart. Binaries for phases that span several hosts are
+delivered in advance (the `…-binaries` components): nothing runs them until the link changes.
 """
 
 from dataclasses import dataclass
@@ -15,13 +15,13 @@ from kbootstrap.steps.step import Step
 
 OPT = PurePosixPath("/opt/kbootstrap")
 LIBEXEC = OPT / "libexec"
-"""Scripts of ours that units run; the folder is made by `host`."""
+"""kbootstrap's scripts that units run. The `host` component creates the directory."""
 LOCAL_BIN = PurePosixPath("/usr/local/bin")
 
 
 @dataclass(frozen=True, slots=True)
 class Binaries:
-    """The programs of one component, all of one version."""
+    """The binaries of one component, all of the same version."""
 
     component: str
     names: tuple[str, ...]
@@ -32,36 +32,36 @@ class Binaries:
         return OPT / self.component / "current"
 
     def program(self, name: str | None = None) -> PurePosixPath:
-        """Where a program of the version in use is; without a name, the first one."""
+        """The path of a binary of the active version; by default, of the first one."""
         return self.current / (name or self.names[0])
 
     def deliver(self, site: Site) -> list[Step]:
-        """Puts the files on the host, without using them yet."""
+        """Copy the files to the host without activating them."""
         artifacts = self._artifacts(site)
-        folder = self._folder(site)
+        directory = self._directory(site)
         sums = "".join(f"{artifact.sha256}  {name}\n" for name, artifact in artifacts.items())
         return [
-            *(Delivery(artifact, folder / name) for name, artifact in artifacts.items()),
+            *(Delivery(artifact, directory / name) for name, artifact in artifacts.items()),
             File(self._sums(site), sums.encode()),
         ]
 
     def use(self, site: Site) -> Step:
-        """Makes what was delivered the version in use."""
-        return Link(self.current, self._folder(site).name)
+        """Activate the delivered version."""
+        return Link(self.current, self._directory(site).name)
 
     def inputs(self, site: Site) -> tuple[PurePosixPath, ...]:
-        """What a unit must be restarted for: another version, or other files under the same version."""
+        """The paths whose change restarts a unit: another version, or other files under the same version."""
         return (self.current, self._sums(site))
 
     def _artifacts(self, site: Site) -> dict[str, Artifact]:
         return {name: site.artifacts[name] for name in self.names}
 
-    def _folder(self, site: Site) -> PurePosixPath:
+    def _directory(self, site: Site) -> PurePosixPath:
         return OPT / self.component / site.artifacts[self.names[0]].ref.version
 
     def _sums(self, site: Site) -> PurePosixPath:
-        """The digests of what was delivered, as `sha256sum --check` reads them."""
-        return self._folder(site) / "SHA256SUMS"
+        """The checksum file of the delivered binaries, in the format of `sha256sum --check`."""
+        return self._directory(site) / "SHA256SUMS"
 
 
 ETCD = Binaries("etcd", ("etcd", "etcdctl", "etcdutl"))
@@ -85,13 +85,13 @@ KUBE_ROUTER = Binaries("kube-router", ("kube-router",))
 
 
 def control_plane_binaries(site: Site) -> list[Step]:
-    """What makes a host a control plane (etcd's programs excepted), delivered in the order in which it is started."""
+    """Deliver the control-plane binaries, except etcd's, in start order."""
     wanted = (APISERVER, KUBECTL, CONTROLLER_MANAGER, SCHEDULER)
     return [step for binaries in wanted for step in binaries.deliver(site)]
 
 
 def node_binaries(site: Site) -> list[Step]:
-    """Everything that makes a host a node, delivered in the order in which it will be started."""
+    """Deliver the node binaries, in start order."""
     wanted = [CONTAINERD, RUNC, CRICTL, CNI_PLUGINS, KUBELET, KUBE_PROXY]
     if site.cluster.settings.network.has_flannel:
         wanted.append(FLANNEL)

@@ -32,7 +32,7 @@ def certificate(
 def kubeconfig(
     site: Site, path: PurePosixPath, server: str, user: str, organizations: tuple[str, ...] = ()
 ) -> Kubeconfig:
-    """A kubeconfig for `user`, who finds the API at `server` (`host:port`)."""
+    """A kubeconfig for `user` that points to the API at `server` (`host:port`)."""
     lifetimes = site.cluster.settings.certificates
     return Kubeconfig(
         path=path,
@@ -49,14 +49,14 @@ def kubeconfig(
 
 
 def own_apiserver(site: Site) -> str:
-    """`host:port` of the apiserver of this very control-plane host."""
+    """`host:port` of the apiserver on this control-plane host."""
     return f"{site.host.address}:{site.cluster.settings.endpoint.port}"
 
 
 def nearest_api(site: Site) -> str:
-    """`host:port` of the API for the host's daemons: its own proxy where it has one, which needs no VIP.
+    """`host:port` of the API for the host's daemons: the local proxy if there is one, which needs no VIP.
 
-    What judges the nodes goes the same way as they do: when load balancers are gone, nobody takes them for dead.
+    The controller-manager uses the same path as the nodes, so an outage of the load balancers marks no node as dead.
     """
     if has_proxy(site.cluster, site.host):
         return f"127.0.0.1:{site.cluster.settings.endpoint.port}"

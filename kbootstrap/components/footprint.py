@@ -1,4 +1,4 @@
-"""The services that kbootstrap runs on a host, and an end to those that it ran there before."""
+"""The services that kbootstrap runs on a host, and the removal of services that the host no longer needs."""
 
 from collections.abc import Mapping
 from pathlib import PurePosixPath
@@ -44,7 +44,7 @@ ALL_UNITS = (
     etcd.UNIT,
     containerd.UNIT,
 )
-"""In the order in which they are best stopped: what makes work for the others first."""
+"""All units in stop order: clients before the services that they use."""
 
 
 def units(cluster: Cluster, host: Host) -> tuple[str, ...]:
@@ -84,13 +84,14 @@ _RETIRED: Mapping[str, tuple[PurePosixPath, ...]] = MappingProxyType(
         ),
     }
 )
-"""What ends with a role or a setting, and what goes with it. With an apiserver's files, whoever has the host has the
-cluster. etcd's members and nodes leave by `node remove`. The registry's images stay: they are people's own."""
+"""The units that are removed with a role or a setting, and their files. An apiserver's files give full control of the
+cluster. etcd members and nodes are removed by `node remove`. The registry's images stay: they are user data."""
 
 
 def retired(site: Site) -> list[Step]:
-    """Ends what the host ran by an earlier inventory, once no daemon goes through it: proxies and virtual IPs that are
-    another host's by now, or nobody's, and a control plane.
+    """Remove what the host ran for an earlier inventory, once no daemon depends on it.
+
+    This covers proxies and virtual IPs that were moved to another host or dropped, and a former control plane.
     """
     running = units(site.cluster, site.host)
     leaves_flannel = site.host.is_node and flannel.UNIT not in running

@@ -1,4 +1,4 @@
-"""Configuration that is data: merged with the inventory's, written as YAML."""
+"""Structured configuration: merging with the inventory's overrides, and YAML output."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -13,7 +13,7 @@ HEADER = "# Written by kbootstrap; changes here are overwritten.\n"
 
 
 def merged(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
-    """`base` with what `over` says; maps are merged, anything else is replaced."""
+    """Merge `over` into `base`. Maps are merged recursively; other values are replaced."""
     result = dict(base)
     for key, value in over.items():
         below = result.get(key)
@@ -22,20 +22,20 @@ def merged(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def yaml_file(*values: Mapping[str, Any]) -> bytes:
-    """The values as a YAML file, a document each, in their own order."""
-    return _written(_Documents(repr(values), values))
+    """Serialize the values as YAML, one document each, preserving key order."""
+    return _dump(_Documents(repr(values), values))
 
 
 @dataclass(frozen=True, slots=True)
 class _Documents:
-    """Values that are equal when they look equal: True is no 1 in a file."""
+    """A cache key that compares values by their repr: True equals 1 in Python, but not in a file."""
 
-    look: str
+    text_form: str
     values: tuple[Mapping[str, Any], ...] = field(compare=False)
 
 
 class _Dumper(yaml.SafeDumper):
-    """Also quotes the strings that only Go's YAML takes for a number or a boolean, such as 1e3 and y."""
+    """A dumper that also quotes strings that only Go's YAML parses as a number or a boolean, such as 1e3 and y."""
 
     def represent_text(self, text: str) -> yaml.ScalarNode:
         return self.represent_scalar("tag:yaml.org,2002:str", text, None if resolved(text) == text else "'")
@@ -45,6 +45,6 @@ _Dumper.add_representer(str, _Dumper.represent_text)
 
 
 @lru_cache(maxsize=64)
-def _written(documents: _Documents) -> bytes:
-    """Most hosts have the same files, and to write one takes longer than anything else of a host's plan."""
+def _dump(documents: _Documents) -> bytes:
+    """Serialize with a cache: most hosts have the same files, and this is the slowest part of a host's plan."""
     return (HEADER + yaml.dump_all(map(dict, documents.values), Dumper=_Dumper, sort_keys=False)).encode()

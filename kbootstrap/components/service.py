@@ -1,4 +1,4 @@
-"""The systemd units of daemons: one template for all, so that they restart, stop and are confined alike."""
+"""The systemd units of daemons. They share one template, so that they restart, stop and are sandboxed alike."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -14,8 +14,8 @@ UNITS = PurePosixPath("/etc/systemd/system")
 HTTP2_PING: Mapping[str, str] = MappingProxyType(
     {"HTTP2_READ_IDLE_TIMEOUT_SECONDS": "5", "HTTP2_PING_TIMEOUT_SECONDS": "5"}
 )
-"""Client-go: ping a connection that was silent for 5 s, and give it up after 5 s more. Its defaults are 30 and 15:
-a client whose apiserver lost power would hang that long."""
+"""Makes client-go ping a connection after 5 s of silence and close it after another 5 s. With the defaults of 30 and
+15 s, a client would hang that long when its apiserver loses power."""
 
 NETWORKING: Mapping[str, str] = MappingProxyType(
     {
@@ -30,7 +30,7 @@ NETWORKING: Mapping[str, str] = MappingProxyType(
         "SystemCallArchitectures": "native",
     }
 )
-"""For daemons that change the host's network: they keep their capabilities, and cannot write /usr and /etc."""
+"""Sandbox for daemons that change the host's network: they keep their capabilities, but cannot write /usr or /etc."""
 
 CONFINED: Mapping[str, str] = MappingProxyType(
     {
@@ -46,20 +46,20 @@ CONFINED: Mapping[str, str] = MappingProxyType(
         "RestrictRealtime": "yes",
     }
 )
-"""For daemons that only use the network and their own files."""
+"""Sandbox for daemons that only use the network and their own files."""
 
 CRITICAL_POD_OOM_SCORE = -997
-"""What kubelet gives critical static pods (pkg/kubelet/qos): the control plane is no less worth as units."""
+"""The score that the kubelet gives critical static pods (pkg/kubelet/qos); control-plane units get the same."""
 NODE_OOM_SCORE = -999
-"""What kubelet gives itself and the container runtime."""
+"""The score that the kubelet gives itself and the container runtime."""
 
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """A daemon's unit. `command` is a program and its arguments, unquoted.
+    """A daemon's unit. `command` is a binary and its arguments, unquoted.
 
-    It is restarted for ever: a daemon waits for its peers by being started again, so a cold start of all hosts
-    needs no hand on it. Times in seconds.
+    The unit restarts indefinitely: a daemon waits for its peers by restarting, so a cold start of all hosts needs no
+    manual intervention. Times are in seconds.
     """
 
     description: str
@@ -79,10 +79,10 @@ class Service:
     stop_seconds: int = 90
     oom_score: int = 0
     options: Mapping[str, str] = field(default_factory=dict)
-    """Further lines of the [Service] section."""
+    """Additional lines of the [Service] section."""
 
     def file(self, name: str, mode: int = 0o644) -> File:
-        """The unit as a file; `name` with its suffix."""
+        """The unit file. `name` includes the suffix."""
         return File(unit_path(name), render("systemd/service.j2", self._quoted()), mode)
 
     def _quoted(self) -> "_Unit":
@@ -109,7 +109,7 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class _Unit:
-    """What the template takes: everything quoted as systemd reads it."""
+    """Template input, with all values quoted for systemd."""
 
     description: str
     documentation: str
@@ -131,16 +131,16 @@ class _Unit:
 
 
 def unit_path(name: str) -> PurePosixPath:
-    """Where a unit of ours lies."""
+    """The path of a kbootstrap unit file."""
     return UNITS / name
 
 
 def flags(wanted: Mapping[str, object], extra: Mapping[str, str]) -> tuple[str, ...]:
-    """`--name=value` for each, for each value of a tuple; `extra` (the inventory's) wins over what we want."""
+    """Format `--name=value` flags, repeated for each value of a tuple. `extra` (from the inventory) wins."""
     return tuple(
         f"--{name}={_flag_value(value)}"
-        for name, said in {**wanted, **extra}.items()
-        for value in (said if isinstance(said, tuple) else (said,))
+        for name, given in {**wanted, **extra}.items()
+        for value in (given if isinstance(given, tuple) else (given,))
     )
 
 
@@ -149,7 +149,7 @@ def _flag_value(value: object) -> str:
 
 
 def unit_word(text: str, dollar: str = "$$") -> str:
-    """One word of a unit file's line; systemd expands `%` everywhere and `$` in commands only."""
+    """Quote one word of a unit file line. systemd expands `%` everywhere, and `$` in commands only."""
     escaped = text.replace("\\", "\\\\").replace("%", "%%").replace("$", dollar)
     if escaped and not any(char in escaped for char in " \t\r\n\"';"):
         return escaped

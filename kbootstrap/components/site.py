@@ -1,4 +1,4 @@
-"""All that a component may know."""
+"""The input of a component."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -22,14 +22,17 @@ from kbootstrap.steps.step import Step
 class Site:
     """One host of a cluster, as a component sees it.
 
-    `facts` are those read when the host was opened (see facts/identity.py), not those that steps ask for.
-    `artifacts` are by name, e.g. "kubelet"; `packages` are the .debs that this host would need from the depot,
-    None when it has package sources of its own. `files` are the contents of the files on the control machine that
-    the inventory names (registries' authorities and passwords, applications' certificates and keys). `manifests` are
-    people's own objects, by their name in the inventory, and `charts` what is due with releases of Helm. `limit` are
-    the hosts that this run is about, None when it is about all. `joining` are those whose etcd members join others
-    that are there, `leaving` those that have lost the etcd role. `images` are for the cluster's own registry, where
-    nodes cannot pull them from elsewhere.
+    - `facts`: gathered on connecting to the host (see facts/identity.py); not the facts that steps request.
+    - `artifacts`: by name, e.g. "kubelet".
+    - `packages`: the .debs that this host would need from the artifact server; None if it has its own package sources.
+    - `files`: the contents of the files on the control machine that the inventory references (registry CAs and
+      passwords, application certificates and keys).
+    - `manifests`: the user's own objects, by their name in the inventory.
+    - `charts`: the pending steps for Helm releases.
+    - `limit`: the hosts that this run is limited to; None for all hosts.
+    - `joining`: the hosts whose etcd members join an existing cluster.
+    - `leaving`: the hosts that have lost the etcd role.
+    - `images`: for the cluster's own registry, if nodes cannot pull them from elsewhere.
     """
 
     cluster: Cluster

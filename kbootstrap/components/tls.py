@@ -1,4 +1,4 @@
-"""What TLS our daemons accept: 1.2 and later, with the suites that CIS Kubernetes 1.12 (1.2.29, 4.2.12) allows."""
+"""TLS settings of the daemons: 1.2 and later, with the ciphers that CIS Kubernetes 1.12 (1.2.29, 4.2.12) allows."""
 
 TLS_MIN_VERSION = "VersionTLS12"
 

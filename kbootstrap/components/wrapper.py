@@ -1,4 +1,4 @@
-"""Commands for people on the host."""
+"""Wrapper commands for administrators on the host."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -16,5 +16,5 @@ class _Wrapper:
 
 
 def wrapper(program: PurePosixPath, environment: Mapping[str, str]) -> File:
-    """`/usr/local/bin/NAME`: the program with its environment set, so that it works without any argument."""
+    """`/usr/local/bin/NAME`: runs the binary with its environment set, so that it needs no arguments."""
     return File(LOCAL_BIN / program.name, render("shell/wrapper.sh.j2", _Wrapper(program, environment)), 0o755)

@@ -1,1 +1,1 @@
-"""Objects in the API, and the nodes as it knows them."""
+"""Kubernetes objects, including the Node objects."""

@@ -1,4 +1,4 @@
-"""What the inventory adds to the cluster, from the first control-plane host: add-ons, tenants, people's manifests."""
+"""Add-ons, tenants and user manifests of the inventory, applied from the first control-plane host."""
 
 from collections.abc import Iterator, Mapping
 
@@ -25,23 +25,23 @@ from kbootstrap.model.tenants import ENTRY as TENANTS
 from kbootstrap.steps.step import Step
 
 MOST_BYTES = 2**20
-"""What a Secret may hold (Kubernetes' MaxSecretSize); the definitions of a large operator take a third of it."""
+"""The size limit of a Secret (Kubernetes' MaxSecretSize). The CRDs of a large operator take a third of it."""
 
 
 def inventory_objects(site: Site) -> list[Step]:
-    """Add-ons, tenants and manifests, applied together.
+    """Apply add-ons, tenants and manifests together.
 
     Healthy when `kubectl get` finds their objects.
     """
     if not is_first(site):
         return []
     known: Known = {
-        ObjectKey.of(item): f"what every cluster has ({step.name})"
+        ObjectKey.of(item): f"the core objects ({step.name})"
         for step in (*rbac(site), *coredns(site))
         if isinstance(step, Manifests)
         for item in step.objects
     }
-    addons = _of_addons(site, known)
+    addons = _addon_objects(site, known)
     tenants = tenant_objects(site.cluster, [item for objects in site.manifests.values() for item in objects])
     known |= {ObjectKey.of(item): "the inventory's tenants" for item in tenants}
     problems = [*_problems(site, known), *outdated_crds(site)]
@@ -53,13 +53,13 @@ def inventory_objects(site: Site) -> list[Step]:
 
 
 def custom_objects(site: Site) -> list[Step]:
-    """Objects of kinds that a chart may have brought: of add-ons, and of people's manifests.
+    """Apply the objects of add-ons and user manifests whose CRDs may come from a chart.
 
     Healthy when `kubectl get` finds them.
     """
     if not is_first(site) or not _has_charts(site):
         return []
-    entries = {**_of_addons(site, {}), **site.manifests}
+    entries = {**_addon_objects(site, {}), **site.manifests}
     late = _late(site, entries)
     return [InventoryObjects(entries, late, after_charts=True, namespaces=named_namespaces(site))] if late else []
 
@@ -81,33 +81,34 @@ def _has_charts(site: Site) -> bool:
 
 
 def _late(site: Site, entries: Mapping[str, tuple[Object, ...]]) -> frozenset[ObjectKey]:
-    """Objects that wait for charts."""
+    """The objects that must be applied after the charts."""
     items = (item for objects in entries.values() for item in objects) if _has_charts(site) else ()
     return frozenset(ObjectKey.of(item) for item in items if not is_own(item["apiVersion"]))
 
 
-def _of_addons(site: Site, known: Known) -> dict[str, tuple[Object, ...]]:
+def _addon_objects(site: Site, known: Known) -> dict[str, tuple[Object, ...]]:
     """The objects of each add-on. Raises InvalidInput: an object that cannot be read would be deleted."""
     found = {}
-    for one in chosen(site.cluster.settings.addons):
+    for addon in chosen(site.cluster.settings.addons):
         reading = Reading(known)
-        for file, text in addon_files.manifests(site, one).items():
-            reading.take(text, f"the add-on {one.name}, {file}")
+        for file, text in addon_files.manifests(site, addon).items():
+            reading.take(text, f"the add-on {addon.name}, {file}")
         if reading.problems:
-            raise InvalidInput(f"the add-on {one.name} cannot be rendered; nothing was done", reading.problems)
+            raise InvalidInput(f"the add-on {addon.name} cannot be rendered; nothing was done", reading.problems)
         if reading.objects:
-            found[one.name] = tuple(reading.objects)
+            found[addon.name] = tuple(reading.objects)
     return found
 
 
 def _problems(site: Site, known: Known) -> Iterator[Problem]:
-    """What two would write, and what is too large to be remembered."""
+    """Report objects that have two owners, and entries that are too large to be recorded."""
     for name, objects in site.manifests.items():
         for key in map(ObjectKey.of, objects):
             if key in known:
-                yield Problem(f"manifests.{name}: {key} belongs to {known[key]}", hint="leave it out")
+                yield Problem(f"manifests.{name}: {key} belongs to {known[key]}", hint="remove it from the manifest")
         size = len(Memory(name, objects).content)
         if size > MOST_BYTES:
             yield Problem(
-                f"manifests.{name}: {size / 2**20:.1f} MiB are too much for one entry", hint="make it several"
+                f"manifests.{name}: {size / 2**20:.1f} MiB is too large for one entry",
+                hint="split it into several entries",
             )

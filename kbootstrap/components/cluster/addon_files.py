@@ -1,4 +1,4 @@
-"""What an add-on's folder makes for a cluster: manifests, and the values of its Helm chart."""
+"""Rendering of an add-on's directory for a cluster: manifests, and the values of its Helm chart."""
 
 from collections.abc import Mapping
 
@@ -13,7 +13,7 @@ from kbootstrap.render.renderer import render_in, template_names
 from kbootstrap.resources import folder
 
 VALUES = "values.yaml.j2"
-"""The template that is no manifest."""
+"""The template of the chart's values; all other templates are manifests."""
 
 _WORKERS = {"matchExpressions": [{"key": "node-role.kubernetes.io/control-plane", "operator": "DoesNotExist"}]}
 _PREFER_WORKERS = {
@@ -22,26 +22,26 @@ _PREFER_WORKERS = {
 
 
 def manifests(site: Site, one: Chosen) -> Mapping[str, str]:
-    """The rendered manifests of an add-on, by the names of their templates."""
+    """The rendered manifests of an add-on, by template name."""
     names = (name for name in template_names(folder(FOLDER) / one.addon.name) if name != VALUES)
     proxy = site.way_out.environment if site.way_out else {}
     return {
-        name: _rendered(name, site.cluster, one, site.release, files=site.files, secrets=site.secrets, proxy=proxy)
+        name: _render(name, site.cluster, one, site.release, files=site.files, secrets=site.secrets, proxy=proxy)
         for name in names
     }
 
 
 def charts(cluster: Cluster, release: ReleaseSet) -> Mapping[str, Chart]:
-    """The charts that a cluster's add-ons bring, by the names of their releases."""
+    """The charts of the cluster's add-ons, by release name."""
     found = {}
     for one in chosen(cluster.settings.addons):
         if one.addon.chart is not None:
-            values = yaml.load(_rendered(VALUES, cluster, one, release), Loader=yaml.CSafeLoader)
+            values = yaml.load(_render(VALUES, cluster, one, release), Loader=yaml.CSafeLoader)
             found[one.name] = one.addon.chart.model_copy(update={"namespace": one.addon.namespace, "values": values})
     return found
 
 
-def _rendered(template: str, cluster: Cluster, one: Chosen, release: ReleaseSet, **more: object) -> str:
+def _render(template: str, cluster: Cluster, one: Chosen, release: ReleaseSet, **more: object) -> str:
     return render_in(
         folder(FOLDER) / one.addon.name,
         template,

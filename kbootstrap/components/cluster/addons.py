@@ -1,4 +1,4 @@
-"""What every cluster has inside: rights for its parts, and DNS. Applied from the first control-plane host."""
+"""The core objects of every cluster: RBAC for its components, and DNS. Applied from the first control-plane host."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -25,10 +25,10 @@ DNS_PORT = 1053
 
 @dataclass(frozen=True, slots=True)
 class Rbac:
-    """Who gets rights."""
+    """The users that get RBAC permissions."""
 
     policies_user: str | None
-    """Of the add-on for network policies, where there is one."""
+    """The user of the network policy add-on, if it is enabled."""
     flannel_user: str = FLANNEL_USER
     kubelet_client_user: str = KUBELET_CLIENT_USER
 
@@ -42,19 +42,19 @@ class CoreDns:
     domains: tuple[str, ...]
     replicas: int
     api_address: IPv4Address | None
-    """Said only while Services move to another range: its pods keep the address that they were started with."""
+    """Set only during a Service CIDR migration, because pods keep the API address that they started with."""
     port: int = DNS_PORT
     health_port: int = 8080
     ready_port: int = 8181
 
 
 def is_first(site: Site) -> bool:
-    """Whether objects of the cluster are applied from this host."""
+    """Whether this is the host that cluster objects are applied from."""
     return site.host == site.cluster.control_planes[0]
 
 
 def rbac(site: Site) -> list[Step]:
-    """Rights of flannel, of kube-router, and of the apiservers towards kubelets.
+    """Apply the RBAC permissions of flannel and kube-router, and those of the apiservers for the kubelet API.
 
     Healthy when `kubectl logs` works and flanneld's journal has no "forbidden".
     """
@@ -64,7 +64,7 @@ def rbac(site: Site) -> list[Step]:
 
 
 def coredns(site: Site) -> list[Step]:
-    """CoreDNS, spread over hosts.
+    """Deploy CoreDNS, spread across hosts.
 
     Healthy when the Deployment kube-system/coredns has all its replicas.
     """
@@ -88,7 +88,7 @@ def _rbac_settings(cluster: Cluster) -> Rbac:
 
 
 def dns_service(site: Site) -> Mapping[str, Any]:
-    """The Service that pods ask."""
+    """The cluster's DNS Service."""
     return next(item for item in _coredns(site).objects if item["kind"] == "Service")
 
 

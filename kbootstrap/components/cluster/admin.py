@@ -13,13 +13,13 @@ from kbootstrap.steps.step import Step
 KUBECTL_COMMAND = LOCAL_BIN / KUBECTL.program().name
 ADMIN_USER = "kubernetes-admin"
 ADMIN_GROUP = "system:masters"
-"""The apiserver's built-in superusers: works before (and whatever happens to) RBAC objects."""
+"""The apiserver's built-in superuser group, which works regardless of RBAC objects."""
 
 
 def admin(site: Site) -> list[Step]:
-    """An administrator who comes through the host's own proxy, so to any apiserver that lives.
+    """Install kubectl and an admin kubeconfig that uses the host's own proxy, and so any healthy apiserver.
 
-    Healthy when `kubectl get --raw /readyz` on the host says ok.
+    Healthy when `kubectl get --raw /readyz` on the host returns ok.
     """
     port = site.cluster.settings.endpoint.port
     server = f"127.0.0.1:{port}" if has_proxy(site.cluster, site.host) else own_apiserver(site)

@@ -27,7 +27,7 @@ HOLDS_DATA = {
 
 
 def deletion(key: ObjectKey) -> str:
-    """The line of a plan for an object that is deleted."""
+    """The plan line for the deletion of an object."""
     along = HOLDS_DATA.get(key[:2])
     return f"delete {key}{f' with {along}' if along else ''}"
 
@@ -70,7 +70,7 @@ def update_loss(live: Object, wanted: Object) -> str | None:
 
 
 def difference(key: ObjectKey, before: Object | None, now: Object, verb: str = "change") -> str:
-    """The lines of a plan for an object that changes."""
+    """The plan lines for a change to an object."""
     changed = unified_diff(shown(before).encode(), shown(now).encode(), PurePosixPath(key.name)) if before else ""
     return f"{verb} {key}\n{changed}".rstrip()
 

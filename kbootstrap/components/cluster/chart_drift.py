@@ -1,6 +1,6 @@
 """Drift of an installed release: its objects are compared with the manifest that Helm has stored.
 
-They are repaired in Helm's name, but without Helm: a new revision would run hooks and generate passwords again.
+Repairs use Helm's field manager, but not Helm itself: a new revision would run hooks and regenerate passwords.
 """
 
 from collections.abc import Iterator, Sequence
@@ -27,7 +27,7 @@ MANAGER = "helm"
 
 @dataclass(frozen=True, slots=True)
 class ReleaseDrift(Inquiring):
-    """The objects of a deployed revision exist, and have the fields that the chart gave them."""
+    """Ensures that the objects of a deployed revision exist and have the fields that the chart gave them."""
 
     revision: Revision
 
@@ -59,11 +59,11 @@ class ReleaseDrift(Inquiring):
         return StoredRevisions((self.revision,))
 
     def _objects(self, seen: Facts) -> Sequence[Object] | None:
-        """None if they cannot be read."""
+        """The objects of the revision, or None if they cannot be read."""
         content = content_of(seen[self._stored].get(self.revision, {}))
         resources = seen[Resources()]
         try:
-            return _parsed(content.get("manifest", "")) if content and resources else None
+            return _parse_manifest(content.get("manifest", "")) if content and resources else None
         except InvalidInput:
             return None
 
@@ -111,7 +111,7 @@ def _script(repairs: Sequence[Repair]) -> Iterator[str]:
 
 
 @cache
-def _parsed(manifest: str) -> Sequence[Object]:
-    """Parsed once, although each follow-up needs it. Of an object that is there twice, the last counts."""
+def _parse_manifest(manifest: str) -> Sequence[Object]:
+    """Parse a release manifest, cached because each follow-up needs it. Of duplicate objects, the last wins."""
     named = (item for item in rendered_objects(manifest, "the release") if "name" in item["metadata"])
     return tuple({ObjectKey.of(item): item for item in named}.values())

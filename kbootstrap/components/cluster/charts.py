@@ -1,7 +1,7 @@
 """Helm charts of the inventory: installed, upgraded and uninstalled by Helm on the first control-plane host.
 
-Helm on the control machine fetches charts and shows what is in them: the way out and the user's logins are there. It
-installs on a host, where the API and its administrator's kubeconfig are.
+Helm on the control machine fetches and renders charts, because the HTTP proxy and the user's credentials are there.
+Installation runs on a host, which has access to the API and the admin kubeconfig.
 """
 
 import base64
@@ -39,16 +39,16 @@ from kbootstrap.model.manifests import DEFAULT_NAMESPACE, Object, ObjectKey, in_
 from kbootstrap.steps.step import Change, Inquiring, Paths, Step, fingerprint, quote
 
 FOLDER = PurePosixPath("/run/kbootstrap/helm")
-"""What Helm reads and writes on the host: in memory, and only while it runs, as there may be passwords in it."""
+"""Helm's working directory on the host. It may hold passwords, so it is in memory and exists only while Helm runs."""
 
-_PREPARED = f"""\
+_PREAMBLE = f"""\
 umask 077; rm -rf {FOLDER}; mkdir -p {FOLDER}
 trap 'rm -rf {FOLDER}' EXIT; trap 'exit 1' HUP INT TERM
 helm() {{ HOME={FOLDER} {HELM.program()} --kubeconfig={ADMIN_CONF} "$@" >/dev/null; }}"""
 
-_NO_STRANGER = """\
+_REFUSE_FOREIGN_RELEASE = """\
 if [ -n "$({secrets})" ]; then
-  echo 'somebody else has installed {release}: `kbootstrap plan` tells more' >&2; exit 1
+  echo '{release} was not installed by kbootstrap: run `kbootstrap plan` for details' >&2; exit 1
 fi"""
 
 _NOT_INSTALLED = """\
@@ -58,21 +58,21 @@ case $installed in
   '{deployed} {content}.'*[0-9]) exit 0 ;;
   *) tell '{release} is not upgraded, as the API was down when the plan was made: run `kbootstrap up` again'; exit 0 ;;
 esac"""
-"""Nobody has seen what an upgrade of a release that the plan did not know of would delete."""
+"""Skips the upgrade of a release that the plan did not know about: the user has not seen what it would delete."""
 
 POLICY, KEEP = "helm.sh/resource-policy", "keep"
 """The annotation of an object that Helm does not delete."""
 
 REMOVAL_SECONDS = 300
-"""For everything in a release to go."""
+"""Timeout for deleting all objects of a release."""
 
 Objects = Mapping[ObjectKey, Object]
 
 
 def charts(site: Site) -> list[Step]:
-    """Releases of the inventory's charts, without drift, and an end to those that it no longer has.
+    """Apply the inventory's charts, repair their drift, and uninstall releases that were removed from the inventory.
 
-    Healthy when `helm list --all-namespaces` has them as deployed.
+    Healthy when `helm list --all-namespaces` shows them as deployed.
     """
     if not is_first(site):
         return []
@@ -89,7 +89,7 @@ def installed(site: Site) -> list[Revision]:
 
 @dataclass(frozen=True, slots=True)
 class Packed:
-    """A chart with its values, as Helm gets them."""
+    """A chart archive with its values, as passed to Helm."""
 
     key: ReleaseKey
     chart: Archive
@@ -99,34 +99,34 @@ class Packed:
 
     @property
     def files(self) -> Mapping[str, bytes]:
-        """By the names that `arguments` has for them."""
+        """The chart and values files, by the names that `arguments` uses."""
         return {"chart.tgz": self.chart.content, **{f"{number}.yaml": text for number, text in enumerate(self.values)}}
 
     def arguments(self, folder: object) -> list[str]:
-        """What Helm is told of it, with its files in a folder."""
+        """Helm's arguments for this release, with its files in the directory `folder`."""
         chart, *values = (f"{folder}/{name}" for name in self.files)
         return [self.key.name, chart, f"--namespace={self.key.namespace}", *(f"--values={file}" for file in values)]
 
     @property
     def content(self) -> str:
-        """Tells it from others. Of a folder, Helm packs the same files in another order and with another time."""
+        """A digest of the chart's files and values. Not of the archive, whose file order and timestamps vary."""
         files = (part for file in sorted(self.chart.files.items()) for part in file)
         return fingerprint(fingerprint(*files), *self.values)[:16]
 
     def label(self, number: int) -> str:
-        """What tells a revision that was made from it."""
+        """The label value that identifies revision `number` as made from this content."""
         return f"{self.content}.{number}"
 
     def is_installed(self, newest: Revision | None) -> bool:
-        """Whether the newest revision of the release is this, and in order."""
+        """Whether the release's newest revision has this content and is deployed."""
         return newest is not None and newest.status == DEPLOYED and newest.content == self.label(newest.number)
 
 
 @dataclass(frozen=True, slots=True)
 class Release(Inquiring):
-    """A release that is not what the inventory wants.
+    """A release that must be installed or upgraded.
 
-    `stuck` is the Secret of a revision that was killed. `is_known` says whether the API was asked what is there.
+    `stuck` is the Secret of an interrupted revision. `is_known` is whether the API was queried for the current state.
     """
 
     packed: Packed
@@ -155,7 +155,7 @@ class Release(Inquiring):
         packed, chart = self.packed, self.packed.chart
         dropped = {key: item for key, item in self.before.items() if key not in self.after}
         staying = {lookup.path(item) for item in self.after.values()} - {None} if dropped else set()
-        # An upgrade heeds the live object's annotation, not that of the release.
+        # An upgrade honors the annotation of the live object, not the one in the release.
         gone = {
             key: item
             for key, item in dropped.items()
@@ -165,9 +165,9 @@ class Release(Inquiring):
         what = f"upgrade {packed.key} to" if self.newest and self.newest.is_there else f"install {packed.key} from"
         return Change(
             title="; ".join((f"{what} {chart.name} {chart.version}", *lost)),
-            script="\n".join((_PREPARED, *self._script(self._protected(lookup)))),
+            script="\n".join((_PREAMBLE, *self._script(self._protected(lookup)))),
             fingerprint=fingerprint("release", packed.key, packed.content),
-            diff="\n".join((*self._differences(), *map(deletion, gone))) or "its objects stay as they are",
+            diff="\n".join((*self._differences(), *map(deletion, gone))) or "its objects are unchanged",
             seconds=WEBHOOK_SECONDS + packed.seconds,
             losses=tuple(f"upgrade the release {packed.key}, and so {loss}" for loss in lost),
         )
@@ -180,7 +180,7 @@ class Release(Inquiring):
     def _protected(self, lookup: Lookup) -> list[ObjectKey]:
         """The objects with data that the plan expects to stay, and that Helm would be free to delete.
 
-        A chart that uses `lookup` may render otherwise in the cluster than it did for the plan.
+        A chart that uses `lookup` may render differently in the cluster than it did for the plan.
         """
         expected = (item for key, item in self.after.items() if key[:2] in HOLDS_DATA and key in self.before)
         found = (_live(lookup, item) for item in expected if not _is_kept(item))
@@ -196,7 +196,9 @@ class Release(Inquiring):
         namespace = f"--namespace={packed.key.namespace}"
         if not self.is_known:
             secrets = f"get secrets {namespace} --selector=owner=helm,name={packed.key.name}"
-            yield _NO_STRANGER.format(secrets=kubectl(f"{secrets},'!{OWNER}' --output=name"), release=packed.key)
+            yield _REFUSE_FOREIGN_RELEASE.format(
+                secrets=kubectl(f"{secrets},'!{OWNER}' --output=name"), release=packed.key
+            )
             labels = (f"{{.metadata.labels.{name}}}" for name in ("status", CONTENT.replace(".", "\\.")))
             output = quote(f"--output=jsonpath={{range .items[*]}}{' '.join(labels)}{{end}}")
             revisions = kubectl(f"{secrets},'status notin (superseded,uninstalled)' {output}")
@@ -225,7 +227,7 @@ class Release(Inquiring):
 
 @dataclass(frozen=True, slots=True)
 class Departure(Inquiring):
-    """A release that the inventory no longer has.
+    """Uninstalls a release that was removed from the inventory.
 
     `before` is None if its objects could not be read. `successors` are the releases that the same run installs.
     """
@@ -255,7 +257,7 @@ class Departure(Inquiring):
         }
         return Change(
             title="; ".join((f"uninstall {self.key}", *lost)),
-            script=f"{_PREPARED}\nhelm uninstall {self.key.name} {options}",
+            script=f"{_PREAMBLE}\nhelm uninstall {self.key.name} {options}",
             fingerprint=fingerprint("departure", self.key),
             diff="\n".join(map(deletion, gone)),
             seconds=REMOVAL_SECONDS,
@@ -265,7 +267,7 @@ class Departure(Inquiring):
 
 
 def _orphaning(item: Object) -> str | None:
-    """The claims of a StatefulSet outlive its release, but the passwords that the chart has generated do not."""
+    """Describe the loss if a StatefulSet's claims outlive the release, but the chart's generated passwords do not."""
     key = ObjectKey.of(item)
     has_claims = key[:2] == STATEFUL_SET and (item.get("spec") or {}).get("volumeClaimTemplates")
     return f"delete {key} and the release's Secrets, which the data in its claims may need" if has_claims else None
@@ -288,5 +290,5 @@ def _annotate(keys: Sequence[ObjectKey], annotation: str) -> Iterator[str]:
 
 
 def _file(name: str, content: bytes) -> str:
-    """Shell that puts a file into the folder."""
+    """Shell that writes a file to Helm's working directory."""
     return f"base64 -d >{FOLDER}/{name} <<'END_OF_FILE'\n{base64.encodebytes(content).decode()}END_OF_FILE"

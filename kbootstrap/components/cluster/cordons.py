@@ -1,4 +1,4 @@
-"""Nodes that a run has cordoned and, being cut short, not uncordoned."""
+"""Cordoning of nodes, and cleanup of cordons that an interrupted run left behind."""
 
 import json
 from collections.abc import Sequence
@@ -16,12 +16,12 @@ from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 
 def cordon(node: str, run: str) -> str:
-    """Shell that keeps new pods from a node, with the mark of the run that does."""
+    """Shell that cordons a node and annotates it with the run."""
     return _patch(node, run, unschedulable=True)
 
 
 def uncordon(node: str) -> str:
-    """Shell that lets a node take pods again, and takes the mark away."""
+    """Shell that uncordons a node and removes the annotation."""
     return _patch(node, None, unschedulable=None)
 
 
@@ -32,7 +32,7 @@ def _patch(node: str, run: str | None, *, unschedulable: bool | None) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Uncordoned:
-    """A node that takes pods again, if it was one of our runs that cordoned it."""
+    """Uncordons a node if a kbootstrap run cordoned it."""
 
     node: str
 
@@ -46,15 +46,15 @@ class Uncordoned:
             return None
         return Change(
             title=f"uncordon {self.node}",
-            # In braces, or what is wrong would go where its output does.
+            # In braces, or errors would be redirected along with the output.
             script=patiently(f"{{ {uncordon(self.node)}; }}"),
             fingerprint=fingerprint("uncordoned", self.node),
-            diff=f"run {run} cordoned it and was cut short",
+            diff=f"run {run} cordoned it and was interrupted",
         )
 
 
 def cordons(site: Site) -> list[Step]:
-    """No node is cordoned by a run that has ended. Applied from the first control-plane host."""
+    """Uncordon the nodes that an earlier run left cordoned. Runs on the first control-plane host."""
     if not is_first(site):
         return []
     return [Uncordoned(node.name) for node in site.cluster.nodes if site.limit is None or node.name in site.limit]

@@ -1,6 +1,6 @@
-"""Drift: fields of an applied object that somebody has changed or removed since.
+"""Drift: fields of an applied object that were changed or removed afterward.
 
-Only an object that has lost fields to others costs a request: a server-side dry run shows what applying it would do.
+Only an object that lost fields to another manager costs a request: a server-side dry run shows what an apply would do.
 """
 
 import base64
@@ -17,14 +17,14 @@ from kbootstrap.steps.step import quote
 
 _REFUSED = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY)
 _IMMUTABLE = ("immutable", "Forbidden: updates to", "may not change", "cannot change")
-"""How Kubernetes' validation words a field that cannot be updated."""
+"""The phrases that Kubernetes validation uses for an immutable field."""
 _BOOKKEEPING = ("managedFields", "resourceVersion", "generation")
 _MESSAGE_LENGTH = 200
 
 
 @dataclass(frozen=True, slots=True)
 class Repair:
-    """What is applied to end an object's drift, with the lines for the plan. `body` is None if nothing can be."""
+    """The object to apply to repair drift, with the lines for the plan. `body` is None if it cannot be repaired."""
 
     key: ObjectKey
     body: Object | None = field(repr=False)
@@ -34,7 +34,7 @@ class Repair:
 
 
 def find_drift(lookup: Lookup, wanted: Object, live: Object, manager: str) -> Repair | None:
-    """Compares a live object with what `manager` has applied. None if it has not drifted."""
+    """Compare a live object with what `manager` has applied. Return None if it has not drifted."""
     key = ObjectKey.of(live)
     if "deletionTimestamp" in live["metadata"]:
         return None
@@ -56,7 +56,7 @@ def find_drift(lookup: Lookup, wanted: Object, live: Object, manager: str) -> Re
 
 
 def immutable_fields(response: Response) -> list[str]:
-    """The fields for which the API has refused an update, because they cannot change."""
+    """The immutable fields for which the API rejected an update."""
     causes = (response.body.get("details") or {}).get("causes") or ()
     refused = (one for one in causes if any(words in one.get("message", "") for words in _IMMUTABLE))
     return [*dict.fromkeys(one["field"] for one in refused if one.get("field"))]
@@ -88,7 +88,7 @@ def _content(item: Object) -> Object:
 
 
 def _secret_loss(live: Object, body: Object) -> str | None:
-    """A password or key that was rotated by hand may exist nowhere else."""
+    """Describe the Secret values that a repair would overwrite. A manually rotated key may exist nowhere else."""
     if ObjectKey.of(live)[:2] != SECRET:
         return None
     now = live.get("data") or {}
@@ -98,7 +98,7 @@ def _secret_loss(live: Object, body: Object) -> str | None:
 
 
 def _message(response: Response) -> str:
-    """The reason in a failed response. Not the message of a validation, which repeats values, secret ones too."""
+    """The reason for a failed response. Omits validation messages, which echo values that may be secret."""
     causes = (response.body.get("details") or {}).get("causes") or ()
     if fields := [one["field"] for one in causes if one.get("field")]:
         return f"invalid: {', '.join(fields)}"

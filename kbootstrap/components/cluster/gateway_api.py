@@ -15,7 +15,7 @@ _REQUIRED = {(3, 7): (1, 5), (3, 8): (1, 7)}
 
 
 def outdated_crds(site: Site) -> Iterator[Problem]:
-    """With older CRDs Traefik starts and serves Ingresses, but waits for ever for the kinds that they lack."""
+    """Report outdated CRDs. With them, Traefik serves Ingresses but waits forever for the missing kinds."""
     if not serve_gateways(site.cluster.settings.addons):
         return
     traefik = Version.parse(site.release.versions["traefik"])

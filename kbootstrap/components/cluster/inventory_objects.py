@@ -1,8 +1,8 @@
-"""Objects that the inventory adds to the cluster: applied, changed, and deleted when the inventory no longer has them.
+"""Objects that the inventory adds to the cluster: applied, updated, and deleted when removed from the inventory.
 
-What was applied is remembered in the cluster itself, in Secrets: hosts are replaced, and a backup of etcd has both. A
-new Secret is written before its objects are, and an old one deleted after the objects that only it has, so that a run
-may end anywhere.
+The last-applied objects are recorded in Secrets in the cluster, so the record survives host replacement and is part of
+every etcd backup. A new record is written before its objects, and an old one is deleted after the objects that only it
+lists, so a run can be interrupted at any point.
 """
 
 import base64
@@ -39,46 +39,46 @@ from kbootstrap.model.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 
 OWNER = "kbootstrap.io/objects-of"
-"""Label of an object: the entry of the inventory that it belongs to."""
+"""Label of an object: the inventory entry that it belongs to."""
 MEMORY = "kbootstrap.io/memory-of"
-"""The same of a Secret that remembers the objects."""
+"""Label of a last-applied Secret: the inventory entry that it records."""
 MEMORY_NAMESPACE = "kube-system"
 KEPT = "kbootstrap.io/kept"
-"""Annotation of an object that stays in the cluster when the inventory no longer has it."""
+"""Annotation of an object that stays in the cluster when it is removed from the inventory."""
 
 DELETION_SECONDS = 300
-"""A namespace goes when everything in it has gone."""
+"""Timeout for a deletion. A namespace is deleted only after everything in it."""
 ESTABLISHED_SECONDS = 60
-"""For the API to serve a new kind; it takes a second."""
+"""Timeout for the API to serve a new CRD; it usually takes a second."""
 
 STARTED = "started.jobs"
-"""In place of an entry: the record that a Job was started, which outlives a Job with `ttlSecondsAfterFinished`."""
+"""The pseudo-entry for records of started Jobs, which outlive a Job with `ttlSecondsAfterFinished`."""
 
 _FIRST = (NAMESPACE, CRD)
-"""What others need: applied before all others, and deleted after them."""
+"""The kinds that other objects depend on: applied first and deleted last."""
 PERMANENT = frozenset(("default", "kube-node-lease", "kube-public", "kube-system"))
 """The namespaces that every cluster has; the API refuses to delete most of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """The objects of an entry, as they were written when they were applied."""
+    """The last-applied record of an entry: its objects as the user wrote them."""
 
     entry: str
     objects: tuple[Object, ...]
 
     @property
     def name(self) -> str:
-        """Of its Secret: another one for other objects."""
+        """The name of the record's Secret, which changes with the objects."""
         return f"kbootstrap.{self.entry}.{fingerprint(json.dumps(self.objects, sort_keys=True))[:16]}"
 
     @property
     def content(self) -> bytes:
-        """What its Secret holds."""
+        """The content of the record's Secret."""
         return pack(self.objects)
 
     def secret(self) -> Object:
-        """A Secret, because there may be some among the objects."""
+        """The record as a Secret, because the objects may include Secrets."""
         return {
             "apiVersion": "v1",
             "kind": "Secret",
@@ -90,7 +90,7 @@ class Memory:
 
 @dataclass(frozen=True, slots=True)
 class Memories(Single[Mapping[str, Memory]]):
-    """What the cluster remembers, by the names of the Secrets; nothing where no apiserver answers."""
+    """The last-applied records, by Secret name; empty if no apiserver responds."""
 
     waits = True
 
@@ -103,21 +103,21 @@ class Memories(Single[Mapping[str, Memory]]):
 
 
 def _memory(secret: Object) -> Memory:
-    """None of the objects of one that somebody has damaged."""
+    """Parse a record. A damaged one has no objects."""
     objects = unpack((secret.get("data") or {}).get("objects", ""))
     return Memory(secret["metadata"]["labels"][MEMORY], tuple(objects or ()))
 
 
 @dataclass(frozen=True, slots=True)
 class AppliedObjects(ManagedObjects):
-    """The same for the objects of the inventory: people's own keep their label `managed-by`."""
+    """The live objects of the inventory. They are selected by OWNER, so user objects keep their `managed-by` label."""
 
     selector: ClassVar[str] = OWNER
 
 
 @dataclass(frozen=True, slots=True)
 class _Update:
-    """An object that is not as wanted. `body` is applied; None if nothing can be, which `diff` then explains."""
+    """An object that needs an update. `body` is applied; if it is None, `diff` explains why that is impossible."""
 
     key: ObjectKey
     entry: str
@@ -127,12 +127,12 @@ class _Update:
     is_drift: bool = False
     is_missing: bool = False
     record: Memory | None = None
-    """Of a Job that is applied only if the cluster does not have this record, which is written after it."""
+    """For a run-once Job: it is applied only if this record is missing, and the record is written afterward."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Removal:
-    """An object that the inventory no longer has."""
+    """An object that was removed from the inventory."""
 
     key: ObjectKey
     entry: str
@@ -144,8 +144,8 @@ class _Removal:
 class InventoryObjects(Inquiring):
     """All objects that the inventory adds to the cluster, by their entry.
 
-    Those that are `late` wait for charts, which may bring their kinds, and are a step of their own `after_charts`.
-    `namespaces` are named elsewhere in the inventory, and stay when no entry has them any more.
+    `late` objects wait for charts, which may bring their CRDs; a separate step with `after_charts` applies them.
+    `namespaces` are named elsewhere in the inventory, and stay even if no entry has them.
     """
 
     entries: Mapping[str, tuple[Object, ...]]
@@ -154,7 +154,7 @@ class InventoryObjects(Inquiring):
     namespaces: frozenset[str] = frozenset()
 
     def needs(self) -> Sequence[Fact[Any]]:
-        return (Memories(), self._there)
+        return (Memories(), self._live_objects)
 
     def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
         lookup = Lookup(seen)
@@ -181,14 +181,14 @@ class InventoryObjects(Inquiring):
 
     @cached_property
     def _marked(self) -> Mapping[ObjectKey, Object]:
-        """The objects that this step applies, as it does."""
+        """The objects that this step applies, with kbootstrap's label and digest."""
         wanted = self._wanted.items()
         return {
             key: marked(item, OWNER, entry) for key, (entry, item) in wanted if (key in self.late) is self.after_charts
         }
 
     @cached_property
-    def _there(self) -> AppliedObjects:
+    def _live_objects(self) -> AppliedObjects:
         return AppliedObjects.of(item for _, item in self._wanted.values())
 
     def _updates(self, lookup: Lookup) -> list[_Update]:
@@ -198,7 +198,7 @@ class InventoryObjects(Inquiring):
 
     def _update(self, lookup: Lookup, key: ObjectKey, before: Object | None) -> _Update | None:
         (entry, original), item = self._wanted[key], self._marked[key]
-        live = _live(lookup.seen[self._there], key)
+        live = _live(lookup.seen[self._live_objects], key)
         if live is not None and digest_of(live) == digest_of(item):
             repair = find_drift(lookup, item, live, FIELD_MANAGER)
             return _Update(key, entry, repair.body, repair.diff, repair.loss, is_drift=True) if repair else None
@@ -222,14 +222,14 @@ class InventoryObjects(Inquiring):
         """Whether the object's namespace was deleted and is created again: what a Job did there is gone with it."""
         namespace = ObjectKey(*NAMESPACE, "", key.namespace)
         is_created = namespace in self._wanted or key.namespace in self.namespaces
-        if not is_created or namespace in lookup.seen[self._there]:
+        if not is_created or namespace in lookup.seen[self._live_objects]:
             return False
         return lookup.get(namespace_object(key.namespace)).status == HTTPStatus.NOT_FOUND
 
     def _removals(self, lookup: Lookup) -> list[_Removal]:
-        """In the order of their deletion. Without those that are kept, or no longer have our label."""
+        """The objects to delete, in order. Excludes those that are kept or no longer have kbootstrap's label."""
         gone = [one for one in self._gone(lookup.seen) if not _is_kept(one.item)]
-        # An object of a kind without namespaces is the same one, whatever namespace its manifest names.
+        # A cluster-scoped object is the same object, whatever namespace its manifest names.
         wanted = {lookup.path(item) for _, item in self._wanted.values()} - {None} if gone else set()
         return [
             replace(one, loss=deletion_loss(lookup, one.item))
@@ -238,7 +238,7 @@ class InventoryObjects(Inquiring):
         ]
 
     def _gone(self, seen: Facts) -> list[_Removal]:
-        before = {} if self.after_charts else _recorded(seen)  # the step before has seen to them
+        before = {} if self.after_charts else _recorded(seen)  # the earlier step has handled them
         staying = {*self._wanted, *(ObjectKey(*NAMESPACE, "", name) for name in PERMANENT | self.namespaces)}
         return [_Removal(key, *before[key]) for key in reversed(before) if key not in staying]
 
@@ -247,8 +247,10 @@ class InventoryObjects(Inquiring):
         if self.after_charts:
             return [], []
         jobs = {key: Memory(STARTED, (item,)) for key, (_, item) in self._wanted.items() if expires(item)}
-        there, memories = seen[self._there], seen[Memories()]
-        started = (one for key, one in jobs.items() if key in there and digest_of(there[key]) == self._digest(key))
+        existing, memories = seen[self._live_objects], seen[Memories()]
+        started = (
+            one for key, one in jobs.items() if key in existing and digest_of(existing[key]) == self._digest(key)
+        )
         records = {one.name: one for one in (*(Memory(*entry) for entry in self.entries.items()), *pending, *started)}
         current = {*records, *(one.name for one in jobs.values())}
         return [one for name, one in records.items() if name not in memories], [*sorted(memories.keys() - current)]
@@ -266,7 +268,7 @@ class InventoryObjects(Inquiring):
         left = [one.key for one in removals]
         originals = (shown(item) for _, item in self._wanted.values())
         drifted = (one.diff for one in updates if one.is_drift)
-        restarts = token_refreshes({one.key for one in updates if one.is_missing}, seen[self._there].values())
+        restarts = token_refreshes({one.key for one in updates if one.is_missing}, seen[self._live_objects].values())
         diffs = (*(one.diff for one in updates), *(one.diff for one in restarts))
         return Change(
             title=_title(updates, removals, kept),
@@ -284,14 +286,14 @@ def _recorded(seen: Facts) -> dict[ObjectKey, tuple[str, Object]]:
     return {ObjectKey.of(item): (one.entry, item) for one in records for item in one.objects}
 
 
-def _live(there: Mapping[ObjectKey, Object], key: ObjectKey) -> Object | None:
-    """The live object. The API ignores the namespace that a manifest names for a kind without namespaces."""
-    found = there.get(key) or there.get(key._replace(namespace=""))
-    return found if key in there or (found and "namespace" not in found["metadata"]) else None
+def _live(existing: Mapping[ObjectKey, Object], key: ObjectKey) -> Object | None:
+    """The live object. The API ignores the namespace in the manifest of a cluster-scoped object."""
+    found = existing.get(key) or existing.get(key._replace(namespace=""))
+    return found if key in existing or (found and "namespace" not in found["metadata"]) else None
 
 
 def _deletion_order(removal: _Removal) -> tuple[bool, bool]:
-    """Custom resources go while their operator still handles finalizers, then webhooks while their pods still run."""
+    """Delete custom resources while their operator still handles finalizers, then webhooks while their pods run."""
     return is_own(removal.item["apiVersion"]), removal.key[:2] not in CONFIGURATIONS
 
 
@@ -300,7 +302,7 @@ def _is_kept(item: Object) -> bool:
 
 
 def _is_released(lookup: Lookup, item: Object) -> bool:
-    """Whether somebody has removed our label from the live object, to keep it."""
+    """Whether the user has removed kbootstrap's label from the live object, to keep it."""
     response = lookup.get(item)
     return response.status == HTTPStatus.OK and OWNER not in (response.body["metadata"].get("labels") or {})
 
@@ -318,7 +320,7 @@ def _immutable(key: ObjectKey, fields: Sequence[str]) -> str:
 def _script(
     records: Sequence[Memory], updates: Sequence[_Update], left: Sequence[ObjectKey], old: Sequence[str]
 ) -> Iterator[str]:
-    """What was given up goes first, as others may need its port; but what holds data or is needed goes last."""
+    """Shell for the change. Deletions come first to free ports, but namespaces, CRDs and volumes are deleted last."""
     yield from (deleted(key, OWNER, DELETION_SECONDS) for key in left if key[:2] not in HOLDS_DATA)
     due = {one.key: one.body for one in updates if one.body and not one.record}
     yield from apply_objects([*(one.secret() for one in records), *(due[key] for key in due if key[:2] in _FIRST)])
@@ -334,7 +336,7 @@ def _script(
             yield f"tell {quote(one.diff)}"
     if failures := [one.diff for one in updates if one.body is None and not one.is_drift]:
         yield f"printf '%s\\n' {' '.join(map(quote, failures))} >&2; exit 1"
-    # A claim before its volume, which waits for it.
+    # Delete a claim before its volume, whose deletion waits for it.
     last = sorted((key for key in left if key[:2] in HOLDS_DATA), key=lambda key: key.kind != "PersistentVolumeClaim")
     yield from (deleted(key, OWNER, DELETION_SECONDS) for key in last)
     if old:
@@ -343,7 +345,7 @@ def _script(
 
 
 def _once(job: Object, record: Memory) -> Iterator[str]:
-    """Shell that starts a Job unless it is on record. It looks itself: the API may have been down for the plan."""
+    """Shell that starts a Job unless it is on record. It checks again: the API may have been down for the plan."""
     find = kubectl(f"--namespace={MEMORY_NAMESPACE} get secret {record.name} --ignore-not-found --output=name")
     yield f'started=$({find})\nif [ -z "$started" ]; then'
     yield from apply_with_webhooks([job])
@@ -352,17 +354,17 @@ def _once(job: Object, record: Memory) -> Iterator[str]:
 
 
 def _title(updates: Sequence[_Update], removals: Sequence[_Removal], kept: Sequence[ObjectKey]) -> str:
-    """What a plan says in any case: what is applied, what is lost for good, and what is not."""
+    """The title, which every plan shows: what is applied, what is permanently lost, and what is kept."""
     applied = ", ".join(sorted({one.entry for one in updates if not one.is_drift}))
     drifted = ", ".join(sorted({one.entry for one in updates if one.is_drift}))
     parts = [
         f"apply {applied}" if applied else "",
         f"repair the drift of {drifted}" if drifted else "",
-        "delete what the inventory no longer has" if not all(one.loss for one in removals) else "",
+        "delete objects removed from the inventory" if not all(one.loss for one in removals) else "",
         *(one.loss for one in removals),
         *(_keeping(key) for key in kept if key[:2] in HOLDS_DATA),
     ]
-    return "; ".join(filter(None, parts)) or "remember which objects are the inventory's"
+    return "; ".join(filter(None, parts)) or "record which objects belong to the inventory"
 
 
 def _keeping(key: ObjectKey) -> str:

@@ -1,19 +1,19 @@
-"""How steps and facts on a control-plane host talk to the API."""
+"""The kubectl command line that steps and facts use on a control-plane host."""
 
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.fact import scaled
 
 CACHE = "/var/cache/kbootstrap/kubectl"
-"""Keeps what kubectl discovers, so that a second run asks only once."""
+"""kubectl's discovery cache, so that later calls need only one request."""
 
 REQUEST_TIMEOUT = 10
-"""Seconds."""
+"""The default timeout of a request, in seconds."""
 
 FIELD_MANAGER = "kbootstrap"
 
 
 def kubectl(arguments: str, *, timeout: int = REQUEST_TIMEOUT) -> str:
-    """Shell that runs kubectl as administrator; `timeout` in seconds is for each request, scaled."""
+    """Shell that runs kubectl as administrator. `timeout` is in seconds per request, before scaling."""
     options = f"--kubeconfig={ADMIN_CONF} --cache-dir={CACHE} --request-timeout={scaled(timeout)}s"
     return f"{KUBECTL.program()} {options} {arguments}"

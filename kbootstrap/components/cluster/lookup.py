@@ -1,4 +1,4 @@
-"""Looks up single objects in the API while a plan is made, without any I/O of its own."""
+"""Lookup of single API objects during planning, without I/O of its own."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -16,10 +16,10 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class Lookup:
-    """Gives the responses that have been read, and collects the requests for the others in `unread`.
+    """Returns the responses that have been read, and collects the remaining requests in `unread`.
 
-    A step runs the same code for its follow-up facts and for its change. What is unread looks like a request without a
-    response. `namespace` is that of objects which name none.
+    A step runs the same code for its follow-up facts and for its change. An unread request looks like one that got no
+    response. `namespace` is the default for objects that name none.
     """
 
     seen: Facts
@@ -33,7 +33,7 @@ class Lookup:
         return Response(HTTPStatus.NOT_FOUND) if self.read(Resources(), None) else Response()
 
     def dry_run(self, item: Object, manager: str) -> Response:
-        """What a server-side apply would make of the live object."""
+        """The result of a server-side apply to the live object, as a dry run."""
         path = self.path(item)
         return self.read(dry_run(path, item, manager), Response()) if path else Response()
 

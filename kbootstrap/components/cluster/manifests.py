@@ -1,4 +1,4 @@
-"""Objects in the cluster: applied by the server, known again by a digest in an annotation."""
+"""Cluster objects: applied server-side, and recognized by a digest annotation."""
 
 import base64
 import json
@@ -26,32 +26,32 @@ FOLDER = PurePosixPath("/etc/kubernetes/addons")
 DIGEST = "kbootstrap.io/digest"
 MANAGED_BY = "app.kubernetes.io/managed-by"
 OURS = f"{MANAGED_BY}={FIELD_MANAGER}"
-"""Selects what kbootstrap has for itself."""
+"""The label selector for kbootstrap's own objects."""
 
 APPLY_SECONDS = 60
-"""For one request, scaled; apiservers give up what takes them longer (--request-timeout's default)."""
+"""Timeout of one request, before scaling. Apiservers abort longer requests (the default of --request-timeout)."""
 
-_PASSING = "|".join(
+_TRANSIENT_ERRORS = "|".join(
     f"*'{text}'*"
     for text in (
-        "already allocated",  # the address of a Service that a killed run still asks for
+        "already allocated",  # a Service address that a killed run is still requesting
         "in the time allotted",
         "unable to handle the request",
         "etcdserver: ",
         "Client.Timeout",
         "connection refused",
-        "TLS handshake timeout",  # 10 s, whatever kubectl is told: not enough where hosts are slow
-        "no matches for kind",  # whose definition has just been applied
-        "conditions accessor error",  # of such a definition
+        "TLS handshake timeout",  # fixed at 10 s in kubectl, which is too short on slow hosts
+        "no matches for kind",  # its CRD has just been applied
+        "conditions accessor error",  # also for a new CRD
         "error looking up service account",  # in a new namespace
     )
 )
-"""What the API says that may be gone a moment later; the others are of an apiserver that has just started."""
+"""Transient API errors. Those without a comment come from an apiserver that has just started."""
 
 TRIES = 5
-"""With a second between them; more on slow hosts."""
+"""The number of attempts, one second apart; more on slow hosts."""
 
-_PATIENTLY = """\
+_RETRY = """\
 tries={tries}
 until said=$({apply} 2>&1 >/dev/null); do
   case $said in {passing}) tries=$((tries - 1)) ;; *) tries=0 ;; esac
@@ -60,17 +60,17 @@ until said=$({apply} 2>&1 >/dev/null); do
 done"""
 
 
-_DELETED = """\
+_DELETE = """\
 said=$({delete} 2>&1 >/dev/null) || case $said in
   *"doesn't have a resource type"*) ;;
   *'timed out waiting'*) echo {stuck} >&2; exit 1 ;;
   *) printf '%s\\n' "$said" >&2; exit 1 ;;
 esac"""
-"""Of a kind whose definition has gone, there are no objects either."""
+"""Deletes an object. A missing CRD counts as success, because its objects are gone too."""
 
 
 class ObjectKind(NamedTuple):
-    """A kind of objects, as a manifest names it."""
+    """An object kind, as a manifest names it."""
 
     api_version: str
     kind: str
@@ -78,7 +78,7 @@ class ObjectKind(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
-    """The live objects of some kinds that have our label; none where no apiserver answers (a new cluster)."""
+    """The live objects of some kinds that have kbootstrap's label; empty if no apiserver responds (a new cluster)."""
 
     waits = True
     selector: ClassVar[str] = OURS
@@ -87,7 +87,7 @@ class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
 
     @classmethod
     def of(cls, objects: Iterable[Object]) -> Self:
-        """Those of the kinds of these objects."""
+        """The fact for the kinds of these objects."""
         return cls(tuple(sorted({ObjectKind(item["apiVersion"], item["kind"]) for item in objects})))
 
     @classmethod
@@ -99,7 +99,7 @@ class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
 
     @classmethod
     def _listed(cls, kind: ObjectKind) -> str:
-        """Shell that prints those of somebody else's kind, as a line of JSON; kubectl finds out their path."""
+        """Shell that prints the objects of a custom kind as one line of JSON. kubectl discovers their path."""
         group, _, version = kind.api_version.rpartition("/")
         name = quote(f"{kind.kind}.{version}.{group}")
         listed = kubectl(f"get {name} --all-namespaces --selector={cls.selector} --show-managed-fields --output=json")
@@ -108,19 +108,19 @@ class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Mapping[ObjectKey, Object]]:
         found: dict[ObjectKey, Object] = {}
-        for answer in answers(output):
-            kind = {"apiVersion": answer["apiVersion"], "kind": answer["kind"].removesuffix("List")}
-            found |= {ObjectKey.of(item): item for item in ({**kind, **one} for one in items(answer))}
+        for response in answers(output):
+            kind = {"apiVersion": response["apiVersion"], "kind": response["kind"].removesuffix("List")}
+            found |= {ObjectKey.of(item): item for item in ({**kind, **one} for one in items(response))}
         return dict.fromkeys(facts, found)
 
 
 @dataclass(frozen=True, slots=True)
 class Manifests(Inquiring):
-    """Objects that must be in the cluster, kept in a file on the host as well.
+    """Objects that must exist in the cluster. They are also saved in a file on the host.
 
-    An object is applied when it is missing, its digest is not the wanted one, or it has drifted. Server-side: what
-    others add to an object stays theirs. What the file has from an earlier run, and is no longer wanted, is deleted,
-    unless somebody has taken our label off.
+    An object is applied if it is missing, has another digest, or has drifted. The apply is server-side, so fields that
+    others add are kept. Objects that the file lists from an earlier run and that are no longer wanted are deleted,
+    unless kbootstrap's label was removed from them.
     """
 
     name: str
@@ -130,7 +130,7 @@ class Manifests(Inquiring):
 
     @classmethod
     def from_yaml(cls, name: str, text: bytes) -> Self:
-        """The objects of a YAML stream, marked as ours."""
+        """Parse a YAML stream and mark its objects as kbootstrap's."""
         items = yaml.load_all(text, Loader=yaml.CSafeLoader)
         objects = tuple(marked(item) for item in items if item)
         return cls(name, objects, yaml_file(*objects))
@@ -144,14 +144,14 @@ class Manifests(Inquiring):
         return lookup.unread
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        there = seen[ManagedObjects.of(self.objects)]
+        existing = seen[ManagedObjects.of(self.objects)]
         due, repairs = self._compare(Lookup(seen))
         written = self.file.diff(seen, touched)
         if not (due or repairs or written):
             return None
         wanted = {ObjectKey.of(item) for item in self.objects}
-        left = [key for key in _kept(seen[PathState(self.file.path)].content) if key not in wanted]
-        restarts = token_refreshes(wanted - there.keys(), there.values())
+        left = [key for key in _saved_keys(seen[PathState(self.file.path)].content) if key not in wanted]
+        restarts = token_refreshes(wanted - existing.keys(), existing.values())
         apply = (
             *(one.script for one in restarts),
             *apply_objects([*due, *(one.body for one in repairs if one.body)]),
@@ -159,12 +159,15 @@ class Manifests(Inquiring):
         drifted = (one.diff for one in repairs)
         return Change(
             title=f"apply {self.name}" if due or written else f"repair the drift of {self.name}",
-            # The file goes last of what is left: it tells a run after one that died.
+            # The file is written after the deletions: it tells the next run what an interrupted one left.
             script="\n".join([*map(deleted, left), *([written.script] if written else []), *apply, *reports(repairs)]),
             fingerprint=fingerprint("manifests", self.name, *map(digest_of, self.objects), *drifted),
             diff="\n".join(
                 [
-                    *(f"{'change' if ObjectKey.of(item) in there else 'create'} {ObjectKey.of(item)}" for item in due),
+                    *(
+                        f"{'change' if ObjectKey.of(item) in existing else 'create'} {ObjectKey.of(item)}"
+                        for item in due
+                    ),
                     *(one.diff for one in repairs),
                     *(one.diff for one in restarts),
                     *(f"delete {key}" for key in left),
@@ -176,10 +179,10 @@ class Manifests(Inquiring):
 
     def _compare(self, lookup: Lookup) -> tuple[list[Object], list[Repair]]:
         """The objects that are missing or outdated, and the repairs of those that have drifted."""
-        there = lookup.seen[ManagedObjects.of(self.objects)]
+        existing = lookup.seen[ManagedObjects.of(self.objects)]
         due, repairs = [], []
         for item in self.objects:
-            live = there.get(ObjectKey.of(item))
+            live = existing.get(ObjectKey.of(item))
             if live is None or digest_of(live) != digest_of(item):
                 due.append(item)
             elif repair := find_drift(lookup, item, live, FIELD_MANAGER):
@@ -191,8 +194,8 @@ class Manifests(Inquiring):
         return File(FOLDER / f"{self.name}.yaml", self.content)
 
 
-def _kept(content: bytes) -> list[ObjectKey]:
-    """The objects of a file on the host; none when somebody has damaged it."""
+def _saved_keys(content: bytes) -> list[ObjectKey]:
+    """The objects listed in a file on the host; empty if the file is damaged."""
     try:
         items = [item for item in yaml.load_all(content, Loader=yaml.CSafeLoader) if item]
         return [ObjectKey.of(item) for item in items]
@@ -201,8 +204,8 @@ def _kept(content: bytes) -> list[ObjectKey]:
 
 
 def patiently(command: str) -> str:
-    """Shell that repeats a command while what the API says against it may be gone a moment later."""
-    return _PATIENTLY.format(apply=command, passing=_PASSING, tries=scaled(TRIES))
+    """Shell that retries a command on transient API errors."""
+    return _RETRY.format(apply=command, passing=_TRANSIENT_ERRORS, tries=scaled(TRIES))
 
 
 def apply_objects(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[str]:
@@ -220,14 +223,14 @@ def define_objects(objects: Sequence[Object]) -> str:
 
 def applied(file: PurePosixPath | str, manager: str = FIELD_MANAGER) -> str:
     """Shell that applies the objects in a file, or in what is piped in (`-`)."""
-    # A server-side apply refuses unknown fields by itself. kubectl's own look at them would make a new apiserver write
-    # down the schema of all its groups first, which takes an emulated one minutes.
+    # A server-side apply rejects unknown fields itself. kubectl's validation would make a new apiserver generate the
+    # schemas of all its groups first, which takes minutes on an emulated host.
     options = f"--server-side --force-conflicts --validate=ignore --field-manager={manager}"
     return kubectl(f"apply {options} --filename={file}", timeout=APPLY_SECONDS)
 
 
 def deleted(key: ObjectKey, selector: str = OURS, seconds: int = APPLY_SECONDS) -> str:
-    """Shell that deletes an object if it is there and still has our label, and waits until it has gone."""
+    """Shell that deletes an object if it exists and still has kbootstrap's label, and waits until it is gone."""
     kind = f"{key.kind}.{key.group}" if key.group else key.kind
     where = f" --namespace={quote(key.namespace)}" if key.namespace else ""
     chosen = f"--selector={selector} --field-selector=metadata.name={quote(key.name)}"
@@ -236,11 +239,11 @@ def deleted(key: ObjectKey, selector: str = OURS, seconds: int = APPLY_SECONDS) 
         f"{key} is still terminating: `kubectl get {quote(kind)} {quote(key.name)}{where} --output=yaml` shows the"
         " finalizers that it waits for, whose controller must run"
     )
-    return _DELETED.format(delete=kubectl(command, timeout=APPLY_SECONDS), stuck=quote(stuck))
+    return _DELETE.format(delete=kubectl(command, timeout=APPLY_SECONDS), stuck=quote(stuck))
 
 
 def marked(item: Object, label: str = MANAGED_BY, value: str = FIELD_MANAGER) -> Object:
-    """The object with our label, and with an annotation that tells it from any other version."""
+    """The object with kbootstrap's label, and with a digest annotation that identifies this version."""
     metadata = item["metadata"]
     labelled = {**item, "metadata": {**metadata, "labels": {**(metadata.get("labels") or {}), label: value}}}
     digest = fingerprint(json.dumps(labelled, sort_keys=True))[:16]
@@ -249,5 +252,5 @@ def marked(item: Object, label: str = MANAGED_BY, value: str = FIELD_MANAGER) ->
 
 
 def digest_of(item: Object) -> str:
-    """Empty where somebody has taken it off."""
+    """The object's digest annotation; empty if it was removed."""
     return str((item["metadata"].get("annotations") or {}).get(DIGEST, ""))

@@ -1,7 +1,7 @@
-"""Labels and taints of the nodes: roles, and what the inventory says.
+"""Node labels and taints, from roles and from the inventory.
 
-What the inventory no longer says is taken off. Annotations of the node tell it from what others have set. Server-side
-apply would not do: a node's taints are one list, which has one owner, and Kubernetes writes it as well.
+Those that are removed from the inventory are removed from the node. Node annotations record which ones kbootstrap set.
+Server-side apply does not fit: a node's taints are one list with one owner, and Kubernetes writes to it as well.
 """
 
 import json
@@ -25,22 +25,22 @@ from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 ROLE_LABEL = "node-role.kubernetes.io/"
 
 OUR_LABELS = "kbootstrap.io/labels"
-"""Annotation of a node: the names of the labels that kbootstrap has set, with commas between."""
+"""Node annotation: the comma-separated names of the labels that kbootstrap has set."""
 OUR_TAINTS = "kbootstrap.io/taints"
-"""The same for taints, each KEY:EFFECT."""
+"""Node annotation: the comma-separated taints that kbootstrap has set, each as KEY:EFFECT."""
 
 _ROLES = (Role.CONTROL_PLANE, Role.WORKER)
-_WITHOUT_NOTE = {
+_DEFAULT_ANNOTATIONS = {
     OUR_LABELS: ",".join(f"{ROLE_LABEL}{role}" for role in _ROLES),
     OUR_TAINTS: str(CONTROL_PLANE_TAINT),
 }
-"""What is surely ours on a node that has no such annotation: an earlier release labelled it."""
+"""The labels and taints known to be kbootstrap's on a node that an earlier release labeled without annotations."""
 
 LABELLING_SECONDS = 2
-"""For one node: a thousand are labelled by one script."""
+"""Time allowed per node; one script may label a thousand."""
 
 REGISTRATION_SECONDS = 180
-"""How long a kubelet that has just been started may take to register its node, before the timeouts' scale."""
+"""Timeout for a newly started kubelet to register its node, before scaling."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,28 +51,28 @@ class NodeMarks:
     taints: frozenset[Taint]
     annotations: Mapping[str, str] = field(default_factory=dict)
     range: IPv4Network | None = None
-    """The part of the pods' range that it has."""
+    """The node's pod CIDR."""
 
     def left_labels(self, wanted: Iterable[str]) -> list[str]:
         """The names of the labels that kbootstrap has set, and that are no longer `wanted`."""
         return sorted((self._ours(OUR_LABELS) & self.labels.keys()) - {*wanted})
 
     def left_taints(self, wanted: Iterable[Taint]) -> list[str]:
-        """The same for taints, as KEY:EFFECT."""
+        """The taints that kbootstrap has set, and that are no longer `wanted`, as KEY:EFFECT."""
         return sorted((self._ours(OUR_TAINTS) & _names(self.taints)) - _names(wanted))
 
     def _ours(self, annotation: str) -> set[str]:
-        return {*self.annotations.get(annotation, _WITHOUT_NOTE[annotation]).split(",")}
+        return {*self.annotations.get(annotation, _DEFAULT_ANNOTATIONS[annotation]).split(",")}
 
 
 def _names(taints: Iterable[Taint]) -> set[str]:
-    """A node has one taint at most of a key and an effect."""
+    """The taints as KEY:EFFECT, which is unique on a node."""
     return {f"{taint.key}:{taint.effect}" for taint in taints}
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterNodes(Single[Mapping[str, NodeMarks]]):
-    """All nodes by name; none where no apiserver answers."""
+    """All nodes by name; empty if no apiserver responds."""
 
     waits = True
 
@@ -81,11 +81,11 @@ class ClusterNodes(Single[Mapping[str, NodeMarks]]):
         return ask(["/api/v1/nodes"], patient=True)
 
     def value(self, output: bytes) -> Mapping[str, NodeMarks]:
-        return {node["metadata"]["name"]: marks(node) for answer in answers(output) for node in items(answer)}
+        return {node["metadata"]["name"]: marks(node) for response in answers(output) for node in items(response)}
 
 
 def marks(node: Mapping[str, Any]) -> NodeMarks:
-    """Those of a node, as the API says it."""
+    """Extract the labels, taints, annotations and pod CIDR from a Node object."""
     return NodeMarks(
         node["metadata"].get("labels", {}),
         frozenset(
@@ -98,7 +98,7 @@ def marks(node: Mapping[str, Any]) -> NodeMarks:
 
 @dataclass(frozen=True, slots=True)
 class NodeLabels:
-    """The labels and taints that a node has from us; others' stay. Waits until the node is there, up to `seconds`."""
+    """Sets kbootstrap's labels and taints on a node and keeps others. Waits up to `seconds` for it to register."""
 
     node: str
     labels: Mapping[str, str]
@@ -113,8 +113,8 @@ class NodeLabels:
         labels = {name: value for name, value in self.labels.items() if now.labels.get(name) != value}
         taints = [taint for taint in self.taints if taint not in now.taints]
         left_labels, left_taints = now.left_labels(self.labels), now.left_taints(self.taints)
-        noted = all(now.annotations.get(name) == value for name, value in self._notes().items())
-        if noted and not (labels or taints or left_labels or left_taints):
+        recorded = all(now.annotations.get(name) == value for name, value in self._annotations().items())
+        if recorded and not (labels or taints or left_labels or left_taints):
             return None
         return Change(
             title=f"label node {self.node}",
@@ -124,25 +124,25 @@ class NodeLabels:
                 [
                     *(f"{name}={value}" for name, value in labels.items()),
                     *map(str, taints),
-                    *(f"no longer {name}" for name in (*left_labels, *left_taints)),
+                    *(f"remove {name}" for name in (*left_labels, *left_taints)),
                 ]
             )
-            or "note which labels and taints are the inventory's",
+            or "record which labels and taints belong to the inventory",
             seconds=LABELLING_SECONDS,
         )
 
     def _script(self, labels: Mapping[str, str | None], taints: Sequence[Taint], left: Sequence[str]) -> str:
-        """Labels change together with the notes. A taint is noted before it is there, and until it is gone."""
+        """Patch labels together with the annotations. A taint is recorded before it is set and until it is removed."""
         node = quote(self.node)
-        patch = json.dumps({"metadata": {"labels": labels, "annotations": self._notes()}})
+        patch = json.dumps({"metadata": {"labels": labels, "annotations": self._annotations()}})
         lines = []
         for taint in left:
-            # kubectl refuses to take off what is not there: a script that died may have done it.
+            # kubectl fails to remove a missing taint, and an interrupted script may have removed it already.
             there = kubectl(f"get node {node} --output=jsonpath={quote(_TAINT_LINES)}")
             gone = kubectl(f"taint node {node} {quote(f'{taint}-')} >/dev/null")
             lines.append(f"there=$({there})\n! printf '%s\\n' \"$there\" | grep -qxF {quote(taint)} || {gone}")
         marked = kubectl(f"patch node {node} --type=merge --patch={quote(patch)}")
-        # Most nodes are there by now, and each kubectl is a tenth of a second, for one node after another.
+        # Patch first: most nodes exist by now, and each kubectl call costs 0.1 s, one node after another.
         lines.append(
             f"if ! {marked} >/dev/null 2>&1; then\n{registered(self.node, self.seconds)}\n{patiently(marked)}\nfi"
         )
@@ -150,14 +150,14 @@ class NodeLabels:
             lines.append(patiently(kubectl(f"taint node {node} --overwrite {' '.join(map(quote, taints))}")))
         return "\n".join(lines)
 
-    def _notes(self) -> dict[str, str]:
+    def _annotations(self) -> dict[str, str]:
         return {OUR_LABELS: ",".join(sorted(self.labels)), OUR_TAINTS: ",".join(sorted(_names(self.taints)))}
 
 
 def registered(node: str, seconds: int) -> str:
-    """Shell that waits until the API knows the node."""
+    """Shell that waits until the node is registered."""
     wait = kubectl(f"wait --for=create node/{quote(node)} --timeout={seconds}s")
-    # Again and again: it also gives up when one of its requests takes too long, on a host that starts everything.
+    # Retried: kubectl also gives up when one request times out, which happens while a host starts everything.
     return f"(\n{Check('registered', wait, seconds, interval=1).script()}) >&2"
 
 
@@ -165,7 +165,7 @@ _TAINT_LINES = '{range .spec.taints[*]}{.key}:{.effect}{"\\n"}{end}'
 
 
 def node_labels(site: Site) -> list[Step]:
-    """Labels and taints of all nodes, from the first control-plane host.
+    """Apply the labels and taints of all nodes, from the first control-plane host.
 
     Healthy when `kubectl get nodes` shows the roles.
     """

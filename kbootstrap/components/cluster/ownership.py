@@ -1,7 +1,7 @@
-"""Who owns which field of an object, by its `managedFields`.
+"""Field ownership of an object, from its `managedFields`.
 
-The API takes a field away from its manager when somebody else changes or removes it. So an object whose fields we all
-still own has not drifted, whatever defaults the API has added and however it spells a quantity.
+A manager loses a field when another one changes or removes it. So an object whose fields we all still own has not
+drifted, regardless of the defaults that the API added or how it formats a quantity.
 """
 
 import json
@@ -18,7 +18,7 @@ _MANUAL = re.compile(
     "kubectl|k9s|curl|wget|python|openapi-generator|node-fetch|mozilla|dashboard|headlamp|unknown|before-first-apply",
     re.IGNORECASE,
 )
-"""How the field managers of the tools that people use begin. Any other is a controller, and keeps its fields."""
+"""Prefixes of the field managers of interactive tools. Any other manager is a controller, and keeps its fields."""
 
 
 def without_foreign_fields(wanted: Object, live: Object, manager: str) -> Object:

@@ -1,6 +1,6 @@
-"""Nodes that are made anew in the API: a node's part of the pods' range is set once, and never changed.
+"""Recreation of Node objects, which is needed because a node's pod CIDR is immutable.
 
-While nodes leave a former range, the controller-managers hand out no parts: kbootstrap does.
+During a pod CIDR migration, kbootstrap allocates the node subnets instead of the controller-manager.
 """
 
 import json
@@ -19,84 +19,86 @@ from kbootstrap.model.ranges import free_parts
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 KEPT = "kbootstrap.io/node"
-"""Label of a ConfigMap that keeps a node while it is not there: the node's name."""
+"""Label of a ConfigMap that saves a Node object while it is being recreated. The value is the node's name."""
 NAMESPACE = "kube-system"
 
 _MANAGED = "flannel.alpha.coreos.com/kube-subnet-manager"
-"""Annotation of nodes that flannel looks at. Other nodes keep their route to one that goes without it."""
-_OF_FLANNEL = frozenset(
+"""Annotation of the nodes that flannel manages. If a node is deleted without it, other nodes keep their route to it."""
+_FLANNEL_ANNOTATIONS = frozenset(
     (_MANAGED, *(f"flannel.alpha.coreos.com/{n}" for n in ("backend-data", "backend-type", "public-ip")))
 )
-"""Annotations that flanneld writes when it starts. Other nodes look for the node's part only when these change."""
+"""Annotations that flanneld writes when it starts. Other nodes reread the node's subnet only when these change."""
 
 
 def successor(node: Mapping[str, Any], part: IPv4Network) -> Mapping[str, Any]:
-    """What takes the place of a node: with this part of the pods' range, and all that people have set."""
+    """The replacement for a Node object, with the pod CIDR `part` and everything that users have set."""
     metadata = node["metadata"]
-    annotations = {name: value for name, value in metadata.get("annotations", {}).items() if name not in _OF_FLANNEL}
+    annotations = {
+        name: value for name, value in metadata.get("annotations", {}).items() if name not in _FLANNEL_ANNOTATIONS
+    }
     return {
         "apiVersion": "v1",
         "kind": "Node",
         "metadata": {"name": metadata["name"], "labels": metadata.get("labels", {}), "annotations": annotations},
-        "spec": {**node["spec"], **_given(part)},
-        # kube-proxy waits for them up to 30 s, and the kubelet says the rest.
+        "spec": {**node["spec"], **_pod_cidr_spec(part)},
+        # kube-proxy waits up to 30 s for the addresses; the kubelet reports the rest.
         "status": {"addresses": node["status"]["addresses"]},
     }
 
 
-def _given(part: IPv4Network) -> dict[str, Any]:
+def _pod_cidr_spec(part: IPv4Network) -> dict[str, Any]:
     return {"podCIDR": str(part), "podCIDRs": [str(part)]}
 
 
 def replaced(node: Mapping[str, Any], *, keep_routes: bool) -> str:
-    """Shell that puts this node in the place of the one of its name. Where it dies, `registrations` goes on.
+    """Shell that replaces the Node object of the same name with `node`. If interrupted, `registrations` completes it.
 
-    With vxlan, answers to what goes through the node come by its old part, until flannel has its new one: the others
-    are to `keep_routes`.
+    With vxlan, replies to traffic through the node use its old subnet until flannel has the new one. `keep_routes`
+    makes the other nodes keep their route to it.
     """
     name = node["metadata"]["name"]
     kept = {
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": {"name": _copy_of(name), "namespace": NAMESPACE, "labels": {KEPT: name}},
+        "metadata": {"name": _copy_name(name), "namespace": NAMESPACE, "labels": {KEPT: name}},
         "data": {"node": json.dumps(node)},
     }
     return f"""\
 set -eu
-{_MAKE} <<'END_OF_COPY'
+{_RECREATE} <<'END_OF_COPY'
 {json.dumps(kept)}
 END_OF_COPY
 {kubectl(f"annotate node {quote(name)} {_MANAGED}- >/dev/null") if keep_routes else ":"}
 {kubectl(f"delete node {quote(name)} >/dev/null")}
-{_registered_again(name)}"""
+{_register_again(name)}"""
 
 
-_MAKE = kubectl("replace --force --validate=ignore --filename=- >/dev/null")
-"""Deletes what is there first, if anything."""
+_RECREATE = kubectl("replace --force --validate=ignore --filename=- >/dev/null")
+"""Creates the object from stdin, deleting an existing one first."""
 
 
-def _copy_of(name: str) -> str:
+def _copy_name(name: str) -> str:
     return f"kbootstrap-node-{name}"
 
 
-def _registered_again(name: str) -> str:
-    """Makes the node from its copy, unless that was done. One without a part is what its kubelet has registered.
+def _register_again(name: str) -> str:
+    """Shell that recreates the node from its copy, unless done. A node without a pod CIDR came from its kubelet.
 
-    The CSINode goes with the old node, but later: a kubelet that has started by then would be left without.
+    The CSINode is deleted here: garbage collection would do it later, and leave a restarted kubelet without one.
     """
-    node, copy = quote(name), f"configmap {quote(_copy_of(name))} --namespace={NAMESPACE}"
+    node, copy = quote(name), f"configmap {quote(_copy_name(name))} --namespace={NAMESPACE}"
     return f"""\
 part=$({kubectl(f"get node {node} --ignore-not-found --output=jsonpath={{.spec.podCIDR}}")})
 if [ -z "$part" ]; then
   {kubectl(f"delete csinode {node} --ignore-not-found >/dev/null")}
-  {kubectl(f"get {copy} --output=jsonpath={{.data.node}}")} | {_MAKE}
+  {kubectl(f"get {copy} --output=jsonpath={{.data.node}}")} | {_RECREATE}
 fi
 {kubectl(f"delete {copy} >/dev/null")}"""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptNodes(Single[frozenset[str]]):
-    """The nodes that a run has taken out, and not put back."""
+    """The nodes that a run has deleted and not yet recreated."""
 
     waits = True
 
@@ -105,12 +107,12 @@ class KeptNodes(Single[frozenset[str]]):
         return ask([f"/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={KEPT.replace('/', '%2F')}"])
 
     def value(self, output: bytes) -> frozenset[str]:
-        return frozenset(item["metadata"]["labels"][KEPT] for answer in answers(output) for item in items(answer))
+        return frozenset(item["metadata"]["labels"][KEPT] for response in answers(output) for item in items(response))
 
 
 @dataclass(frozen=True, slots=True)
 class PutBack:
-    """A node that is there, if it was one of our runs that took it out."""
+    """Recreates a Node object that a kbootstrap run deleted."""
 
     node: str
 
@@ -121,12 +123,12 @@ class PutBack:
         if self.node not in seen[KeptNodes()]:
             return None
         title = f"register {self.node} again"
-        return Change(title, _registered_again(self.node), fingerprint(title), diff="a run was cut short")
+        return Change(title, _register_again(self.node), fingerprint(title), diff="a run was interrupted")
 
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """Every one of these nodes has a part of the pods' range. Waits until a new node is there, up to `seconds`."""
+    """Assigns a pod CIDR to each of these nodes that has none. Waits up to `seconds` for a new node to register."""
 
     nodes: tuple[str, ...]
     range: IPv4Network
@@ -143,14 +145,14 @@ class Parts:
         if not due:
             return None
         return Change(
-            title=f"give {', '.join(due)} a part of {self.range}",
+            title=f"assign {', '.join(due)} a subnet of {self.range}",
             script="\n".join(self._script(name, part) for name, part in due.items()),
             fingerprint=fingerprint("parts", *due.items()),
             diff="\n".join(f"{name}: {part}" for name, part in due.items()),
         )
 
     def _script(self, name: str, part: IPv4Network) -> str:
-        node, patch = quote(name), quote(json.dumps({"spec": _given(part)}))
+        node, patch = quote(name), quote(json.dumps({"spec": _pod_cidr_spec(part)}))
         return f"""\
 {registered(name, self.seconds)}
 part=$({kubectl(f"get node {node} --output=jsonpath={{.spec.podCIDR}}")})
@@ -158,19 +160,19 @@ part=$({kubectl(f"get node {node} --output=jsonpath={{.spec.podCIDR}}")})
 
 
 def registrations(site: Site) -> list[Step]:
-    """No node is missing because a run was cut short. Applied from the first control-plane host."""
+    """Recreate the Node objects that an interrupted run left deleted. Runs on the first control-plane host."""
     return [PutBack(name) for name in _nodes(site)]
 
 
 def node_ranges(site: Site) -> list[Step]:
-    """New nodes get their part of the pods' range from here while the controller-managers hand out none."""
+    """Assign pod CIDRs to new nodes while allocation by the controller-manager is disabled."""
     network, seconds = site.cluster.settings.network, site.cluster.settings.timeouts.scaled(REGISTRATION_SECONDS)
     nodes = _nodes(site)
     return [Parts(nodes, network.pods, network.node_prefix, seconds)] if nodes else []
 
 
 def _nodes(site: Site) -> tuple[str, ...]:
-    """Those that this run is about, where nodes may be in a former range."""
+    """The nodes of this run during a pod CIDR migration; otherwise none."""
     if not (is_first(site) and site.cluster.settings.network.former_pods):
         return ()
     return tuple(node.name for node in site.cluster.nodes if site.limit is None or node.name in site.limit)

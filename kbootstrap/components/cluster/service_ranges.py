@@ -1,4 +1,4 @@
-"""Services that go from one range of addresses to another, while users go on."""
+"""Migration of Services to a new CIDR without downtime."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -17,19 +17,19 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
 KNOWN_SECONDS = 5
-"""For every kube-proxy to know of a change: it writes its rules at most once a second (minSyncPeriod's default)."""
+"""Time for every kube-proxy to apply a change. It syncs its rules at most once per second (minSyncPeriod's default)."""
 
 READY_SECONDS = 60
-"""For the controller-manager to accept a ServiceCIDR; another one may have to take the lead."""
+"""Timeout for the controller-manager to accept a ServiceCIDR, which may include a leader election."""
 
 GONE_SECONDS = 60
-"""For the former range's ServiceCIDR to go, which takes 10 s (deletionGracePeriod), and for apiservers, which look
-every 10 s, to make their own (defaultservicecidr)."""
+"""Timeout for the former ServiceCIDR to be deleted, which takes 10 s (deletionGracePeriod), and for the apiservers,
+which check every 10 s, to create their own (defaultservicecidr)."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Beside:
-    """`api` and `dns` are the addresses at which they answer, the new one first."""
+class _AddCidr:
+    """Input of the script that adds the new CIDR. `api` and `dns` are their Service addresses, the new one first."""
 
     range: str
     former: tuple[str, ...]
@@ -49,7 +49,7 @@ class _Beside:
 
 
 @dataclass(frozen=True, slots=True)
-class _Left:
+class _RemoveFormerCidr:
     range: str
     kubectl: str = kubectl("", timeout=APPLY_SECONDS)
     beside: str = BESIDE
@@ -58,9 +58,9 @@ class _Left:
 
 
 def service_ranges(site: Site) -> list[Step]:
-    """The API's and DNS's addresses in a new range beside those in the former ones; nothing where it is the old one.
+    """Give the API and DNS Services addresses in a new CIDR, alongside the former ones, if the CIDR has changed.
 
-    Healthy when `kubectl get service --all-namespaces` shows `kubernetes` and `kube-dns` in the new range.
+    Healthy when `kubectl get service --all-namespaces` shows `kubernetes` and `kube-dns` in the new CIDR.
     """
     if not is_first(site):
         return []
@@ -70,7 +70,7 @@ def service_ranges(site: Site) -> list[Step]:
         return []
     range_, *former = map(str, cluster.service_ranges)
     if former:
-        script = _Beside(
+        script = _AddCidr(
             range=range_,
             former=tuple(former),
             api=cluster.service_addresses,
@@ -80,19 +80,21 @@ def service_ranges(site: Site) -> list[Step]:
             dns_service=dns_service(site),
             id=range_.translate(str.maketrans("./", "--")),
         )
-        return [_always(f"give Services addresses of {range_}", "addons/services.sh.j2", script)]
+        return [_always(f"assign Service addresses from {range_}", "addons/services.sh.j2", script)]
     return (
-        [_always("leave the former range of Services", "addons/former-services.sh.j2", _Left(range_))] if seen else []
+        [_always("remove the former Service CIDR", "addons/former-services.sh.j2", _RemoveFormerCidr(range_))]
+        if seen
+        else []
     )
 
 
 def is_beside(cluster: Cluster, seen: ServiceRanges) -> bool:
-    """Whether the cluster's own Services have moved from the former ranges, or there are none."""
+    """Whether the cluster's own Services have moved from the former CIDRs, or there are no former CIDRs."""
     ours = {one.range: one.moved_from for one in seen.ranges if one.ours and not one.leaving}
     range_, *former = map(str, cluster.service_ranges)
     return ours == ({range_: ",".join(former)} if former else {})
 
 
-def _always(title: str, template: str, context: _Beside | _Left) -> Command:
-    """What is due by the facts."""
+def _always(title: str, template: str, context: _AddCidr | _RemoveFormerCidr) -> Command:
+    """A command that always runs, because the facts have already shown that it is needed."""
     return Command(title, render(template, context).decode(), unless="false")

@@ -1,4 +1,4 @@
-"""Admission policies against what RBAC and Pod Security allow a tenant, but would reach beyond its namespaces."""
+"""Admission policies that deny what RBAC and Pod Security allow a tenant, but would reach beyond its namespaces."""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,12 +16,12 @@ _WRITES = ("CREATE", "UPDATE")
 _API = "admissionregistration.k8s.io/v1"
 _KIND = "ValidatingAdmissionPolicy"
 _MEMBERS = "!authorizer.group('').resource('namespaces').name(request.namespace).check('delete').allowed()"
-"""Everybody who may not delete the namespace: its members, and the controllers that act for them."""
+"""CEL: the user may not delete the namespace. This matches its members and the controllers that act for them."""
 _VOLUMES = (
     *("configMap", "csi", "downwardAPI", "emptyDir", "ephemeral", "image"),
     *("persistentVolumeClaim", "projected", "secret"),
 )
-"""Those of the Pod Security Standard `restricted`. With others, such as nfs, the node mounts whatever a pod names."""
+"""The volume types of the `restricted` Pod Security Standard. With others, such as nfs, a pod can mount anything."""
 
 
 def admission_policies(cluster: Cluster) -> Iterator[Object]:

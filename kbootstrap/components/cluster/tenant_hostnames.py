@@ -1,4 +1,4 @@
-"""Hostnames belong to a tenant: those that the inventory gives it, else those that it uses first.
+"""Hostname ownership: a tenant owns the hostnames that the inventory assigns it, or else those that it uses first.
 
 The apiserver enforces both, without a webhook. For first use, the routes of other namespaces are the parameters of a
 policy. A binding selects parameters in one namespace only, so every namespace that the inventory knows has a binding.

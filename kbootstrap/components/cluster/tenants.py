@@ -1,4 +1,4 @@
-"""What tenants have in the cluster: namespaces, quotas, defaults, rights, and policies that keep them apart."""
+"""The cluster objects of tenants: namespaces, quotas, defaults, RBAC permissions and isolation policies."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
@@ -13,13 +13,13 @@ from kbootstrap.model.tenants import LABEL as TENANT
 from kbootstrap.model.tenants import Rules
 
 NAME = "kbootstrap"
-"""Of the objects in a tenant's namespace, beside the team's own."""
+"""The name of kbootstrap's objects in a tenant's namespace."""
 
 _RBAC = "rbac.authorization.k8s.io"
 _NAMESPACE_NAME = "kubernetes.io/metadata.name"
 _MAX_SUBNETS = 8192
-"""That a NetworkPolicy lists; with more it would come close to etcd's limit for an object."""
-_GREEDY = {
+"""The most subnets that a NetworkPolicy lists. More would approach etcd's object size limit."""
+_FORBIDDEN_SCOPES = {
     "priority": {
         "scopeName": "PriorityClass",
         "operator": "In",
@@ -27,7 +27,7 @@ _GREEDY = {
     },
     "affinity": {"scopeName": "CrossNamespacePodAffinity", "operator": "Exists"},
 }
-"""Pods that take the room of other tenants': the scheduler evicts others for some, and keeps others away from some."""
+"""Quota scopes of pods that displace other tenants' pods, through preemption or cross-namespace anti-affinity."""
 
 
 def tenant_objects(cluster: Cluster, manifests: Collection[Object] = ()) -> tuple[Object, ...]:
@@ -61,7 +61,7 @@ def _in_namespace(cluster: Cluster, tenant: str, namespace: str, rules: Rules) -
     )
     if rules.quota:
         yield _object("v1", "ResourceQuota", NAME, namespace, spec={"hard": rules.quota})
-    for name, scope in _GREEDY.items():
+    for name, scope in _FORBIDDEN_SCOPES.items():
         none = {"hard": {"pods": "0"}, "scopeSelector": {"matchExpressions": [scope]}}
         yield _object("v1", "ResourceQuota", f"{NAME}-{name}", namespace, spec=none)
     limits = {"type": "Container", "defaultRequest": rules.defaults.requests}
@@ -80,7 +80,7 @@ def _in_namespace(cluster: Cluster, tenant: str, namespace: str, rules: Rules) -
 
 
 def _isolation(cluster: Cluster, tenant: str) -> Mapping[str, Any]:
-    """The tenant's pods reach everything but other tenants and add-ons; of ingress controllers, the public ports.
+    """Allow the tenant's pods to reach everything but other tenants and add-ons, plus public ingress ports.
 
     These are egress rules, because at the receiving end a node's traffic has a source address in the pod CIDR.
     """
@@ -105,7 +105,7 @@ def _isolation(cluster: Cluster, tenant: str) -> Mapping[str, Any]:
 def _closed_addons(cluster: Cluster) -> Iterator[Object]:
     """Ingress policies for the add-ons without a login. They stop a new pod before its own policy is in effect.
 
-    With flannel, a node's traffic comes from the first two addresses of its subnet; of other CNIs that is not known.
+    With flannel, a node's traffic comes from the first two addresses of its subnet; for other CNIs that is unknown.
     kube-router's --netpol-default-deny is no alternative: it rejects those addresses, too.
     """
     network = cluster.settings.network

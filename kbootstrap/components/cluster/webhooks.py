@@ -8,7 +8,7 @@ from kbootstrap.facts.fact import scaled
 from kbootstrap.model.manifests import Object, ObjectKey
 
 WEBHOOK_SECONDS = 300
-"""For an operator to pull its image and start, scaled."""
+"""Timeout for an operator to pull its image and start, before scaling."""
 
 CONFIGURATIONS = frozenset(
     ("admissionregistration.k8s.io", f"{kind}WebhookConfiguration") for kind in ("Mutating", "Validating")

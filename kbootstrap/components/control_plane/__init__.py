@@ -1,1 +1,1 @@
-"""What runs on control-plane and etcd hosts."""
+"""Components of control-plane and etcd hosts."""

@@ -1,4 +1,4 @@
-"""The cluster's own secrets on every control-plane host, and elsewhere what is needed to trust them."""
+"""The cluster's CAs and keys on every control-plane host, and the CA certificates on all other hosts."""
 
 from pathlib import PurePosixPath
 
@@ -12,19 +12,20 @@ from kbootstrap.steps.step import Step
 
 SECRET_MODE = 0o600
 MARKS = PurePosixPath("/var/lib/kbootstrap")
-"""The first thing on a host: what has it is kbootstrap's to take off again."""
+"""The first thing created on a host. It marks the host as one that kbootstrap may reset."""
 
 
 def authorities(site: Site) -> list[Step]:
-    """The authorities, the service-account key and the EncryptionConfiguration; the authorities' keys only where
-    certificates are signed and secrets encrypted.
+    """Install the CAs, the service account key and the EncryptionConfiguration. Only control-plane hosts get keys.
 
-    All are masked, certificates too: a plan for a cluster that has no keys yet makes new ones each time it is made,
-    and must have the same fingerprint each time.
+    All files are masked, including certificates: each plan for a cluster without keys generates new ones, and must
+    still have the same fingerprint.
 
     Healthy when every control-plane host has the same files.
     """
-    folders = [Directory(folder) for folder in (MARKS, paths.KUBERNETES, paths.PKI, paths.ETCD_CA_CERTIFICATE.parent)]
+    directories = [
+        Directory(directory) for directory in (MARKS, paths.KUBERNETES, paths.PKI, paths.ETCD_CA_CERTIFICATE.parent)
+    ]
     if site.host.is_control_plane:
         files = [
             File(file.path, file.content, SECRET_MODE if file.secret else 0o644, secret=True)
@@ -37,13 +38,13 @@ def authorities(site: Site) -> list[Step]:
             File(paths.CA_CERTIFICATE, site.pki.kubernetes.certificate, secret=True),
             File(paths.ETCD_CA_CERTIFICATE, site.pki.etcd.certificate, secret=True),
         ]
-    return [*folders, *files]
+    return [*directories, *files]
 
 
 def final_encryption(site: Site) -> list[Step]:
-    """The EncryptionConfiguration that encrypts with a new key, for when all apiservers have been restarted with it.
+    """Write the EncryptionConfiguration that encrypts with a new key, once all apiservers have loaded that key.
 
-    Nothing if `authorities` has written that already, or if the run leaves out a control-plane host.
+    Does nothing if `authorities` has already written it, or if the run excludes a control-plane host.
     """
     if site.limit is not None and not site.limit.issuperset(host.name for host in site.cluster.control_planes):
         return []

@@ -1,4 +1,4 @@
-"""Backups of etcd and of the cluster's keys: a program on every etcd host, and a timer for it."""
+"""Backups of etcd and the cluster's keys: a script and a timer on every etcd host."""
 
 import hashlib
 import shlex
@@ -38,22 +38,22 @@ KNOWN = FOLDER / ".known_hosts"
 """A file for each SFTP target: its host keys, from the inventory or from the first contact."""
 LAST = FOLDER / "last.json"
 BUSY = 75
-"""What the program ends with while another one is at work (EX_TEMPFAIL)."""
+"""The script's exit code while another backup is running (EX_TEMPFAIL)."""
 
 STAGGER_SECONDS = 30
-"""From one host's scheduled backup to the next one's, so that the disks of all members are not busy at once."""
+"""Delay between the scheduled backups of successive hosts, so that not all members' disks are busy at once."""
 RUN_SECONDS = 3 * 3600
-"""For one backup: 8 GiB, etcd's largest, at 2 MB/s to a target, and read back."""
+"""Timeout of one backup: upload 8 GiB (etcd's maximum) to a target at 2 MB/s, and read it back."""
 
 LIMITS: Mapping[str, str] = MappingProxyType({"CPUQuota": "20%", "CPUQuotaPeriodSec": "20ms"})
-"""Of a backup: a fifth of one processor. etcd hands out a snapshot as fast as it is taken; where it has few processors,
-writes wait for that. At this pace, about 40 MB/s, they do not (docs/benchmarks.md). Names as in systemd's units.
+"""systemd settings that limit a backup to a fifth of one CPU. etcd streams a snapshot as fast as it is read, which
+delays writes on hosts with few CPUs. At this rate, about 40 MB/s, it does not (docs/benchmarks.md).
 """
 
 _DEFAULTS: Mapping[str, Mapping[str, str]] = MappingProxyType(
     {
-        "s3": {"no_check_bucket": "true"},  # a bucket that is gone must be an error, not be made anew
-        "sftp": {"disable_hashcheck": "true"},  # all is read back anyhow, and many servers run no commands
+        "s3": {"no_check_bucket": "true"},  # a missing bucket must be an error, not be recreated
+        "sftp": {"disable_hashcheck": "true"},  # uploads are read back anyway, and many servers run no commands
     }
 )
 
@@ -68,12 +68,12 @@ KEYS = (
     paths.SERVICE_ACCOUNT_PRIVATE,
     paths.ENCRYPTION_CONFIG,
 )
-"""What etcd's content is worth nothing without. Everything else below /etc/kubernetes is made from it."""
+"""The files without which etcd's data is useless. Everything else under /etc/kubernetes is derived from them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """The program, for one host; texts are quoted for the shell."""
+    """Input of the backup script for one host. Strings are shell-quoted."""
 
     cluster: str
     host: str
@@ -86,9 +86,9 @@ class Program:
     members: Mapping[str, str]
     targets: Mapping[str, str]
     servers: Mapping[str, str]
-    """Of SFTP targets, as `PORT HOST`."""
+    """The servers of SFTP targets, as `PORT HOST`."""
     images: str = ""
-    """The folder of the image registry, where its images are to be copied, too."""
+    """The image registry's directory, if its images are backed up too."""
     folder: PurePosixPath = FOLDER
     seen: PurePosixPath = SEEN
     known: PurePosixPath = KNOWN
@@ -113,8 +113,8 @@ class Program:
 
 
 @dataclass(frozen=True, slots=True)
-class _Nothing:
-    """For a template that is the same everywhere."""
+class _NoVariables:
+    """Input of a template that has no variables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,7 +138,7 @@ class _Service:
 
 
 def backup(site: Site) -> list[Step]:
-    """What makes backups on an etcd host as the inventory says; where it says nothing, the timer goes.
+    """Configure backups on an etcd host, or remove the timer if the inventory has none.
 
     Healthy when `/opt/kbootstrap/libexec/etcd-backup run` prints an ID.
     """
@@ -152,7 +152,11 @@ def backup(site: Site) -> list[Step]:
 
 def uninstalled() -> list[Step]:
     """Remove the backup timer, script and configuration from a host. Its backups stay."""
-    return [*_no_schedule(), *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, KEY_DIGESTS, RETENTION)), _no_program()]
+    return [
+        *_remove_schedule(),
+        *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, KEY_DIGESTS, RETENTION)),
+        _remove_script(),
+    ]
 
 
 def _files(site: Site, wanted: Backup) -> list[Step]:
@@ -168,7 +172,7 @@ def _files(site: Site, wanted: Backup) -> list[Step]:
             if target.known_hosts
         ),
         File(RCLONE, _rclone_config(wanted, site.files), 0o600, secret=True) if wanted.targets else Absent(RCLONE),
-        File(RETENTION, render("backup/retention.awk.j2", _Nothing())),
+        File(RETENTION, render("backup/retention.awk.j2", _NoVariables())),
         File(PROGRAM, render("backup/etcd-backup.sh.j2", program(site, wanted)), 0o755),
     ]
 
@@ -183,7 +187,7 @@ def _key_digests(site: Site) -> Step:
 
 
 def program(site: Site, wanted: Backup) -> Program:
-    """What the program on the host must know."""
+    """Build the input of the host's backup script."""
     cluster, keep = site.cluster, wanted.keep
     reloads = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args
     return Program(
@@ -208,15 +212,15 @@ def program(site: Site, wanted: Backup) -> Program:
 
 
 def _rclone_config(wanted: Backup, files: Mapping[Path, bytes]) -> bytes:
-    """That of an etcd host."""
+    """Render rclone's configuration for an etcd host."""
     known = {name: KNOWN / name for name, target in wanted.targets.items() if target.has_host_key}
     return rclone_config(wanted, files, known)
 
 
 def rclone_config(wanted: Backup, files: Mapping[Path, bytes], known: Mapping[str, PurePath]) -> bytes:
-    """rclone's configuration file, with the secrets in it; `files` are the contents of theirs.
+    """Render rclone's configuration, including secrets. `files` has the contents of the secret files.
 
-    `known` are the files with the host keys of targets. Without one, rclone takes any key.
+    `known` maps targets to their known_hosts files. Without one, rclone accepts any host key.
     """
     remotes = {name: _remote(target, files) for name, target in wanted.targets.items()}
     for name, path in known.items():
@@ -225,12 +229,12 @@ def rclone_config(wanted: Backup, files: Mapping[Path, bytes], known: Mapping[st
 
 
 def remote_path(name: str, target: Target, cluster: str) -> str:
-    """Where a cluster's backups lie at a target, as rclone names it."""
+    """The rclone path of a cluster's backups on a target."""
     return f"{name}:{target.path.rstrip('/')}/{cluster}"
 
 
 def _remote(target: Target, files: Mapping[Path, bytes]) -> dict[str, str]:
-    """The target as rclone's configuration has it: one line for each value, a key's line breaks as `\\n`."""
+    """The target's rclone settings. Each value is one line; line breaks in a key become `\\n`."""
     secrets = {
         name: files[source.file].decode().strip().replace("\r", "").replace("\n", "\\n")
         for name, source in target.secrets.items()
@@ -240,12 +244,12 @@ def _remote(target: Target, files: Mapping[Path, bytes]) -> dict[str, str]:
 
 def _schedule(site: Site, wanted: Backup) -> list[Step]:
     if wanted.schedule is None:
-        return _no_schedule()
-    place = [member.name for member in site.cluster.etcd_members].index(site.host.name)
+        return _remove_schedule()
+    position = [member.name for member in site.cluster.etcd_members].index(site.host.name)
     writes = " ".join((str(FOLDER), *(unit_word(f"-{path}", dollar="$") for path in _written_paths(wanted))))
-    # As root, for the keys; it reaches targets wherever they are, and writes nowhere but here.
+    # Runs as root to read the keys. It can reach any target, but writes only to these paths.
     options = {**CONFINED, "CapabilityBoundingSet": "CAP_DAC_OVERRIDE", "ReadWritePaths": writes, "UMask": "0077"}
-    service = _Service({**options, **LIMITS}, (FAILED, *wanted.on_failure), place * STAGGER_SECONDS)
+    service = _Service({**options, **LIMITS}, (FAILED, *wanted.on_failure), position * STAGGER_SECONDS)
     units = {
         TIMER: render("backup/etcd-backup.timer.j2", _Timer(wanted.schedule)),
         SERVICE: render("backup/etcd-backup.service.j2", service),
@@ -257,20 +261,20 @@ def _schedule(site: Site, wanted: Backup) -> list[Step]:
     ]
 
 
-def _no_schedule() -> list[Step]:
+def _remove_schedule() -> list[Step]:
     return [Retired(unit_path(name)) for name in (TIMER, SERVICE, FAILED)]
 
 
-def _no_program() -> Step:
-    """With its metrics, by which backups would be overdue for ever. The backups stay."""
+def _remove_script() -> Step:
+    """Remove the script and its metrics, which would report overdue backups forever. The backups stay."""
     return Command(
-        "remove the backup program",
+        "remove the backup script",
         f'eval "$(grep \'^readonly METRICS=\' {PROGRAM})"\nrm -f "$METRICS/etcd-backup.prom" {PROGRAM}',
         unless=f"[ ! -e {PROGRAM} ]",
     )
 
 
 def _written_paths(wanted: Backup) -> list[str]:
-    """Folders outside of FOLDER: of the metrics, and of targets on the host itself (a mounted disk)."""
+    """Writable directories outside FOLDER: for the metrics, and for local targets such as a mounted disk."""
     local = (target.path for target in wanted.targets.values() if target.type == "local")
     return sorted({str(wanted.metrics), *local})

@@ -1,4 +1,4 @@
-"""etcd: one member, under systemd, with an authority of its own."""
+"""etcd: one member under systemd, with a separate CA."""
 
 from dataclasses import dataclass
 from ipaddress import IPv4Address
@@ -24,7 +24,7 @@ UNIT = "etcd.service"
 USER = "etcd"
 DATA = PurePosixPath("/var/lib/etcd")
 MEMBER_MARKER = PurePosixPath("/var/lib/kbootstrap/etcd-member")
-"""There as soon as this host has been a member: who takes its data away on purpose removes this too."""
+"""Marker file: this host has been a member. Remove it too when deleting the data on purpose."""
 INITIAL_CLUSTER = PurePosixPath("/etc/etcd/initial-cluster.env")
 GUARD = LIBEXEC / "etcd-guard"
 STATUS = EtcdStatus(LOCAL_BIN / "etcdctl")
@@ -32,9 +32,9 @@ STATUS = EtcdStatus(LOCAL_BIN / "etcdctl")
 CLIENT_PORT = 2379
 PEER_PORT = 2380
 SNAPSHOT_ENTRIES = 1000
-"""How often a member notes who is a member, beside its log. With etcd's 10,000, one of a young cluster starts from the
-beginning of its log, where etcd 3.6 notes the members of the end: after `node replace` and two starts, it would count
-on the host that is gone, and never talk to the new one."""
+"""Log entries between snapshots, which record the membership. With etcd's default of 10,000, a member of a young
+cluster replays its log from the start, while etcd 3.6 records the membership from the end of the log. After
+`node replace` and two starts, it would expect the removed host and never contact the new one."""
 METRICS_PORT = 2381
 
 SERVER = paths.ETCD_CA_CERTIFICATE.with_name("server")
@@ -44,17 +44,17 @@ HEALTH_CLIENT = paths.ETCD_CA_CERTIFICATE.with_name("healthcheck-client")
 LOOPBACK = IPv4Address("127.0.0.1")
 
 FEATURE_GATES = Version(3, 6, 0)
-"""The first etcd that has them; 3.7 no longer has the flags that they replace."""
+"""The first etcd with feature gates; 3.7 drops the flags that they replace."""
 
 STOP_SECONDS = 60
-"""A leader hands over in 0.06 s (measured) and writes no more; the rest is for slow disks."""
+"""A leader hands over in 0.06 s (measured) and stops writing; the rest is a margin for slow disks."""
 
 
 def etcd(site: Site) -> list[Step]:
-    """A member of the cluster's etcd, with the authority to say so.
+    """Install an etcd member and its certificates.
 
-    All members of a new cluster are in `initial-cluster` at once. The unit does not wait to be ready: that takes a
-    quorum, so other hosts. Healthy when `etcdctl endpoint health` on the host says so.
+    `initial-cluster` lists all members of a new cluster. The step does not wait for the unit to be ready, because that
+    needs a quorum and thus other hosts. Healthy when `etcdctl endpoint health` succeeds on the host.
     """
     return [
         *ETCD.deliver(site),
@@ -82,7 +82,7 @@ class _InitialCluster:
 
 
 def initial_cluster(cluster: Cluster) -> bytes:
-    """What tells a member without data how to begin: with all others at once (joining.py: one that comes later)."""
+    """The bootstrap settings of a member without data, for a new cluster. See joining.py for members added later."""
     members = tuple(f"{member.name}={peer_url(member)}" for member in cluster.etcd_members)
     return render("etcd/initial-cluster.env.j2", _InitialCluster(members, "new", cluster.name))
 
@@ -131,7 +131,7 @@ def _service(site: Site) -> list[Step]:
         environment_file=INITIAL_CLUSTER,
         before_start=(str(GUARD),),
         after_start=(f"+/usr/bin/touch {MEMBER_MARKER}",),
-        start_seconds=0,  # it is ready when there is a quorum, however late the other hosts are
+        start_seconds=0,  # no timeout: it is ready only with a quorum, however late the other hosts are
         stop_seconds=STOP_SECONDS,
         oom_score=CRITICAL_POD_OOM_SCORE,
         options={"User": USER, "Group": USER, "ReadWritePaths": str(DATA), "UMask": "0077", **CONFINED},
@@ -179,14 +179,16 @@ def _arguments(site: Site) -> tuple[str, ...]:
 
 
 def _checks(version: Version) -> dict[str, object]:
-    """etcd's own advice since the 3.5 corruption (etcd.io, data corruption): hashes are compared at start, at every
-    compaction, and in between. As kubeadm: the apiserver's watch cache hears of progress, and answers consistent reads.
+    """Flags for corruption checks and watch progress notifications.
+
+    As etcd recommends since the 3.5 corruption (etcd.io, data corruption), hashes are compared at start, at every
+    compaction and periodically. As in kubeadm, notifications let the apiserver's watch cache serve consistent reads.
     """
-    found: dict[str, object] = {"corrupt-check-time": "4h", "watch-progress-notify-interval": "5s"}
+    checks: dict[str, object] = {"corrupt-check-time": "4h", "watch-progress-notify-interval": "5s"}
     if version >= FEATURE_GATES:
-        return {"feature-gates": "InitialCorruptCheck=true,CompactHashCheck=true", **found}
-    found |= {"initial-corrupt-check": True, "compact-hash-check-enabled": True}
-    return {f"experimental-{name}": value for name, value in found.items()}
+        return {"feature-gates": "InitialCorruptCheck=true,CompactHashCheck=true", **checks}
+    checks |= {"initial-corrupt-check": True, "compact-hash-check-enabled": True}
+    return {f"experimental-{name}": value for name, value in checks.items()}
 
 
 def quota_bytes(cluster: Cluster) -> int | None:
@@ -196,19 +198,19 @@ def quota_bytes(cluster: Cluster) -> int | None:
 
 
 def client_url(member: Host) -> str:
-    """Where clients find a member."""
+    """The client URL of a member."""
     return f"https://{member.address}:{CLIENT_PORT}"
 
 
 def peer_url(member: Host) -> str:
-    """Where members find each other."""
+    """The peer URL of a member."""
     return f"https://{member.address}:{PEER_PORT}"
 
 
 def servers_for(cluster: Cluster, host: Host) -> str:
-    """What an apiserver on `host` asks: its own host's member where there is one, else all.
+    """The etcd endpoints of the apiserver on `host`: the local member if there is one, otherwise all members.
 
-    Where all members were asked, a dead one would cost every apiserver.
+    If every apiserver used all members, one failed member would affect them all.
     """
     if host.is_etcd:
         return f"https://{LOOPBACK}:{CLIENT_PORT}"

@@ -1,7 +1,6 @@
-"""How a member of etcd joins others that are there: as a learner, and as a voter when it has caught up.
+"""Adding a member to an existing etcd cluster: first as a learner, then as a voter once it has caught up.
 
-With its own host in a list of new members it would begin a cluster of its own beside the others'. Each part may stop
-anywhere and be run again.
+With the settings for a new cluster, it would bootstrap a second cluster. Each step can be interrupted and run again.
 """
 
 from collections.abc import Sequence
@@ -22,20 +21,20 @@ from kbootstrap.steps.step import Change, Paths, Step, fingerprint, write_file
 from kbootstrap.steps.unit import Unit
 
 UNDER_WAY = f"grep -qs ^ETCD_INITIAL_CLUSTER_STATE=existing {etcd.INITIAL_CLUSTER}"
-"""Shell that tells whether a member was on its way in when a run was cut short."""
+"""Shell that tests whether an interrupted run left a member in the middle of joining."""
 
 ADMITTED_SECONDS = 240
-"""For the others to take a new member: they take one at a time, and none within 5 s of another's coming (etcd,
-HealthInterval). With the time to catch up it is less than a phase may take, so that the script says what is wrong."""
+"""Timeout for adding a member. etcd adds one at a time, and none within 5 s of another one connecting (HealthInterval).
+Together with the catch-up timeout it is below the phase timeout, so that the script can report the cause."""
 CAUGHT_UP_SECONDS = 600
-"""For all data to come over: 8 GiB, the most that etcd is made for, at 15 MB/s."""
+"""Timeout for replicating all data: 8 GiB, etcd's maximum, at 15 MB/s."""
 
 
 @dataclass(frozen=True, slots=True)
 class Joining:
-    """A member on its way in. `others` are the client URLs of those who let it in.
+    """A joining member. `others` are the client URLs of the members that can add it.
 
-    `initial` is what tells it how to begin, and `after` shell that puts there what stands there on all other hosts.
+    `initial` is its bootstrap settings file, and `after` is shell that resets that file to what all other hosts have.
     """
 
     name: str
@@ -51,16 +50,16 @@ class Joining:
     unit: str = etcd.UNIT
 
     def shell(self, *templates: str) -> str:
-        """The scripts of these names in templates/, which ask the others about this member."""
+        """Render these scripts from templates/, which query the other members about this one."""
         return "".join(render(f"{name}.sh.j2", self).decode() for name in ("etcd/ours", *templates))
 
 
 def joining(
     cluster: Cluster, host: Host, together: frozenset[str] = frozenset(), leaving: frozenset[str] = frozenset()
 ) -> Joining:
-    """The member of `host`; those of `together` are on their way in, too, and cannot let anybody in.
+    """Describe the joining member of `host`. The hosts in `together` are also joining, so they cannot add it.
 
-    `leaving` are hosts without the etcd role whose members can.
+    `leaving` are hosts without the etcd role whose members still can.
     """
     voters = (other for other in cluster.hosts if other.is_etcd or other.name in leaving)
     others = (other for other in voters if other != host and other.name not in together)
@@ -76,7 +75,7 @@ def joining(
 
 @dataclass(frozen=True, slots=True)
 class Promotion:
-    """Makes the host's member a voter. `is_learner`: it is not known to be one already."""
+    """Promotes the host's member to a voter. `is_learner` is true unless it is known to be a voter already."""
 
     script: str
     is_learner: bool
@@ -86,14 +85,14 @@ class Promotion:
 
     def diff(self, seen: Facts, touched: Paths) -> Change:
         # A learner serves no clients. It must not wait behind other new members, which etcd admits only after it.
-        title, digest = "become a voter of etcd", fingerprint("command", self.script)
+        title, digest = "promote the etcd member to voter", fingerprint("command", self.script)
         return Change(title, self.script, digest, diff=self.script, revives=self.is_learner)
 
 
 def member(site: Site) -> list[Step]:
-    """etcd, as a member of a new cluster or of one that is there.
+    """Install etcd as a member of a new or an existing cluster.
 
-    Healthy when `etcdctl endpoint health` on the host says so.
+    Healthy when `etcdctl endpoint health` succeeds on the host.
     """
     steps = [*minor_release(site), *etcd.etcd(site)]
     if site.host.name not in site.joining:
@@ -109,5 +108,5 @@ def member(site: Site) -> list[Step]:
 
 
 def _is_initial(step: Step) -> bool:
-    """What the file says is the joining's to write: it tells that it has not ended."""
+    """Whether the step writes the bootstrap settings. During a join, that file marks the join as unfinished."""
     return isinstance(step, File) and step.path == etcd.INITIAL_CLUSTER

@@ -36,7 +36,7 @@ KUBELET_CLIENT = paths.PKI / "apiserver-kubelet-client"
 ETCD_CLIENT = paths.PKI / "apiserver-etcd-client"
 FRONT_PROXY_CLIENT = paths.PKI / "front-proxy-client"
 CERTIFICATES = (SERVING, KUBELET_CLIENT, ETCD_CLIENT, FRONT_PROXY_CLIENT)
-"""Without suffix."""
+"""The certificate paths, without suffix."""
 
 KUBELET_CLIENT_USER = "kube-apiserver-kubelet-client"
 FRONT_PROXY_USER = "front-proxy-client"
@@ -44,21 +44,21 @@ FRONT_PROXY_USER = "front-proxy-client"
 START_SECONDS = 300
 """An emulated host took 72 s; etcd may still be electing."""
 STOP_MARGIN_SECONDS = 60
-"""After the shutdown delay: requests under way have up to 60 s (--request-timeout)."""
+"""Added to the shutdown delay: in-flight requests have up to 60 s (--request-timeout)."""
 
 ETCD_ANSWER_MS = 1500
-"""For etcd to answer a question after its health. The apiserver asks at most twice in this time and repeats its last
-answer until it has another (kube-apiserver, etcd3.go): without its member it says so within 2.25 s, and with the
-default of 2 s within 3 s. Not less, because etcd takes 1 to 2 s to choose a leader, and keepalived gives the VIP up
-when it finds no ready apiserver twice in 2 s. An emulated host needs longer for the answer itself."""
+"""Timeout of the apiserver's etcd health check. The apiserver checks at most twice in this time and caches the last
+result (kube-apiserver, etcd3.go), so it reports the loss of its member within 2.25 s (3 s with the default of 2 s).
+It must not be lower: an etcd election takes 1 to 2 s, and keepalived releases the VIP when it finds no ready apiserver
+twice in 2 s. On an emulated host, the check itself takes longer."""
 
 LOG_LIMIT: Mapping[str, str] = MappingProxyType({"LogRateLimitIntervalSec": "10s", "LogRateLimitBurst": "1000"})
-"""While its etcd member has no leader, an apiserver asks again 1,300 times a second and logs each time: on a host that
-was cut off, journald took a tenth of a processor. A start logs some 400 lines."""
+"""While its etcd member has no leader, an apiserver retries 1,300 times per second and logs each attempt: on an
+isolated host, journald used a tenth of a CPU. A normal start logs about 400 lines."""
 
 ISSUER = "service-account-issuer"
 ISSUER_OF = "https://kubernetes.default.svc."
-"""Before the cluster's domain."""
+"""The issuer's prefix; the cluster domain follows."""
 AUDIT_BACKUPS = 10
 AUDIT_MEGABYTES = 100
 
@@ -66,34 +66,35 @@ _RECONNECTS_LATE = "its etcd member is replaced, and gRPC's backoff would delay 
 
 
 def kube_apiserver(site: Site) -> list[Step]:
-    """The apiserver of this host, at the host's own address and the endpoint's port.
+    """Install the apiserver, listening on the host's address and the endpoint's port.
 
-    Its binary is delivered by `control_plane_binaries`, like those of the other parts.
+    Its binary is delivered by `control_plane_binaries`, like the other control-plane binaries.
 
-    Healthy when `curl --cacert /etc/kubernetes/pki/ca.crt https://HOST:6443/readyz` says ok.
+    Healthy when `curl --cacert /etc/kubernetes/pki/ca.crt https://HOST:6443/readyz` returns ok.
     """
     faults = (_RECONNECTS_LATE,) if site.host.name in site.joining else ()
-    service = _service(site, _issuers_until_known(site), faults)
+    service = _service(site, _transitional_issuers(site), faults)
     return [APISERVER.use(site), *_certificates(site), *_files(site), *service]
 
 
 def token_issuer(site: Site) -> list[Step]:
-    """A second restart for what all other apiservers must know first: to sign tokens for a new domain, or to encrypt
-    with a new key. Nothing where neither has changed.
+    """Restart the apiserver a second time, to sign tokens for a new domain or to encrypt with a new key.
 
-    Healthy when `kubectl create token default` gives a token whose issuer (`iss`) has the domain.
+    All other apiservers must accept the new issuer or key first. Does nothing if neither has changed.
+
+    Healthy when `kubectl create token default` returns a token whose issuer (`iss`) has the domain.
     """
     now, encryption = issuers(site.cluster), final_encryption(site)
-    return [*encryption, *_service(site, now)] if encryption or _issuers_until_known(site) != now else []
+    return [*encryption, *_service(site, now)] if encryption or _transitional_issuers(site) != now else []
 
 
 def issuers(cluster: Cluster) -> tuple[str, ...]:
-    """The issuers of tokens that apiservers accept; they sign for the first."""
+    """The token issuers that apiservers accept. New tokens use the first."""
     return tuple(f"{ISSUER_OF}{domain}" for domain in cluster.domains)
 
 
-def _issuers_until_known(site: Site) -> tuple[str, ...]:
-    """The same; an apiserver signs as before until the others know the new issuer, or they would refuse its tokens."""
+def _transitional_issuers(site: Site) -> tuple[str, ...]:
+    """The issuers, with the one in use first: other apiservers would reject tokens of an issuer they do not know."""
     wanted = issuers(site.cluster)
     signing = site.facts.get(FLAGS, {}).get(ISSUER, ())[:1]
     return tuple(sorted(wanted, key=lambda issuer: issuer not in signing))
@@ -110,9 +111,9 @@ def _certificates(site: Site) -> list[Step]:
 
 
 def serving_spec(site: Site) -> CertificateSpec:
-    """All names and addresses under which clients may come to this apiserver."""
+    """The serving certificate's spec, with all names and addresses that clients may use for this apiserver."""
     cluster, host = site.cluster, site.host
-    said = (
+    sans = (
         "localhost",
         "kubernetes",
         "kubernetes.default",
@@ -126,8 +127,8 @@ def serving_spec(site: Site) -> CertificateSpec:
         *map(str, cluster.settings.endpoint.former_vips),
         *cluster.settings.kube_apiserver.extra_sans,
     )
-    addresses = {address: None for text in said if (address := _address(text)) is not None}
-    names = {text: None for text in said if _address(text) is None}
+    addresses = {address: None for text in sans if (address := _address(text)) is not None}
+    names = {text: None for text in sans if _address(text) is None}
     return CertificateSpec("kube-apiserver", names=tuple(names), addresses=tuple(addresses), server=True)
 
 
@@ -205,7 +206,7 @@ def _service(site: Site, accepted: tuple[str, ...], faults: tuple[str, ...] = ()
 def _arguments(site: Site, accepted: tuple[str, ...]) -> tuple[str, ...]:
     cluster, host = site.cluster, site.host
     network, settings = cluster.settings.network, cluster.settings.kube_apiserver
-    etcd_answer = f"{round(ETCD_ANSWER_MS * cluster.settings.timeouts.of_daemons)}ms"
+    etcd_timeout = f"{round(ETCD_ANSWER_MS * cluster.settings.timeouts.of_daemons)}ms"
     return flags(
         {
             "bind-address": host.address,
@@ -219,10 +220,10 @@ def _arguments(site: Site, accepted: tuple[str, ...]) -> tuple[str, ...]:
             "etcd-cafile": paths.ETCD_CA_CERTIFICATE,
             "etcd-certfile": f"{ETCD_CLIENT}.crt",
             "etcd-keyfile": f"{ETCD_CLIENT}.key",
-            "etcd-healthcheck-timeout": etcd_answer,
-            "etcd-readycheck-timeout": etcd_answer,
+            "etcd-healthcheck-timeout": etcd_timeout,
+            "etcd-readycheck-timeout": etcd_timeout,
             "encryption-provider-config": paths.ENCRYPTION_CONFIG,
-            # who may come, and what they may do
+            # TLS, authentication and authorization
             "tls-cert-file": f"{SERVING}.crt",
             "tls-private-key-file": f"{SERVING}.key",
             "tls-min-version": TLS_MIN_VERSION,
@@ -236,7 +237,7 @@ def _arguments(site: Site, accepted: tuple[str, ...]) -> tuple[str, ...]:
             "service-account-signing-key-file": paths.SERVICE_ACCOUNT_PRIVATE,
             "service-account-extend-token-expiration": False,
             "profiling": False,
-            # kubelets: by address, since hosts' names need not be in DNS
+            # kubelets: by address, since hostnames need not be in DNS
             "kubelet-certificate-authority": paths.CA_CERTIFICATE,
             "kubelet-client-certificate": f"{KUBELET_CLIENT}.crt",
             "kubelet-client-key": f"{KUBELET_CLIENT}.key",
@@ -250,7 +251,7 @@ def _arguments(site: Site, accepted: tuple[str, ...]) -> tuple[str, ...]:
             "requestheader-group-headers": "X-Remote-Group",
             "requestheader-username-headers": "X-Remote-User",
             "enable-aggregator-routing": True,
-            # going away without a failed request, and spreading long connections again afterwards
+            # shut down without failed requests, and rebalance long-lived connections afterward
             "shutdown-delay-duration": f"{settings.shutdown_delay_seconds}s",
             "shutdown-send-retry-after": True,
             "goaway-chance": 0.001 if len(cluster.control_planes) > 1 else 0,

@@ -1,4 +1,4 @@
-"""kube-controller-manager: one on every control-plane host; the one that holds the lease works."""
+"""kube-controller-manager: one on every control-plane host; the lease holder is active."""
 
 from dataclasses import dataclass
 from pathlib import PurePosixPath
@@ -24,28 +24,28 @@ USER = "system:kube-controller-manager"
 FLAGS = UnitFlags(unit_path(UNIT))
 RELEASE = LIBEXEC / "release-controller-manager-lease"
 ALLOCATE = "allocate-node-cidrs"
-"""Whether it gives each new node a part of the pods' range. It then ends where one has a part of another range."""
+"""The flag that assigns each new node a pod subnet. With it, the daemon exits if a node's subnet is in another CIDR."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Release:
-    """What the script needs that gives up the lease."""
+    """Input of the script that releases the lease."""
 
     kubectl: PurePosixPath
     kubeconfig: PurePosixPath
 
 
 def kube_controller_manager(site: Site) -> list[Step]:
-    """A controller-manager that reaches the API as the host's kubelet does: through a proxy, which sends it to an
-    apiserver that is ready. All apiservers are upgraded before it, and go back after it, so none is older than itself.
+    """Install the controller-manager. Like the kubelet, it reaches the API through a proxy to any ready apiserver.
 
-    With its own host's alone, each restart of that one made it wait longer before it looked at the nodes again
-    (client-go's back-off, up to a minute), and it took nodes for dead that were well.
+    All apiservers are upgraded before it and rolled back after it, so none is older than it. When it used only the
+    local apiserver, each restart of that one increased client-go's backoff (up to a minute), and it marked healthy
+    nodes as dead.
 
-    Its lease is given up when it has ended, as the scheduler does by itself: another one leads after its next try, and
-    not when the lease has run out. (The feature gate that would do the same is alpha in 1.36.)
+    Its lease is released when it exits, as the scheduler does by itself, so another instance takes over at its next
+    attempt instead of at lease expiry. (The equivalent feature gate is alpha in 1.36.)
 
-    Healthy when `curl -k https://127.0.0.1:10257/healthz` on the host says ok and the lease in kube-system is renewed.
+    Healthy when `curl -k https://127.0.0.1:10257/healthz` on the host returns ok and the kube-system lease is renewed.
     """
     settings = site.cluster.settings
     service = Service(
@@ -86,7 +86,7 @@ def _has_bundle(site: Site) -> bool:
 
 
 def release_script(kubectl: PurePosixPath, config: PurePosixPath) -> bytes:
-    """The program that gives up the lease if a process of this host has it."""
+    """Render the script that releases the lease if a process on this host holds it."""
     return render("kube-controller-manager/release-lease.sh.j2", _Release(kubectl, config))
 
 

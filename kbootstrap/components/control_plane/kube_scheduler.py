@@ -1,4 +1,4 @@
-"""kube-scheduler: one on every control-plane host; the one that holds the lease works."""
+"""kube-scheduler: one on every control-plane host; the lease holder is active."""
 
 from kbootstrap.components.binaries import SCHEDULER
 from kbootstrap.components.certificates import kubeconfig, nearest_api
@@ -17,9 +17,9 @@ USER = "system:kube-scheduler"
 
 
 def kube_scheduler(site: Site) -> list[Step]:
-    """A scheduler that reaches the API as the controller-manager does.
+    """Install the scheduler. It reaches the API the same way as the controller-manager.
 
-    Healthy when `curl -k https://127.0.0.1:10259/healthz` on the host says ok and the lease in kube-system is renewed.
+    Healthy when `curl -k https://127.0.0.1:10259/healthz` on the host returns ok and the kube-system lease is renewed.
     """
     settings = site.cluster.settings
     arguments = flags(

@@ -1,4 +1,4 @@
-"""How controller-managers, and schedulers, agree on which of them works."""
+"""Leader election settings of the controller-manager and the scheduler."""
 
 from collections.abc import Mapping
 
@@ -7,7 +7,7 @@ LEADER_ELECTION: Mapping[str, object] = {
     "leader-elect-lease-duration": "12s",
     "leader-elect-renew-deadline": "9s",
 }
-"""Another leads when the lease of one that died has run out and it has tried again: every 2 to 4.4 s (client-go: the
-period, and up to 1.2 times as much by chance). That is 16.4 s at the most; with the defaults, 15 and 10 s, it was 19.4,
-and 19.7 were measured where 20 are allowed. An API that does not answer for 9 s costs a leader its lease.
+"""A standby takes over at its first attempt after the lease expires. It tries every 2 to 4.4 s (client-go: the retry
+period plus up to 1.2 times that as jitter), so failover takes at most 16.4 s. The defaults of 15 and 10 s gave 19.4 s,
+and 19.7 s was measured against a limit of 20 s. A leader loses its lease if the API does not respond for 9 s.
 """

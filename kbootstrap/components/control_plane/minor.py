@@ -1,4 +1,4 @@
-"""What etcd needs before a member goes to another minor release (etcd's documentation, "Downgrading")."""
+"""Preparation of an etcd member for another minor release (etcd documentation, "Downgrading")."""
 
 from dataclasses import dataclass
 from pathlib import PurePosixPath
@@ -12,7 +12,7 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
 REWRITTEN_SECONDS = 60
-"""For a member to rewrite its data: etcd looks every 4 s whether it has to (monitorVersionInterval)."""
+"""Timeout for a member to migrate its data. etcd checks every 4 s whether it has to (monitorVersionInterval)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,9 +24,9 @@ class _Minor:
 
 
 def minor_release(site: Site) -> list[Step]:
-    """Nothing within a minor release, and on a host that has no etcd yet. Before a way back a snapshot is taken.
+    """Prepare an installed member for another minor release, if needed. Take a snapshot before a downgrade.
 
-    Healthy when `etcdctl endpoint status --write-out=table` shows the version of the storage.
+    Healthy when `etcdctl endpoint status --write-out=table` shows the storage version.
     """
     series = Version.parse(site.release.etcd).series
     used = f"readlink {ETCD.current} | cut -d. -f1,2"

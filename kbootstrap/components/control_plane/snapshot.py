@@ -1,4 +1,4 @@
-"""A snapshot of etcd, with the keys without which it is worth nothing, on the member's own host."""
+"""A local etcd snapshot on each member's host, together with the keys that are needed to use it."""
 
 from dataclasses import dataclass
 from pathlib import PurePosixPath
@@ -14,7 +14,7 @@ from kbootstrap.steps.step import Step
 FOLDER = PurePosixPath("/var/lib/kbootstrap/snapshots")
 KEPT = 3
 FRESH_MINUTES = 60
-"""A run that goes on within this time does not take another."""
+"""A run that resumes within this time does not take another snapshot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,11 +29,10 @@ class _Snapshot:
 
 
 def snapshot(site: Site, spared: str = "") -> list[Step]:
-    """A verified snapshot before a change of version; nothing on hosts without a member that runs, nor where the shell
-    in `spared` succeeds.
+    """Take and verify a snapshot before a version change, unless no member runs here or the shell `spared` succeeds.
 
-    Each member's host takes its own, so that no single disk has the only one. Healthy when
-    `sha256sum --check FILE.sha256` in the folder says ok.
+    Each member's host takes its own, so that no single disk has the only copy. Healthy when
+    `sha256sum --check FILE.sha256` succeeds in the directory.
     """
     if not site.host.is_etcd:
         return []

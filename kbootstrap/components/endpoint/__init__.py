@@ -1,1 +1,1 @@
-"""How the API and applications are reached: virtual IPs, and the proxies behind them."""
+"""Access to the API and to applications: virtual IPs and the proxies behind them."""

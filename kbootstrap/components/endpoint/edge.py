@@ -1,6 +1,6 @@
-"""An Nginx at the virtual IPs that makes applications reachable from outside, each name with its own certificate.
+"""The edge proxy: an Nginx on the virtual IPs that exposes applications, each hostname with its own certificate.
 
-It is another one than the proxy to the API, so that neither is reloaded for the other's sake.
+It is separate from the API proxy, so that a change to one does not reload the other.
 """
 
 from collections.abc import Iterator, Mapping
@@ -29,10 +29,10 @@ LOGS = PurePosixPath("/var/log/kube-edge")
 LOG = LOGS / "access.log"
 ROTATION = PurePosixPath("/etc/logrotate.d/kube-edge")
 ALIVE_PORT = 6446
-"""On loopback: says ok as long as nginx accepts connections."""
+"""A loopback port that returns ok as long as nginx accepts connections."""
 
 MAX_CONNECTIONS = 8192
-"""Per worker, two for each client."""
+"""Connections per worker; each client uses two."""
 
 CIPHERS = (
     "ECDHE-ECDSA-AES128-GCM-SHA256",
@@ -48,12 +48,12 @@ HEADERS: Mapping[str, Mapping[str, str]] = {
     "http": {"X-Content-Type-Options": "nosniff"},
     "https": {"Strict-Transport-Security": "max-age=63072000", "X-Content-Type-Options": "nosniff"},
 }
-"""Of answers, by protocol, unless the inventory says otherwise. Two years: Mozilla's guidelines."""
+"""Default response headers, by protocol. The max-age of two years follows Mozilla's guidelines."""
 
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """An application, as nginx has it."""
+    """The nginx settings of one application."""
 
     name: str
     upstream: str
@@ -61,7 +61,7 @@ class Served:
     port: int | None
     servers: tuple[str, ...]
     plain_servers: tuple[str, ...]
-    """Of the ingress controller that TLS goes on to: it answers ACME servers, at port 80."""
+    """With TLS passthrough, the ingress controller's HTTP endpoints, which serve ACME challenges for port 80."""
     backend: str
     server_names: tuple[str, ...]
     certificate: PurePosixPath
@@ -77,14 +77,14 @@ class Served:
 
 @dataclass(frozen=True, slots=True)
 class EdgeConfig:
-    """The proxy. Times as nginx writes them.
+    """The edge proxy's configuration. Durations are in nginx syntax.
 
-    Where TLS of some names goes on unopened, all of port 443 is sorted by the name that a client asks for, and reaches
-    what serves it through a socket. The PROXY protocol names the client there.
+    If any hostname uses TLS passthrough, all connections to port 443 are routed by SNI, and reach their handler through
+    a socket. The PROXY protocol carries the client's address there.
 
-    A node that accepts no connection in time is passed over, the request goes to the next one, and for 10 s nobody is
-    sent there. Nginx counts a slow answer of the application like that, too. So a request goes to the next node only
-    until its own time is up, and when all nodes are out by this count, all of them are asked again.
+    If a node does not accept a connection in time, the request goes to the next node and the first is skipped for 10 s.
+    Nginx also counts a slow application response as such a failure. So a request is retried only until its own timeout,
+    and when all nodes are marked as failed, all are tried again.
     """
 
     vips: tuple[IPv4Address, ...]
@@ -100,16 +100,16 @@ class EdgeConfig:
     http_port: int = HTTP_PORT
     https_port: int = HTTPS_PORT
     name_bytes: int = 512
-    """For the longest name, 253 characters, and what nginx keeps with it; a power of two."""
+    """A power of two that fits the longest hostname (253 characters) and nginx's overhead."""
     connect_timeout: str = "900ms"
-    """Less than any application's timeout, or a request could not go to the next node."""
+    """Shorter than any application's timeout, so that a request can be retried on the next node."""
     max_fails: int = 1
     fail_timeout: str = "10s"
     keepalive: str = "30s:10s:3"
     sorted_timeout: int = 0
-    """Seconds of silence after which sorted connections are given up: later than by any application."""
+    """Idle timeout in seconds of SNI-routed connections; longer than any application's timeout."""
     shutdown_timeout: str = "10m"
-    """After a reload: how long connections through the old configuration may stay."""
+    """How long connections that use the old configuration may stay open after a reload."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,12 +122,12 @@ class _Rotation:
 
 
 def edge(site: Site) -> list[Step]:
-    """What makes the applications reachable; nothing on hosts that are no load balancers, or without applications.
+    """Install the edge proxy on a load balancer, if the inventory has applications.
 
-    Healthy when `curl --resolve NAME:443:VIP https://NAME/` gets the application's answer.
+    Healthy when `curl --resolve NAME:443:VIP https://NAME/` returns the application's response.
     """
     if not has_edge(site.cluster, site.host):
-        return [UnitAbsent(UNIT), _no_others(())] if site.host.is_load_balancer else []
+        return [UnitAbsent(UNIT), _remove_unused(())] if site.host.is_load_balancer else []
     limit = site.cluster.settings.systemd.limit_nofile
     applications = site.cluster.settings.applications
     config = EdgeConfig(
@@ -145,7 +145,7 @@ def edge(site: Site) -> list[Step]:
         Directory(LOGS, group="adm"),
         _log(),
         *certificates,
-        _no_others(tuple(file.path for file in certificates)),
+        _remove_unused(tuple(file.path for file in certificates)),
         File(CONFIG, render("edge/nginx.conf.j2", config)),
         File(ROTATION, render("edge/logrotate.j2", _Rotation())),
         service.file(UNIT),
@@ -154,10 +154,12 @@ def edge(site: Site) -> list[Step]:
 
 
 def _served(cluster: Cluster, name: str, application: Application) -> Served:
-    behind = cluster.ingress_controllers[application.ingress] if application.ingress else None
-    passed = application.protocol == "tls"
-    port = application.node_port if behind is None else behind.takes_tls if passed else behind.node_port
-    plain = behind.node_port if behind is not None and passed and behind.protocol == "http" else None
+    controller = cluster.ingress_controllers[application.ingress] if application.ingress else None
+    passthrough = application.protocol == "tls"
+    port = (
+        application.node_port if controller is None else controller.takes_tls if passthrough else controller.node_port
+    )
+    plain = controller.node_port if controller is not None and passthrough and controller.protocol == "http" else None
     nodes = [host for host in cluster.nodes if host.is_worker] or cluster.nodes
     return Served(
         name=name,
@@ -166,7 +168,7 @@ def _served(cluster: Cluster, name: str, application: Application) -> Served:
         port=application.port,
         servers=tuple(f"{node.address}:{port}" for node in nodes),
         plain_servers=tuple(f"{node.address}:{plain}" for node in nodes if plain),
-        backend=application.backend if behind is None else behind.protocol,
+        backend=application.backend if controller is None else controller.protocol,
         server_names=tuple(map(_server_name, application.server_names)),
         certificate=_path(name, "crt"),
         key=_path(name, "key"),
@@ -185,21 +187,23 @@ def _served(cluster: Cluster, name: str, application: Application) -> Served:
 
 
 def _server_name(name: str) -> str:
-    """A name as nginx has it, for which a `*` stands for any number of labels. A certificate's stands for one."""
+    """Convert a hostname for nginx, whose `*` matches any number of labels. A certificate's matches only one."""
     domain = name.removeprefix("*")
     return name if domain == name else f"~^[^.]+{domain.replace('.', '[.]')}$"
 
 
 def _certificate(name: str, application: Application, files: Mapping[Path, bytes]) -> Iterator[File]:
-    """Those of the files on the control machine; a renewed one is a change like any other."""
+    """The application's certificate and key, copied from the control machine. A renewal is an ordinary change."""
     if application.certificate is not None and application.key is not None:
         yield File(_path(name, "crt"), files[application.certificate])
         yield File(_path(name, "key"), files[application.key], 0o600, secret=True)
 
 
 def _log() -> Step:
-    """The access log, for its readers alone. Nginx's workers open it anew after each rotation, as their own user, who
-    must reach it; nginx itself would make it for everybody to read."""
+    """Create the access log, which nginx itself would make world-readable.
+
+    Its workers reopen it after each rotation, so their user needs access.
+    """
     return Command(
         f"let nginx and the group adm use {LOG}",
         f"touch {LOG}\nchown {NGINX_USER}:adm {LOG}\nchmod 0640 {LOG}",
@@ -207,12 +211,12 @@ def _log() -> Step:
     )
 
 
-def _no_others(paths: tuple[PurePosixPath, ...]) -> Step:
-    """Keys of applications that are gone do not stay behind, nor do their earlier versions."""
+def _remove_unused(paths: tuple[PurePosixPath, ...]) -> Step:
+    """Delete the certificates and keys of removed applications, including their earlier versions."""
     kept = "".join(f" ! -name {path.name} ! -name '{path.name}.[0-9]*Z.*'" for path in paths)
-    found = f"find {FOLDER} -type f \\( -name '*.crt' -o -name '*.key' -o -path '*/{REPLACED}/*' \\){kept}"
-    unless = f'[ ! -d {FOLDER} ] || [ -z "$({found})" ]'
-    return Command("remove certificates that no application has", f"{found} -delete", unless=unless)
+    find = f"find {FOLDER} -type f \\( -name '*.crt' -o -name '*.key' -o -path '*/{REPLACED}/*' \\){kept}"
+    unless = f'[ ! -d {FOLDER} ] || [ -z "$({find})" ]'
+    return Command("remove unused certificates", f"{find} -delete", unless=unless)
 
 
 def _path(name: str, suffix: str) -> PurePosixPath:

@@ -1,4 +1,4 @@
-"""A virtual IP that is about to leave a host: who asks now is to find the next holder."""
+"""Graceful handover of a virtual IP: new clients must reach the next holder."""
 
 from collections.abc import Iterable
 from ipaddress import IPv4Address
@@ -6,29 +6,28 @@ from ipaddress import IPv4Address
 TABLE = "kbootstrap-handover"
 
 ANSWERED_SECONDS = 0.2
-"""For the answers to requests that are under way: a busy cluster gives 99 of 100 in this time. It is a part of what a
-hand-over costs new connections, of which all may be 0.5 s. A connection that meets silence is tried again after 1 s
-(RFC 6298, 2.1): by then this time and VRRP's hand-over (0.1 to 0.65 s, measured) are over."""
+"""Time for in-flight requests to complete; 99% do on a busy cluster. It counts toward the 0.5 s that a handover may
+cost new connections. An unanswered SYN is retransmitted after 1 s (RFC 6298, 2.1), when both this time and the VRRP
+handover (0.1 to 0.65 s, measured) are over."""
 
 LAST_SECONDS = 0.05
-"""For the answers to the last requests on open connections. A later one is not acknowledged, or it would wait for an
-answer that has no way out any more."""
+"""Time for the last requests on open connections to complete. Later requests are not acknowledged, or their clients
+would wait for a response that can no longer be sent."""
 
 FORGOTTEN_SECONDS = 3
-"""The kernel answers again by itself, also when nobody comes back to say so."""
+"""The drop rules expire after this time, even if nothing removes them."""
 
 
 def turn_away(vips: Iterable[IPv4Address]) -> str:
-    """A shell line: new connections meet silence, so that their clients come again and find the next holder, and
-    requests under way are answered.
+    """Shell that drops new connections, so that clients retry at the next holder, and lets in-flight requests finish.
 
-    They meet it before NodePorts are translated. When the address has gone, what still comes for it from the network
-    is not forwarded there: clients would hear that there is no route, or that the next holder refuses them.
+    Packets are dropped before NodePorts are translated. Once the address is gone, packets that still arrive for it are
+    not forwarded back to the network: clients would get "no route", or a refusal from the next holder.
 
-    Then open connections are reset, where the kernel can, and those in TIME_WAIT forgotten. Clients do not find out by
-    silence, and if the address comes back soon, no old connection meets a new one from the same port of a client.
+    Then open connections are reset, if the kernel supports it, and TIME_WAIT entries are removed. Clients notice at
+    once, and if the address returns soon, no old connection collides with a new one from the same client port.
 
-    It fails where nft is not to be had, and where the host has none of the addresses.
+    Fails if nft is not available, or if the host has none of the addresses.
     """
     leaving = sorted(vips)
     addresses, expiring = ", ".join(map(str, leaving)), f"type ipv4_addr; flags timeout; timeout {FORGOTTEN_SECONDS}s;"

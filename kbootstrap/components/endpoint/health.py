@@ -1,4 +1,4 @@
-"""`kube-endpoint`: which apiservers a host's proxy gives connections to, by their health and by planned work."""
+"""`kube-endpoint`: selects the apiservers that a host's proxy uses, based on health checks and planned maintenance."""
 
 from dataclasses import dataclass
 from math import ceil
@@ -19,37 +19,40 @@ from kbootstrap.steps.unit import Unit
 UNIT = "kube-endpoint-watch.service"
 PROGRAM = LIBEXEC / "kube-endpoint"
 SERVERS = CONFIG_FOLDER / "nginx-apiservers.conf"
-"""All apiservers, as nginx has them when all are well."""
+"""The nginx upstream list when all apiservers are healthy."""
 FOLDER = PurePosixPath("/run/kube-endpoint")
-"""Health, marks, and nginx's list of now; made by the program, and gone with the next boot."""
+"""Health state, marker files and the current upstream list. Created by the script, and cleared by a reboot."""
 LIST = FOLDER / "apiservers.conf"
 
 MOST_QUESTIONS = 30
-"""A second, for their health, to one apiserver from all proxies together: 3 % of a core (1 ms for a handshake and
-an answer). Up to thirty proxies ask every second, 300 every ten. It may be three times as many for the two rounds in
-which an apiserver goes out or comes back."""
+"""Health checks per second that one apiserver gets from all proxies together: 3% of a core (1 ms per handshake and
+response). Up to 30 proxies check every second, 300 every ten. The rate may triple for the two rounds in which an
+apiserver is removed or restored."""
 
 
 @dataclass(frozen=True, slots=True)
 class Program:
-    """The program. Times in hundredths of a second, but for `patience` and `certain`: in seconds.
+    """Input of the `kube-endpoint` script. Times are in hundredths of a second; `patience` and `certain` in seconds.
 
-    `patience`: of 900 answers on a machine with seven processes waiting for each core, 99 % took less than 0.12 s and
-    one 0.4 s; with twenty processes 0.7 s were too short. Silence counts when it is heard twice, the second time at
-    once, and somebody else is not silent: a host without power is out within 3.3 s. A good answer between the two
-    makes no difference, but two of them do: etcd on a full disk starts anew every two seconds, and its apiserver is
-    ready for moments.
-    The connections to a host that does not even take new ones end then: who had one to a control plane without power
-    waited until it gave up by itself, and an idle watch noticed nothing.
-    Those to an apiserver that is unready for longer than `sick`, while another is well, end if it says no within
-    `certain`: kubelets stay with theirs as long as TCP is well, and with the etcd of one control plane on a full disk,
-    three of five nodes were not Ready. A member that was killed is back sooner. (/readyz asks etcd two questions, each
-    for kube_apiserver.ETCD_ANSWER, 1.5 s.) One that only says no because it ends closes its connections itself.
-    One that says no is out within 1.3 s, if another says yes. (An apiserver whose etcd member is down says so within
-    2.3 s, see kube_apiserver.ETCD_ANSWER.)
+    `patience` is the check timeout. Of 900 checks on a machine with seven runnable processes per core, 99% took less
+    than 0.12 s and one took 0.4 s; with twenty processes, 0.7 s was too short.
 
-    Every reload leaves two workers behind for as long as they have connections, so an apiserver that keeps coming
-    and going must be well for longer each time, up to 48 s: that is at most a dozen old workers per server.
+    An apiserver is removed after two timeouts (the second check follows at once) while another one responds, so a host
+    that loses power is removed within 3.3 s. One success in between does not reset the count, but two do: etcd on a
+    full disk restarts every two seconds, and its apiserver is briefly ready. If the host does not even accept new
+    connections, its open ones are closed; otherwise clients hang until their own timeout, and idle watches never
+    notice.
+
+    If an apiserver is unready for longer than `sick` while another is healthy, and reports so within `certain`, its
+    connections are closed too. Kubelets keep a connection as long as TCP works: with one etcd member on a full disk,
+    three of five nodes were not Ready. A killed member is back sooner than `sick`. (/readyz makes two etcd checks of
+    kube_apiserver.ETCD_ANSWER_MS, 1.5 s, each.) An apiserver that is shutting down closes its connections itself.
+
+    An apiserver that reports unready is removed within 1.3 s if another is ready. (It reports the loss of its etcd
+    member within 2.3 s; see kube_apiserver.ETCD_ANSWER_MS.)
+
+    Every reload leaves two old workers running while they have connections. A flapping apiserver must therefore stay
+    healthy for longer each time, up to 48 s, which limits old workers to a dozen per server.
     """
 
     nginx: tuple[str, ...]
@@ -70,7 +73,7 @@ class Program:
     revive: int = 1_00
     sick: int = 5_00
     at_once: int = 100
-    """The kernel takes a thousand, too, but not four thousand."""
+    """The kernel also accepts a thousand, but not four thousand."""
     hurry: int = 25
     reload: int = 10_00
     rest: int = 10_00
@@ -78,11 +81,11 @@ class Program:
 
 @dataclass(frozen=True, slots=True)
 class Servers:
-    """All apiservers. Times as nginx writes them.
+    """The list of all apiservers. Durations are in nginx syntax.
 
-    What is done until `kube-endpoint watch` notices, and where it does not run: an apiserver that cannot be connected
-    to is left out for 2 s, then tried by one connection (measured: with `max_fails=0` a third of all connections
-    would wait for a host without power, with 10 s a starting apiserver is left out for ten).
+    The passive checks apply until `kube-endpoint watch` reacts, or if it is not running: after a failed connection, an
+    apiserver is skipped for 2 s and then tried with one connection. (Measured: with `max_fails=0`, a third of all
+    connections wait for a host without power; with 10 s, a starting apiserver is skipped for that long.)
     """
 
     servers: tuple[str, ...]
@@ -92,19 +95,19 @@ class Servers:
 
 
 def program(nginx: tuple[str, ...], pidfile: PurePosixPath) -> File:
-    """The program, for an nginx that is called with this command."""
+    """The `kube-endpoint` script, for an nginx that is run with the command `nginx`."""
     return File(PROGRAM, render("nginx/kube-endpoint.sh.j2", Program(nginx, pidfile)), 0o755)
 
 
 def servers(cluster: Cluster) -> File:
-    """All apiservers, for nginx and for the program."""
+    """The file that lists all apiservers, for nginx and for the script."""
     port = cluster.settings.endpoint.port
     addresses = tuple(f"{host.address}:{port}" for host in cluster.control_planes)
     return File(SERVERS, render("nginx/servers.conf.j2", Servers(addresses)))
 
 
 def watch(site: Site) -> list[Step]:
-    """The unit that asks the apiservers for their health; the program and the servers must be there.
+    """Install the unit that health-checks the apiservers. It requires the script and the server list.
 
     Healthy when `/opt/kbootstrap/libexec/kube-endpoint show` has a line with `in` for every apiserver.
     """
@@ -115,14 +118,14 @@ def watch(site: Site) -> list[Step]:
         limit_nofile=1024,
         stop_seconds=5,
         oom_score=NODE_OOM_SCORE,
-        # On a busy host a slow watcher would find everybody else slow. It ends connections (sock_diag(7)) and writes
-        # in /run, which `strict` forbids.
+        # Higher priority: on a busy host, a slow watcher would find all apiservers slow. It closes connections
+        # (sock_diag(7)) and writes to /run, which `strict` forbids.
         options={"Nice": "-5", **CONFINED, "CapabilityBoundingSet": "CAP_NET_ADMIN", "ProtectSystem": "full"},
     )
     return [service.file(UNIT), Unit(UNIT, (unit_path(UNIT), PROGRAM, SERVERS))]
 
 
 def interval(cluster: Cluster) -> int:
-    """Seconds between two questions of a proxy to each apiserver: whole ones, so that a new worker changes no other."""
+    """Seconds between a proxy's health checks. An integer, so that adding a worker does not reconfigure the others."""
     proxies = sum(has_proxy(cluster, host) for host in cluster.hosts)
     return max(1, ceil(proxies / MOST_QUESTIONS))

@@ -1,4 +1,4 @@
-"""keepalived: one host holds the virtual IP, and another takes it within a second."""
+"""keepalived: one host holds the virtual IP, and another takes over within a second if it fails."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -37,38 +37,38 @@ USEFUL_SCRIPT = LIBEXEC / "endpoint-useful"
 OTHERS_SCRIPT = LIBEXEC / "endpoint-others"
 
 TOP_PRIORITY = 254
-"""The highest that no owner of the address has. A host that takes the VIP over waits for (256 - priority) / 256 of the
-interval first (RFC 9568, 6.1): with this one 2 ms, with 200 it would be 55 ms of an outage."""
+"""The highest priority below that of an address owner. Before a takeover, a host waits (256 - priority) / 256 of the
+interval (RFC 9568, 6.1): 2 ms with this priority, while 200 would add 55 ms to an outage."""
 
 PRIORITY_STEP = 10
-"""From one host to the next, at the most: 10 ms of that time, so that the next two do not both take the VIP."""
+"""Maximum priority gap between hosts. It adds 10 ms of waiting, so that the next two do not both take the VIP."""
 FULL_WEIGHT = 100
-"""Of a real server that gets connections like the others."""
+"""The weight of a real server that gets its normal share of connections."""
 MASQUERADE = CONFIG_FOLDER / "lvs.nft"
 MASQUERADE_TABLE = "kbootstrap-lvs"
 
 SYNC_PORT = 8848
-"""Where the kernel's LVS tells other load balancers of open connections, by UDP to the group 224.0.0.81."""
+"""The UDP port on which IPVS syncs open connections to other load balancers, via the multicast group 224.0.0.81."""
 KUBE_PROXY_PORT = 10256
-"""Where kube-proxy says how it is, over plain HTTP: a connection costs nobody anything, and is not logged."""
+"""kube-proxy's health port. It is plain HTTP, so a connection is cheap and is not logged."""
 ASKED_WORKERS = 5
-"""Beside all control-plane hosts: enough to know that it is this host that is cut off."""
+"""Workers to probe in addition to all control-plane hosts: enough to tell that this host is the isolated one."""
 LEAST_OTHERS = 2
 ALIVE_SECONDS = 1
-"""For a proxy on the same host to say that it lives, before the inventory's scale."""
+"""Timeout of a local proxy's liveness check, before scaling."""
 USEFUL_SECONDS = 5
-"""For a ready apiserver to answer through the local proxy, before the inventory's scale."""
+"""Timeout for a ready apiserver to respond through the local proxy, before scaling."""
 
 WELL_SECONDS = 10
-"""That a preferred host is well before it takes its VIP back: its proxies know the apiservers by then."""
+"""How long a preferred host must be healthy before it reclaims its VIP. Its proxies know the apiservers by then."""
 SYNCED_SECONDS = 45
-"""The same where open connections must go on: the holder tells of one when a packet comes, and on an idle connection
-that is the answer to Nginx's keepalive, after 30 s (nginx.NginxConfig)."""
+"""The preemption delay with connection sync. The holder syncs a connection when a packet arrives; on an idle one, that
+is the reply to Nginx's keepalive after 30 s (nginx.NginxConfig)."""
 
 
 @dataclass(frozen=True, slots=True)
 class VrrpInstance:
-    """A virtual IP. Who has it keeps it when another comes back, unless one is `preferred` to have it."""
+    """A virtual IP. The holder keeps it when another host recovers, unless a host is `preferred`."""
 
     name: str
     vip: IPv4Address
@@ -79,8 +79,10 @@ class VrrpInstance:
 
 @dataclass(frozen=True, slots=True)
 class LvsConfig:
-    """The virtual server of the API. A real server's proxy is asked for an apiserver's readiness every second; one
-    that does not answer, twice, is out of the table within 4 s, and its open connections are ended.
+    """The API's virtual server.
+
+    Each real server's proxy is checked for a ready apiserver every second. After two failures, the server is removed
+    from the table within 4 s, and its open connections are closed.
     """
 
     method: str
@@ -91,16 +93,14 @@ class LvsConfig:
     servers: tuple[IPv4Address, ...]
     server_port: int
     patience: int
-    """Seconds for a proxy's answer: more on hosts that are slow by the inventory."""
+    """Timeout in seconds of the check; longer if the inventory scales timeouts."""
     health_port: int = BALANCED_PORT
     weight: int = FULL_WEIGHT
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """What keepalived asks of the host itself: by which command, how often, how long that may take (seconds), and which
-    answer it believes.
-    """
+    """A keepalived tracking script: its command, its interval and timeout in seconds, and its fall and rise counts."""
 
     name: str
     why: str
@@ -115,9 +115,9 @@ class Look:
 class KeepalivedConfig:
     """VRRP between the hosts that may hold the virtual IPs.
 
-    It tracks the local proxies, not an apiserver: every proxy reaches every apiserver. Real-time priority, because a
-    stalled holder is taken for dead after three intervals; the kernel ends it after `rt_microseconds` without a system
-    call.
+    It tracks the local proxies, not an apiserver: every proxy reaches every apiserver. It runs with real-time priority,
+    because a stalled holder counts as dead after three intervals. The kernel kills it after `rt_microseconds` without a
+    system call.
     """
 
     holders: str
@@ -130,7 +130,7 @@ class KeepalivedConfig:
     looks: tuple[Look, ...]
     lvs: "LvsConfig | None"
     scale: float = 1.0
-    """At least one: of `rt_microseconds`."""
+    """The factor for `rt_microseconds`; at least 1."""
     rt_priority: int = 50
     rt_microseconds: int = 100_000
     preempt_delay: int = WELL_SECONDS
@@ -138,7 +138,7 @@ class KeepalivedConfig:
 
 @dataclass(frozen=True, slots=True)
 class _Alive:
-    """What the script of the same name asks; `patience` is in seconds, for each answer."""
+    """Input of the liveness script. `patience` is the timeout of each check, in seconds."""
 
     ports: tuple[int, ...]
     patience: int
@@ -153,11 +153,12 @@ class _Useful:
 
 @dataclass(frozen=True, slots=True)
 class _Others:
-    """Whom to greet: kube-proxies and other `daemons`, by address and port. The seconds until one is greeted `again`
-    (twice in every second that the script looks), those for the `greeting`, and `patience` with all of them
-    are the longest that a host which hears nobody keeps the VIP: 1.5 s. It takes a millisecond to answer. A look that
-    took longer than `slow_microseconds` was made by a host that is too busy to look. With the inventory's `scale` above
-    one all but `again` are as much longer. Hosts of different `rank` greet different ones.
+    """Input of the isolation check, which probes kube-proxies and other `daemons` by address and port.
+
+    `again` is the probe interval (twice per second while the script runs), `greeting` the timeout of one probe, and
+    `patience` the timeout for probing all targets. Their sum, 1.5 s, is the longest that an isolated host keeps the
+    VIP; a response takes a millisecond. A check that takes longer than `slow_microseconds` means that the host is too
+    busy to check. A `scale` above 1 multiplies all times but `again`. Each `rank` probes different targets.
     """
 
     proxies: tuple[str, ...]
@@ -179,7 +180,7 @@ class _Masquerade:
 
 
 def keepalived(site: Site) -> list[Step]:
-    """The VRRP instances of this host; none on hosts that hold no virtual IP, or have handed theirs on.
+    """Install keepalived on a host that may hold a virtual IP, and remove it from one that no longer does.
 
     Healthy when exactly one host has each VIP (`ip address show to VIP/32`).
     """
@@ -203,7 +204,7 @@ def keepalived(site: Site) -> list[Step]:
         before_start=load_rules,
         limit_nofile=site.cluster.settings.systemd.limit_nofile,
         type="notify",
-        # Not tested first: keepalived 2.2 ends itself in its test when scripts run as another user.
+        # No configuration test first: keepalived 2.2 kills itself during the test if scripts run as another user.
         reload=(*load_rules, "/bin/kill -HUP $MAINPID"),
         stop_seconds=10,
         oom_score=NODE_OOM_SCORE,
@@ -217,13 +218,14 @@ def keepalived(site: Site) -> list[Step]:
         File(CONFIG, render("keepalived/keepalived.conf.j2", _config(site))),
         *masquerade,
         service.file(UNIT),
-        *_started(site, (unit_path(UNIT), CONFIG, *(file.path for file in masquerade))),
+        *_unit_steps(site, (unit_path(UNIT), CONFIG, *(file.path for file in masquerade))),
     ]
 
 
-def _started(site: Site, inputs: tuple[PurePosixPath, ...]) -> list[Step]:
-    """Restarted where the endpoint gets another VIP: at a reload, keepalived keeps the address of an instance that goes
-    on under another name, also when another host has it.
+def _unit_steps(site: Site, inputs: tuple[PurePosixPath, ...]) -> list[Step]:
+    """Reload keepalived, or restart it if the endpoint's VIP changes.
+
+    On a reload, keepalived keeps the address of a renamed instance, even if another host holds it.
     """
     former = site.facts.get(ENDPOINT_VIP, None)
     if former is None or former == site.cluster.settings.endpoint.vip:
@@ -232,7 +234,7 @@ def _started(site: Site, inputs: tuple[PurePosixPath, ...]) -> list[Step]:
 
 
 def _tracked(site: Site) -> tuple[int, ...]:
-    """The ports at which the host's own proxies say that they live."""
+    """The liveness ports of the host's own proxies."""
     api = (ALIVE_PORT,) if has_proxy(site.cluster, site.host) else ()
     return (*api, edge.ALIVE_PORT) if has_edge(site.cluster, site.host) else api
 
@@ -245,39 +247,38 @@ def _masquerade(cluster: Cluster, lvs: Lvs | None) -> list[File]:
 
 
 def _useful_script(site: Site) -> bytes:
-    """Whether the host is cut off from what is behind it.
+    """Render the script that checks whether the host is isolated from its backends.
 
-    On the control plane: whether a ready apiserver answers. Load balancers have applications as well, which go on
-    without any apiserver: there it is whether any host of the cluster answers at all.
+    On a control-plane host, a ready apiserver must respond. A load balancer also serves applications, which work
+    without an apiserver, so there a response from any host of the cluster is enough.
     """
     if site.host.is_load_balancer:
-        return render("keepalived/others.sh.j2", _asked(site, site.cluster.nodes))
+        return render("keepalived/others.sh.j2", _probe_targets(site, site.cluster.nodes))
     port = site.cluster.settings.endpoint.port
     patience = ceil(USEFUL_SECONDS * site.cluster.settings.timeouts.of_daemons)
     return render("keepalived/useful.sh.j2", _Useful(port, paths.CA_CERTIFICATE, patience))
 
 
 def _others(site: Site) -> _Others | None:
-    """Whom a control-plane host asks. None where only one could be asked, whose silence says nothing of this host, and
-    where no other could have the VIP.
+    """The isolation check of a control-plane host. Load balancers run this check in `_useful_script` instead.
 
-    For a load balancer that is what makes it useful.
+    None if there is only one other node, whose silence proves nothing, or if no other host could hold the VIP.
     """
     nodes = [node for node in site.cluster.nodes if node != site.host]
     if site.host.is_load_balancer or len(nodes) < LEAST_OTHERS or not any(node.is_control_plane for node in nodes):
         return None
-    return _asked(site, nodes)
+    return _probe_targets(site, nodes)
 
 
-def _asked(site: Site, nodes: Sequence[Host]) -> _Others:
+def _probe_targets(site: Site, nodes: Sequence[Host]) -> _Others:
     control_planes = [node.address for node in nodes if node.is_control_plane]
     workers = [node.address for node in nodes if not node.is_control_plane]
-    asked = (*control_planes, *workers[:ASKED_WORKERS])
-    # A kube-proxy is there only when it has found the API, perhaps by the VIP; a kubelet does without.
+    probed = (*control_planes, *workers[:ASKED_WORKERS])
+    # A kube-proxy listens only once it has reached the API, possibly through the VIP; a kubelet listens regardless.
     apiservers = (f"{address}:{site.cluster.settings.endpoint.port}" for address in control_planes)
-    kubelets = (f"{address}:{KUBELET_PORT}" for address in asked)
+    kubelets = (f"{address}:{KUBELET_PORT}" for address in probed)
     return _Others(
-        proxies=tuple(f"{address}:{KUBE_PROXY_PORT}" for address in asked),
+        proxies=tuple(f"{address}:{KUBE_PROXY_PORT}" for address in probed),
         daemons=(*apiservers, *kubelets),
         rank=site.cluster.vip_hosts.index(site.host),
         scale=site.cluster.settings.timeouts.of_daemons,
@@ -302,16 +303,17 @@ def _config(site: Site) -> KeepalivedConfig:
         interface=settings.interface or _interface(site),
         advert_interval=settings.advert_interval,
         instances=tuple(_instances(site)),
-        looks=tuple(_looks(site)),
+        looks=tuple(_tracking_scripts(site)),
         lvs=_lvs(site.cluster, site.cluster.lvs),
         preempt_delay=SYNCED_SECONDS if site.cluster.lvs and site.cluster.lvs.connection_sync else WELL_SECONDS,
         scale=site.cluster.settings.timeouts.of_daemons,
     )
 
 
-def _looks(site: Site) -> Iterator[Look]:
-    """The scripts, of which those that look every second do so for as many as hosts are slower than others: an emulated
-    load balancer took half of its time to start them.
+def _tracking_scripts(site: Site) -> Iterator[Look]:
+    """The tracking scripts.
+
+    One-second intervals are scaled for slow hosts: an emulated load balancer spent half its time starting the scripts.
     """
     scale = site.cluster.settings.timeouts.of_daemons
     seconds = ceil(scale)
@@ -348,7 +350,7 @@ def _lvs(cluster: Cluster, lvs: Lvs | None) -> LvsConfig | None:
 
 
 def _instances(site: Site) -> Iterator[VrrpInstance]:
-    """The endpoint's, then the others, each with another host first unless one is preferred."""
+    """The endpoint's instance, then the others. Each ranks a different host first, unless one is preferred."""
     cluster, holders = site.cluster, site.cluster.vip_hosts
     balancer = cluster.settings.load_balancer
     step = min(PRIORITY_STEP, TOP_PRIORITY // len(holders))
@@ -369,10 +371,10 @@ def _instances(site: Site) -> Iterator[VrrpInstance]:
 
 
 def _interface(site: Site) -> str:
-    found = site.facts[Identity()].interface_of(site.host.address)
-    if found is None:
+    interface = site.facts[Identity()].interface_of(site.host.address)
+    if interface is None:
         raise PreflightFailed(
             f"no interface of {site.host.name} has the address {site.host.address}",
             hint="correct the host's `address` in the inventory (SSH may use another one: `ssh_address`)",
         )
-    return found.name
+    return interface.name

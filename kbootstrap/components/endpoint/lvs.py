@@ -1,7 +1,7 @@
 """LVS: the kernel of the director that holds the VIP forwards connections to the proxies of the control-plane hosts.
 
-keepalived keeps the table (see keepalived.py): who is not healthy is not in it. Here is what the hosts on both sides
-need, and what to do when somebody else has changed the table.
+keepalived maintains the IPVS table (see keepalived.py) and removes unhealthy servers. This module configures directors
+and real servers, and repairs the table after manual changes.
 """
 
 from collections.abc import Sequence
@@ -38,9 +38,9 @@ class _Address:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """The director's table is keepalived's: nobody has emptied it, added to it, or left somebody without connections.
+    """Repairs drift in the director's IPVS table: a missing virtual server, extra real servers, or changed weights.
 
-    A real server that is missing is one that keepalived has taken out.
+    A missing real server is not drift: keepalived has removed it.
     """
 
     wanted: VirtualServer
@@ -50,7 +50,7 @@ class Table:
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         if seen[UnitState(keepalived.UNIT)].active != "active":
-            return None  # keepalived is about to make it
+            return None  # keepalived is about to create it
         if not touched.isdisjoint((keepalived.CONFIG, unit_path(keepalived.UNIT))):
             return self._reloaded()
         now = next((one for one in seen[VirtualServers()] if one.address == self.wanted.address), None)
@@ -66,33 +66,33 @@ class Table:
         return self._servers(now)
 
     def _reloaded(self) -> Change:
-        """A keepalived that was started for VRRP alone does not forward anything, whatever it is told to read."""
+        """Restart keepalived if the reload was not enough: one started for VRRP only ignores virtual servers."""
         found = f"ipvsadm --save --numeric | grep -q -- '-A -t {self.wanted.address} '"
-        look = f"for try in 1 2 3 4 5; do ! {found} || exit 0; sleep 0.2; done"
+        wait = f"for try in 1 2 3 4 5; do ! {found} || exit 0; sleep 0.2; done"
         return Change(
-            title=f"see that IPVS forwards {self.wanted.address}",
-            script=f"{look}\nsystemctl restart {keepalived.UNIT}",
+            title=f"ensure that IPVS forwards {self.wanted.address}",
+            script=f"{wait}\nsystemctl restart {keepalived.UNIT}",
             fingerprint=fingerprint("ipvs", self.wanted),
-            diff="keepalived reads another configuration",
+            diff="keepalived's configuration changes",
             disrupts=True,
         )
 
     def _servers(self, now: VirtualServer) -> Change | None:
         good = {server.address: server for server in self.wanted.servers}
-        strange = [server for server in now.servers if not _same(server, good.get(server.address))]
-        idle = [server for server in now.servers if server not in strange and server.weight != FULL_WEIGHT]
-        if not strange and not idle:
+        unknown = [server for server in now.servers if not _same(server, good.get(server.address))]
+        idle = [server for server in now.servers if server not in unknown and server.weight != FULL_WEIGHT]
+        if not unknown and not idle:
             return None
         service = self.wanted.address
-        lines = [f"ipvsadm -d -t {service} -r {server.address}" for server in strange]
+        lines = [f"ipvsadm -d -t {service} -r {server.address}" for server in unknown]
         lines += [weighed(service, replace(server, weight=FULL_WEIGHT)) for server in idle]
         return Change(
-            title=f"put the real servers of {self.wanted.address} right",
+            title=f"repair the real servers of {self.wanted.address}",
             script="\n".join(lines),
             fingerprint=fingerprint("ipvs", self.wanted),
             diff="\n".join(
                 [
-                    *(f"{server.address} ({server.method}) is not ours" for server in strange),
+                    *(f"{server.address} ({server.method}) is not managed by kbootstrap" for server in unknown),
                     *(f"{server.address}: weight {server.weight} -> {FULL_WEIGHT}" for server in idle),
                 ]
             ),
@@ -100,7 +100,7 @@ class Table:
 
 
 def weighed(service: str, server: RealServer) -> str:
-    """Shell that gives a real server its weight."""
+    """Shell that sets the weight of a real server."""
     return f"ipvsadm -e -t {service} -r {server.address} {_FLAGS[server.method]} -w {server.weight}"
 
 
@@ -109,7 +109,7 @@ def _same(now: RealServer, wanted: RealServer | None) -> bool:
 
 
 def lvs(site: Site) -> list[Step]:
-    """This host's part of the way from the virtual IP to the apiservers; nothing without load balancers.
+    """Configure the host as an LVS director or real server. Does nothing without load balancers.
 
     Healthy when `ipvsadm -L -n` on the director shows every control-plane host with its weight.
     """
@@ -123,25 +123,25 @@ def lvs(site: Site) -> list[Step]:
 
 def _director(cluster: Cluster, lvs: Lvs | None) -> list[Step]:
     if lvs is None:
-        return _no_rules()
-    rules = [_rules()] if lvs.method == "nat" else _no_rules()
-    # Nginx goes last: until keepalived has made the table, it is what answers at the VIP.
+        return _remove_rules()
+    rules = [_load_rules()] if lvs.method == "nat" else _remove_rules()
+    # Nginx is removed last: it serves the VIP until keepalived has created the table.
     return [*rules, Table(virtual_server(cluster, lvs)), UnitAbsent(endpoint.UNIT), UnitAbsent(nginx.UNIT)]
 
 
-def _rules() -> Step:
-    """keepalived's unit has loaded them; somebody else may have flushed all rules since."""
+def _load_rules() -> Step:
+    """Load the masquerade rules if they were flushed since keepalived's unit loaded them."""
     return Command(
-        "have answers to what IPVS forwards come back through this host",
+        "load the IPVS masquerade rules",
         f"nft --file {keepalived.MASQUERADE}",
         unless=_RULES_ARE_THERE,
     )
 
 
-def _no_rules() -> list[Step]:
-    """None are left of another method."""
+def _remove_rules() -> list[Step]:
+    """Remove the masquerade rules that the NAT method left behind."""
     remove = Command(
-        "no longer rewrite what IPVS forwards",
+        "remove the IPVS masquerade rules",
         f"nft delete table ip {keepalived.MASQUERADE_TABLE}",
         unless=f"! {_RULES_ARE_THERE}",
     )
@@ -157,8 +157,9 @@ def _real_server(cluster: Cluster, lvs: Lvs | None) -> list[Step]:
 
 
 def retired_address(site: Site) -> list[Step]:
-    """Takes the virtual IP away that load balancers forwarded to before they were told to do otherwise: they have done
-    so by now. NAT brings it as everybody's source, and a host drops what comes from an address of its own.
+    """Remove the virtual IP from a former real server, once the load balancers no longer forward to that address.
+
+    With NAT, the VIP is the source of all forwarded packets, and a host drops packets from its own addresses.
     """
     cluster = site.cluster
     if not site.host.is_control_plane or not cluster.load_balancers:
@@ -167,7 +168,7 @@ def retired_address(site: Site) -> list[Step]:
 
 
 def virtual_server(cluster: Cluster, lvs: Lvs) -> VirtualServer:
-    """What the table should say when all real servers are healthy."""
+    """The expected IPVS table when all real servers are healthy."""
     port = cluster.settings.endpoint.port
     servers = tuple(
         RealServer(f"{host.address}:{nginx.BALANCED_PORT if lvs.method == 'nat' else port}", lvs.method, FULL_WEIGHT)

@@ -1,6 +1,6 @@
-"""An Nginx stream proxy that spreads connections over all apiservers, with a unit and a configuration of its own.
+"""An Nginx stream proxy that balances connections across all apiservers, with its own unit and configuration.
 
-The distribution's nginx.service stays as its package made it, but does not run.
+The distribution's nginx.service is left unmodified, but does not run.
 """
 
 from dataclasses import dataclass
@@ -22,20 +22,20 @@ PROGRAM = "/usr/sbin/nginx"
 CONFIG = CONFIG_FOLDER / "nginx.conf"
 RUNTIME = PurePosixPath("/run/kube-endpoint-nginx")
 ALIVE_PORT = 6444
-"""On loopback: says ok as long as nginx accepts connections."""
+"""A loopback port that returns ok as long as nginx accepts connections."""
 BALANCED_PORT = 6445
-"""At the host's own address, for LVS directors."""
+"""The port on the host's own address that LVS directors use."""
 
 MAX_CONNECTIONS = 8192
-"""Per worker, two for each client: 4096 clients, as many as a thousand nodes need."""
+"""Connections per worker. Each client uses two, which allows 4096 clients: enough for a thousand nodes."""
 
 
 @dataclass(frozen=True, slots=True)
 class NginxConfig:
-    """The proxy. Times as nginx writes them.
+    """The API proxy's configuration. Durations are in nginx syntax.
 
-    An apiserver that does not accept a connection within 1 s is passed over. Watches and `logs -f` may be silent for
-    hours; dead peers are found by keepalive in a minute.
+    An apiserver that does not accept a connection within 1 s is skipped. Watches and `logs -f` may be idle for hours;
+    TCP keepalive detects dead peers within a minute.
     """
 
     listen: tuple[str, ...]
@@ -52,13 +52,15 @@ class NginxConfig:
     idle_timeout: str = "24h"
     keepalive: str = "30s:10s:3"
     shutdown_timeout: str = "10m"
-    """After a reload: how long connections through the old configuration may stay."""
+    """How long connections that use the old configuration may stay open after a reload."""
 
 
 @dataclass(frozen=True, slots=True)
 class ToRegistry:
-    """The image registry behind the proxy. All connections go to the same host as long as it takes any: a push is many
-    requests, and the other hosts have copies only a moment later.
+    """Proxy settings for the image registry.
+
+    All connections go to the same host while it accepts them: a push is many requests, and replication to the other
+    hosts lags slightly.
     """
 
     listen: tuple[str, ...]
@@ -69,9 +71,9 @@ class ToRegistry:
 
 
 def nginx(site: Site) -> list[Step]:
-    """The proxy of this host and what keeps its list of apiservers; nothing on hosts that have no proxy.
+    """Install the API proxy and its health checker, on hosts that have a proxy.
 
-    Healthy when `curl --cacert /etc/kubernetes/pki/ca.crt https://127.0.0.1:6443/readyz` says ok.
+    Healthy when `curl --cacert /etc/kubernetes/pki/ca.crt https://127.0.0.1:6443/readyz` returns ok.
     """
     if not has_proxy(site.cluster, site.host):
         return []
@@ -97,7 +99,7 @@ def nginx(site: Site) -> list[Step]:
     )
     servers = endpoint.servers(site.cluster)
     return [
-        # The unit before the configuration: at a boot between the two, the old configuration needs no list.
+        # The unit comes before the configuration: after a reboot between the two, the old configuration needs no list.
         endpoint.program(command, RUNTIME / "nginx.pid"),
         servers,
         service.file(UNIT),
@@ -115,7 +117,7 @@ def http_service(
     after: tuple[str, ...] = (),
     before_start: tuple[str, ...] = (),
 ) -> Service:
-    """An nginx for HTTP, with a configuration of its own that is tested before it is used."""
+    """The unit of an HTTP nginx with its own configuration, which is tested before each start and reload."""
     command = (PROGRAM, "-c", str(config))
     test = f"{' '.join(command)} -t -q"
     return Service(
@@ -132,7 +134,7 @@ def http_service(
 
 
 def _to_registry(cluster: Cluster, host: Host) -> ToRegistry | None:
-    """LVS hands on connections to the API alone."""
+    """The registry's proxy settings. With LVS it does not listen on the VIPs: LVS forwards only API connections."""
     if not cluster.settings.registry.on:
         return None
     port = cluster.settings.registry.port
@@ -144,9 +146,9 @@ def _to_registry(cluster: Cluster, host: Host) -> ToRegistry | None:
 
 
 def listen_addresses(cluster: Cluster, host: Host) -> tuple[str, ...]:
-    """Where a host's proxy listens: on loopback, and where hosts may hold VIPs on those, also while another one does.
+    """The proxy's listen addresses: loopback, and any VIPs that the host may hold, even while another host holds them.
 
-    Behind LVS also at the host's own address, where directors ask for its health, and with NAT send connections.
+    Behind LVS, also the host's own address, where directors send health checks and, with NAT, connections.
     """
     endpoint, lvs = cluster.settings.endpoint, cluster.lvs
     has_vips = host in cluster.vip_hosts if lvs is None else lvs.method != "nat"

@@ -1,4 +1,4 @@
-"""Apiservers that a run has taken out of a proxy's list and, having failed, not put in again."""
+"""Restoring of apiservers that a failed run removed from a proxy's upstream list."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,12 +12,12 @@ from kbootstrap.facts.proxies import ProxiedServers
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 READY_SECONDS = 30
-"""How long one that is ready may take to three good answers in a row and a place in the list; scaled."""
+"""Timeout for a ready apiserver to pass three checks in a row and rejoin the list, before scaling."""
 
 
 @dataclass(frozen=True, slots=True)
 class Returned:
-    """No apiserver is out of this host's proxy for planned work. One that is not ready returns when it is."""
+    """Ends the maintenance state of apiservers in this host's proxy. An unready one rejoins once it is ready."""
 
     seconds: int
 
@@ -30,7 +30,7 @@ class Returned:
             return None
         return Change(
             title="put apiservers back into the proxy's list",
-            # The mark is gone at once, whatever becomes of the wait: who is not ready is another part's to mend.
+            # The marker is removed at once, even if the wait fails: another component repairs an unready apiserver.
             script="\n".join(f"{PROGRAM} in {quote(server.address)} {self.seconds} || :" for server in out),
             fingerprint=fingerprint("returned", *(server.address for server in out)),
             diff="\n".join(f"{server.address} is out since {server.since}: {server.reason}" for server in out),
@@ -38,7 +38,7 @@ class Returned:
 
 
 def returns(site: Site) -> list[Step]:
-    """What a run that failed has taken out gets connections again; nothing on hosts that have no proxy.
+    """Restore the apiservers that a failed run removed from the host's proxy, if it has one.
 
     Healthy when `/opt/kbootstrap/libexec/kube-endpoint show` has a line with `in` for every apiserver.
     """

@@ -1,1 +1,1 @@
-"""The operating system under everything else."""
+"""Operating system configuration."""

@@ -1,4 +1,4 @@
-"""Operating-system packages: what the distribution does better than a binary of ours."""
+"""Operating system packages, for software that is better taken from the distribution than delivered as a binary."""
 
 from pathlib import PurePosixPath
 
@@ -14,7 +14,7 @@ from kbootstrap.steps.step import Step
 _BASE = ("ca-certificates", "curl", "dbus")
 """For every host; a minimal Debian has none of them. Checks use curl, and kubelet's graceful shutdown needs D-Bus."""
 _NODE = ("conntrack", "ethtool", "iptables", "kmod", "mount", "nftables", "socat", "util-linux")
-"""What kubelet, kube-proxy, flannel and port-forward call."""
+"""Tools that kubelet, kube-proxy, flannel and port-forward call."""
 _IPVS = ("ipset", "ipvsadm")
 _PROXY = ("nginx", "libnginx-mod-stream", "procps")
 _VIP = ("keepalived", "nftables")
@@ -28,28 +28,28 @@ _ADDONS = {package for addon in known_addons().values() for package in addon.pac
 ALL = tuple(
     sorted({*_BASE, *_NODE, *_IPVS, *_PROXY, *_VIP, *_LVS, *_EDGE, *_REGISTRY, *_BACKUP, *_SFTP, *_ADDONS, "rclone"})
 )
-"""All that any host may get."""
+"""Every package that any host may need."""
 _SERVICES = {
     "docker-registry": "docker-registry.service",
     "nginx": "nginx.service",
     "keepalived": "keepalived.service",
     "prometheus-node-exporter": "prometheus-node-exporter.service",
 }
-"""Units of these packages: ours have names and configurations of their own."""
+"""The units that these packages ship. kbootstrap runs its own units, with other names and configurations."""
 NGINX_USER = "www-data"
-"""Whom Debian's nginx has its workers run as: a connection of this user's is a proxy's."""
+"""The user of Debian's nginx workers. It identifies connections that come from a proxy."""
 
 
 PRESET = PurePosixPath("/etc/systemd/system-preset/50-kbootstrap.preset")
-"""What Debian's packages obey before they enable a unit (systemd.preset(5)), some only at their next upgrade."""
+"""Debian packages consult this before they enable a unit (systemd.preset(5)), some only at their next upgrade."""
 
 
 _START_DBUS = Command("start D-Bus", "systemctl start dbus.service", unless="[ -S /run/dbus/system_bus_socket ]")
-"""Debian's package leaves that to the next boot."""
+"""The Debian package does not start D-Bus until the next boot."""
 
 
 def packages(site: Site) -> list[Step]:
-    """The packages of the host's roles."""
+    """Install the packages for the host's roles."""
     environment = site.way_out.environment if site.way_out else {}
     wanted = wanted_packages(site.cluster, site.host)
     services = {name: unit for name, unit in _SERVICES.items() if name in wanted}
@@ -61,13 +61,15 @@ def packages(site: Site) -> list[Step]:
 
 
 def turned_off(name: str, unit: str) -> Command:
-    """For hosts where a run was killed while the unit was masked, or where an upgrade has enabled it for want of a
-    preset; not when somebody has set the service up since."""
+    """Disable a package's own unit, unless the user has configured the service since.
+
+    Needed if a run was killed while the unit was masked, or if an upgrade enabled it because there was no preset.
+    """
     unmasked = f"[ ! -L /run/systemd/system/{unit} ]"
     enabled = f"systemctl is-enabled --quiet {unit} && grep -qx {name} {INSTALLED}"
     set_up = f"find /etc/{name} -type f -newer {INSTALLED} | grep -q ."
     return Command(
-        f"turn off {unit}, which came with its package",
+        f"disable {unit}, which its package installed",
         switch_off(unit),
         unless=f"{unmasked} && {{ [ -e {PRESET} ] || ! {{ {enabled}; }} || {set_up}; }}",
     )
@@ -101,7 +103,7 @@ def wanted_packages(cluster: Cluster, host: Host) -> tuple[str, ...]:
 
 
 def has_proxy(cluster: Cluster, host: Host) -> bool:
-    """Whether a proxy on the host spreads connections over the apiservers."""
+    """Whether a proxy on the host balances connections across the apiservers."""
     if cluster.settings.endpoint.mode == "local":
         return host.is_node
     return host in (cluster.control_planes if cluster.lvs is not None else cluster.vip_hosts)

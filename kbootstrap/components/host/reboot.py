@@ -1,4 +1,4 @@
-"""Booting a host anew, for a kernel or other packages that only then are in use."""
+"""Reboot of a host, to activate a new kernel or other packages."""
 
 from kbootstrap.components.site import Site
 from kbootstrap.steps.reboot import Reboot
@@ -6,5 +6,5 @@ from kbootstrap.steps.step import Step
 
 
 def reboot(site: Site) -> list[Step]:
-    """One boot, where a run has marked the host or its packages ask for it."""
+    """Reboot once if a run has marked the host or its packages require it."""
     return [Reboot()]

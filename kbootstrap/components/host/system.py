@@ -1,4 +1,4 @@
-"""The operating system under everything else: modules, kernel parameters, names, logs, swap."""
+"""Operating system settings: kernel modules, sysctls, /etc/hosts, the journal and swap."""
 
 from pathlib import PurePosixPath
 
@@ -15,24 +15,24 @@ from kbootstrap.steps.sysctl import Sysctls
 
 MODULES_FILE = PurePosixPath("/etc/modules-load.d/kbootstrap.conf")
 SYSCTL_LINK = SYSCTL_FILE.with_name("zz-kbootstrap.conf")
-"""Applies our file once more at boot, after the customary 99-*.conf: the last name wins (sysctl.d(5))."""
+"""Applies the sysctl file again at boot, after the usual 99-*.conf: the last name wins (sysctl.d(5))."""
 JOURNAL_FILE = PurePosixPath("/etc/systemd/journald.conf.d/90-kbootstrap.conf")
 JOURNAL_STAMP = PurePosixPath("/var/lib/kbootstrap/stamps/journald.conf")
 HOSTS_FILE = PurePosixPath("/etc/hosts")
 SWAP_MARK = PurePosixPath("/var/lib/kbootstrap/swap-is-off")
-"""There where kbootstrap has turned swap off."""
+"""Marker file: kbootstrap has disabled swap."""
 
 CONFIG_FOLDER = PurePosixPath("/etc/kbootstrap")
 STATE_FOLDER = PurePosixPath("/var/lib/kbootstrap")
 IMAGES = PurePosixPath("/var/lib/kube-registry/images")
-"""Those of the cluster's own registry."""
+"""The image storage of the cluster's own registry."""
 
-# Every pod takes an instance or two, every follower of a log some watches, all as root: the kernel's 128 instances
-# end at 110 pods. These are twice what is customary on nodes.
+# Each pod uses one or two instances and each log follower some watches, all as root, so the kernel's default of 128
+# instances runs out at 110 pods. These values are twice the usual ones for nodes.
 _INOTIFY_SYSCTLS = {"fs.inotify.max_user_instances": "16384", "fs.inotify.max_user_watches": "1048576"}
 
 _NODE_SYSCTLS = {
-    # Pods are routed, and bridged packets must meet kube-proxy's rules (kubernetes.io, container runtimes).
+    # Pod traffic is routed, and bridged packets must pass kube-proxy's rules (kubernetes.io, container runtimes).
     "net.ipv4.ip_forward": "1",
     "net.bridge.bridge-nf-call-iptables": "1",
     "net.bridge.bridge-nf-call-ip6tables": "1",
@@ -46,46 +46,46 @@ _NODE_SYSCTLS = {
 
 MANY_HOSTS = 250
 _NEIGHBOUR_SYSCTLS = {
-    # With more hosts than that. The kernel has one ARP table for a host and all its pods, tidies it from 512 entries
-    # on, and drops packets to further neighbours at 1,024 (ip-sysctl): "neighbor table overflow".
+    # For more than MANY_HOSTS. A host and its pods share one ARP table. The kernel prunes it from 512 entries, and
+    # drops packets to new neighbors at 1,024 (ip-sysctl): "neighbor table overflow".
     "net.ipv4.neigh.default.gc_thresh2": "16384",
     "net.ipv4.neigh.default.gc_thresh3": "32768",
 }
 
 _ETCD_SYSCTLS = {
-    # Members' streams have a packet or two under way. One that is lost again and again is sent anew every 0.2 s, not
-    # after 0.2, 0.4 and 0.8 s (ip-sysctl): a third loss in a row cost a leader its followers.
+    # Peer streams have only one or two packets in flight. Retransmit a lost packet every 0.2 s, not after 0.2, 0.4
+    # and 0.8 s (ip-sysctl): with backoff, three losses in a row cost a leader its followers.
     "net.ipv4.tcp_thin_linear_timeouts": "1",
 }
 
 _IPVS_SYSCTLS = {"net.ipv4.vs.conntrack": "1"}  # kube-proxy: masquerading of IPVS connections
 
 _TRACKING_SYSCTLS = {
-    # What a kernel gives itself with more than 4 GiB (nf_conntrack_core.c). With 512 MiB it has room for 4,096: each
-    # connection is remembered for two minutes after its end, so that 17 requests a second to an application (one
-    # connection from the client, one to the worker) left no room, and new connections to anything came to nothing.
+    # The kernel's default above 4 GiB of memory (nf_conntrack_core.c). With 512 MiB it is 4,096 entries, each kept for
+    # two minutes after the connection closes: 17 requests per second to an application (one connection from the client,
+    # one to the worker) filled the table, and all new connections failed.
     "net.netfilter.nf_conntrack_max": "262144",
     "net.netfilter.nf_conntrack_buckets": "262144",
 }
 
 _REAL_SERVER_SYSCTLS = {
-    # The VIP is on a control-plane host too, and only the director may answer when somebody asks who has it.
+    # Control-plane hosts also have the VIP, but only the director may answer ARP requests for it.
     "net.ipv4.conf.all.arp_ignore": "1",
     "net.ipv4.conf.all.arp_announce": "2",
 }
 
-_TUNNEL_SYSCTLS = {"net.ipv4.conf.all.rp_filter": "0", "net.ipv4.conf.tunl0.rp_filter": "0"}  # answers go another way
+_TUNNEL_SYSCTLS = {"net.ipv4.conf.all.rp_filter": "0", "net.ipv4.conf.tunl0.rp_filter": "0"}  # asymmetric routing
 
 _DIRECTOR_SYSCTLS = {
     "net.ipv4.ip_forward": "1",
-    # A real server that is gone: its clients are told at once, instead of waiting for ever (ipvs-sysctl.txt).
+    # When a real server is removed, notify its clients at once instead of letting them hang (ipvs-sysctl.txt).
     "net.ipv4.vs.expire_nodest_conn": "1",
     "net.ipv4.vs.expire_quiescent_template": "1",
 }
 
 _CONNECTION_SYNC_SYSCTLS = {
-    # The others are told of a connection when it opens and then every two seconds in which it is used, so that also who
-    # has just booted soon knows it. By default: at its packets 3, 53, 103, which idle ones never come to (ipvs-sysctl).
+    # Sync a connection when it opens and every two seconds while it is active, so that a rebooted director learns it
+    # soon. The default syncs at packets 3, 53, 103 and so on, which idle connections never reach (ipvs-sysctl).
     "net.ipv4.vs.sync_threshold": "3 0",
     "net.ipv4.vs.sync_refresh_period": "2",
 }
@@ -94,14 +94,14 @@ _VIP_SYSCTLS = {"net.ipv4.ip_nonlocal_bind": "1"}  # nginx listens on the VIP al
 
 
 def host(site: Site) -> list[Step]:
-    """Prepares the operating system; the host's name is not changed.
+    """Prepare the operating system. The hostname is not changed.
 
     Healthy when `sysctl --system` and `systemd-modules-load` find nothing to do and swap is off.
     """
     settings = site.cluster.settings.host
-    folders = (CONFIG_FOLDER, STATE_FOLDER, OPT, LIBEXEC)
+    directories = (CONFIG_FOLDER, STATE_FOLDER, OPT, LIBEXEC)
     steps: list[Step] = [
-        *map(Directory, folders),
+        *map(Directory, directories),
         *_modules(site),
         kernel_parameters(site.cluster, site.host),
         Link(SYSCTL_LINK, SYSCTL_FILE.name),
@@ -109,17 +109,17 @@ def host(site: Site) -> list[Step]:
         *_journal(settings.journal_max_use),
     ]
     if settings.swap != "refuse":
-        steps.append(_swap_off() if settings.swap == "disable" else _swap_again())
+        steps.append(_disable_swap() if settings.swap == "disable" else _enable_swap())
     return steps
 
 
 def account(user: str, home: PurePosixPath) -> Command:
-    """A user for a daemon.
+    """Create a system user for a daemon.
 
-    Made by systemd-sysusers, which writes the group before the user: whatever interrupts it, no user lacks one.
+    systemd-sysusers writes the group before the user, so an interruption never leaves a user without a group.
     """
-    made = f"systemd-sysusers --inline 'u {user} - - {home} /usr/sbin/nologin'"
-    return Command(f"make the user {user}", made, unless=f"getent passwd {user} && getent group {user}")
+    script = f"systemd-sysusers --inline 'u {user} - - {home} /usr/sbin/nologin'"
+    return Command(f"create the user {user}", script, unless=f"getent passwd {user} && getent group {user}")
 
 
 def modules(cluster: Cluster, host: Host) -> tuple[str, ...]:
@@ -144,7 +144,7 @@ def _modules(site: Site) -> list[Step]:
     names = modules(site.cluster, site.host)
     if not names:
         return [Absent(MODULES_FILE)]
-    # A container has the machine's modules and can load none. A module may also be built in.
+    # A container shares the machine's modules and cannot load any. A module may also be built in.
     missing = (
         f"systemd-detect-virt --quiet --container || for m in {' '.join(names)}; do "
         '[ -d "/sys/module/$m" ] || grep -qs "/$m\\.ko" "/lib/modules/$(uname -r)/modules.builtin" || exit 1; done'
@@ -158,15 +158,15 @@ def _modules(site: Site) -> list[Step]:
 def kernel_parameters(cluster: Cluster, host: Host) -> Sysctls:
     """The sysctls of a host.
 
-    Those of the inventory get their earlier values back when it drops them. Ours do not: what needed them may run on
-    for some phases, and others may have come to need them.
+    A sysctl that is removed from the inventory is restored to its previous value. kbootstrap's own are not restored:
+    the daemon that needed one may run for several more phases, and other software may now depend on it.
     """
-    ours, said = _sysctls(cluster, host), cluster.settings.host.sysctls
+    ours, configured = _sysctls(cluster, host), cluster.settings.host.sysctls
     return Sysctls(
         SYSCTL_FILE,
-        ours | said,
+        ours | configured,
         at_least=frozenset(_INOTIFY_SYSCTLS | _TRACKING_SYSCTLS | _NEIGHBOUR_SYSCTLS),
-        returned=frozenset(said.keys() - ours.keys()),
+        returned=frozenset(configured.keys() - ours.keys()),
     )
 
 
@@ -202,7 +202,7 @@ def _journal(max_use: str) -> list[Step]:
     return [
         Directory(JOURNAL_FILE.parent),
         File(JOURNAL_FILE, f"[Journal]\nSystemMaxUse={max_use}\n".encode()),
-        # journald has no reload, and its unit cannot be enabled: it is no Unit step's business.
+        # journald cannot be reloaded and its unit cannot be enabled, so a Unit step does not fit.
         Command(
             "restart systemd-journald",
             f"systemctl restart systemd-journald\nmkdir -p {JOURNAL_STAMP.parent}\ncp {JOURNAL_FILE} {JOURNAL_STAMP}",
@@ -212,8 +212,8 @@ def _journal(max_use: str) -> list[Step]:
     ]
 
 
-def _swap_off() -> Step:
-    """Masking keeps swap off over boots whatever asks for it: fstab, a partition's type, zram."""
+def _disable_swap() -> Step:
+    """Disable swap. Masking keeps it off across reboots, whatever enables it: fstab, a partition type or zram."""
     units = " ".join(("swap.target", *SWAP_SERVICES))
     enabled = " || ".join(f"systemctl is-enabled --quiet {unit}" for unit in SWAP_SERVICES)
     return Command(
@@ -225,10 +225,10 @@ def _swap_off() -> Step:
     )
 
 
-def _swap_again() -> Step:
-    """Services that call swapon themselves start with the next boot."""
+def _enable_swap() -> Step:
+    """Re-enable swap. Services that call swapon themselves start at the next boot."""
     return Command(
-        "let swap be used again",
+        "re-enable swap",
         f"systemctl unmask --quiet {' '.join(('swap.target', *SWAP_SERVICES))}\nsystemctl start swap.target\n"
         f"rm {SWAP_MARK}",
         unless=f"[ ! -e {SWAP_MARK} ]",

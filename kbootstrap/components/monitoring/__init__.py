@@ -1,1 +1,1 @@
-"""What hosts report of themselves, when the inventory has an add-on that gathers it."""
+"""Metrics and logs that hosts send, if the inventory has an add-on that collects them."""

@@ -1,4 +1,4 @@
-"""The host's journal, for the add-on `logs`. systemd's own program sends it, and goes on where it ended."""
+"""Journal upload for the `logs` add-on. systemd-journal-upload sends the journal and resumes where it stopped."""
 
 from dataclasses import dataclass
 from pathlib import PurePosixPath
@@ -20,7 +20,7 @@ AGENT_PORT = 9429
 UNIT = "journal-upload.service"
 SCRIPT = LIBEXEC / "journal-upload"
 SENT = STATE_FOLDER / "journal-upload"
-"""The folder of the file that says how far the journal has been sent."""
+"""The directory of the state file that records the upload position."""
 
 _WATCHDOG = {"WatchdogSec": "60", "WatchdogSignal": "SIGKILL"}
 """After an API outage, an upload can stall forever in a busy loop of libcurl. Upstream's unit has a watchdog, too."""
@@ -36,7 +36,7 @@ class _Upload:
 
 
 def journal(site: Site) -> list[Step]:
-    """What sends the journal.
+    """Install the journal upload service.
 
     Healthy when `journalctl -u journal-upload` has no new errors.
     """

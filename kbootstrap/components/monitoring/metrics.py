@@ -1,6 +1,6 @@
 """Metrics of a host and of the daemons on it, for the add-on `monitoring`.
 
-vmagent asks them on this host alone, and keeps what it cannot send: what happened while the API was away is told later.
+vmagent scrapes only this host and buffers what it cannot send, so samples from an API outage are delivered later.
 """
 
 from collections.abc import Iterator, Mapping
@@ -29,7 +29,7 @@ ADDON = "monitoring"
 GATHERING_PORT = 8428
 AGENT_PORT = 8429
 EXPORTER_PORT = 19100
-"""Not node_exporter's usual one, where hosts may have one of their own."""
+"""Not node_exporter's default port, because hosts may already run their own."""
 
 EXPORTER_UNIT = "node-exporter.service"
 OWN_UNIT = "kbootstrap-metrics.service"
@@ -39,24 +39,24 @@ CONFIG = CONFIG_FOLDER / "metrics.yaml"
 UNSENT = STATE_FOLDER / "unsent-metrics"
 OWN_SCRIPT = LIBEXEC / "host-metrics"
 EXPORTER_USER = "prometheus"
-"""Made by the package of node_exporter."""
+"""Created by the node_exporter package."""
 
-_NO_DISTRIBUTIONS = {"source_labels": ["__name__"], "regex": ".+_bucket", "action": "drop"}
-"""An apiserver has tens of thousands of them; sums and counts are kept, which give means."""
+_DROP_BUCKETS = {"source_labels": ["__name__"], "regex": ".+_bucket", "action": "drop"}
+"""Drops histogram buckets: an apiserver has tens of thousands. Sums and counts are kept, which give averages."""
 
-_NO_IDLE_STATES = {
+_DROP_IDLE_STATES = {
     "source_labels": ["__name__", "state"],
     "regex": "node_systemd_unit_state;(inactive|activating|deactivating)",
     "action": "drop",
 }
-"""A unit has a series for each state; two of them tell enough."""
-_NOTHING = {"source_labels": ["__name__"], "regex": ".+", "action": "drop"}
+"""A unit has one series per state; two states are enough."""
+_DROP_ALL = {"source_labels": ["__name__"], "regex": ".+", "action": "drop"}
 _BACKUP_TIMER = unit_path(backup.TIMER)
 
 
 @dataclass(frozen=True, slots=True)
 class Own:
-    """For the script: the metrics' file, where certificates are, and the journal that has the drills."""
+    """Input of the metrics script: the output file, the certificate directory, and the journal that records drills."""
 
     target: PurePosixPath
     journal: str | None
@@ -65,14 +65,14 @@ class Own:
 
 
 def metrics(site: Site) -> list[Step]:
-    """What reports the host's metrics.
+    """Install the services that collect and send the host's metrics.
 
     Healthy when http://127.0.0.1:8429/targets on the host has no target that is down.
     """
     folder = PurePosixPath(site.cluster.settings.backup.metrics)
-    told = folder / "kbootstrap-host.prom"
-    own = Own(told, HOST_JOURNAL if site.host.is_control_plane else None)
-    exporter, teller, agent = _exporter(site, folder), _teller(site, told), _agent(site)
+    textfile = folder / "kbootstrap-host.prom"
+    own = Own(textfile, HOST_JOURNAL if site.host.is_control_plane else None)
+    exporter, writer, agent = _exporter(site, folder), _textfile_writer(site, textfile), _agent(site)
     return [
         *VMAGENT.deliver(site),
         VMAGENT.use(site),
@@ -82,7 +82,7 @@ def metrics(site: Site) -> list[Step]:
         File(OWN_SCRIPT, render("monitoring/host-metrics.sh.j2", own), 0o755),
         exporter.file(EXPORTER_UNIT),
         Unit(EXPORTER_UNIT, (unit_path(EXPORTER_UNIT),)),
-        teller.file(OWN_UNIT),
+        writer.file(OWN_UNIT),
         Unit(OWN_UNIT, (unit_path(OWN_UNIT), OWN_SCRIPT)),
         agent.file(AGENT_UNIT),
         Unit(AGENT_UNIT, (unit_path(AGENT_UNIT), *VMAGENT.inputs(site), CONFIG, CERTIFICATE, paths.CA_CERTIFICATE)),
@@ -90,7 +90,7 @@ def metrics(site: Site) -> list[Step]:
 
 
 def _exporter(site: Site, folder: PurePosixPath) -> Service:
-    """It sees the host's own mounts, so nothing of it is hidden from it."""
+    """The node_exporter unit. It has no file system sandbox, because it must see the host's mounts."""
     return Service(
         description="metrics of the host",
         documentation="https://github.com/prometheus/node_exporter",
@@ -98,7 +98,7 @@ def _exporter(site: Site, folder: PurePosixPath) -> Service:
             "/usr/bin/prometheus-node-exporter",
             f"--web.listen-address=127.0.0.1:{EXPORTER_PORT}",
             f"--collector.textfile.directory={folder}",
-            "--collector.netdev.address-info",  # tells who holds a virtual IP
+            "--collector.netdev.address-info",  # shows which host holds a virtual IP
             "--collector.systemd",
             "--collector.systemd.unit-include=.+[.]service",
         ),
@@ -107,7 +107,7 @@ def _exporter(site: Site, folder: PurePosixPath) -> Service:
     )
 
 
-def _teller(site: Site, target: PurePosixPath) -> Service:
+def _textfile_writer(site: Site, target: PurePosixPath) -> Service:
     return Service(
         description="metrics of certificates and drills",
         documentation="https://github.com/prometheus/node_exporter#textfile-collector",
@@ -131,11 +131,11 @@ def _agent(site: Site) -> Service:
             "remoteWrite.tlsCertFile": CERTIFICATE,
             "remoteWrite.tlsKeyFile": KEY,
             "remoteWrite.flushInterval": "5s",
-            # Both default to a minute, in which a live host would count as silent.
+            # Both default to a minute, during which a live host would count as unreachable.
             "remoteWrite.sendTimeout": "15s",
             "remoteWrite.retryMaxInterval": "5s",
             "remoteWrite.tmpDataPath": UNSENT,
-            "remoteWrite.maxDiskUsagePerURL": "540MB",  # the least that vmagent takes
+            "remoteWrite.maxDiskUsagePerURL": "540MB",  # vmagent's minimum
         },
         {},
     )
@@ -154,27 +154,27 @@ def _config(site: Site) -> Mapping[str, Any]:
 
 
 def _jobs(site: Site) -> Iterator[Mapping[str, Any]]:
-    """What there is to ask on the host, each by the name that dashboards know it by."""
+    """The host's scrape jobs, with the names that dashboards expect."""
     host, name = site.host, site.host.name
-    yield _job("node", name, f"127.0.0.1:{EXPORTER_PORT}", _NO_IDLE_STATES)
+    yield _job("node", name, f"127.0.0.1:{EXPORTER_PORT}", _DROP_IDLE_STATES)
     # Only its `up` series is kept: the alert HostSilent must not wait for the scrape interval.
-    heartbeat = _job("heartbeat", name, f"127.0.0.1:{EXPORTER_PORT}", _NOTHING)
+    heartbeat = _job("heartbeat", name, f"127.0.0.1:{EXPORTER_PORT}", _DROP_ALL)
     yield {**heartbeat, "scrape_interval": "5s", "params": {"collect[]": ["time"]}}
     if host.is_etcd:
         yield _job("etcd", name, f"127.0.0.1:{etcd.METRICS_PORT}")
     if host.is_control_plane:
-        yield _secure(_job("kube-apiserver", name, own_apiserver(site), _NO_DISTRIBUTIONS))
+        yield _secure(_job("kube-apiserver", name, own_apiserver(site), _DROP_BUCKETS))
         for daemon, port in (("kube-controller-manager", 10257), ("kube-scheduler", 10259)):
-            # Their certificates are made anew at each start and signed by nobody; only this host is asked.
-            yield _secure(_job(daemon, name, f"127.0.0.1:{port}", _NO_DISTRIBUTIONS), verified=False)
+            # Their certificates are self-signed and regenerated at each start; the scrape stays on this host.
+            yield _secure(_job(daemon, name, f"127.0.0.1:{port}", _DROP_BUCKETS), verified=False)
     if host.is_node:
-        yield _job("kube-proxy", name, "127.0.0.1:10249", _NO_DISTRIBUTIONS)
+        yield _job("kube-proxy", name, "127.0.0.1:10249", _DROP_BUCKETS)
         kubelet = f"{host.address}:{KUBELET_PORT}"
-        yield _secure(_job("kubelet", name, kubelet, _NO_DISTRIBUTIONS))
-        yield {**_secure(_job("cadvisor", name, kubelet, *_OF_PODS)), "metrics_path": "/metrics/cadvisor"}
+        yield _secure(_job("kubelet", name, kubelet, _DROP_BUCKETS))
+        yield {**_secure(_job("cadvisor", name, kubelet, *_CONTAINER_SERIES)), "metrics_path": "/metrics/cadvisor"}
 
 
-_OF_PODS = (
+_CONTAINER_SERIES = (
     {
         "source_labels": ["__name__"],
         "regex": "container_(cpu_usage_seconds_total|cpu_cfs_(throttled_)?periods_total|memory_working_set_bytes"
@@ -182,18 +182,18 @@ _OF_PODS = (
         "action": "keep",
     },
     {"source_labels": ["pod"], "regex": "", "action": "drop"},
-    # The sum over a pod's containers, beside the containers.
+    # The pod-level total, which duplicates the containers' series.
     {"source_labels": ["__name__", "container"], "regex": "container_(cpu|memory|oom)_.+;", "action": "drop"},
     {"regex": "id|image|name", "action": "labeldrop"},
 )
-"""What cAdvisor says of each container, without what it says of the slices above them."""
+"""Keeps cAdvisor's per-container series and drops those of the parent slices."""
 
 
 def _job(name: str, host: str, target: str, *relabelled: Mapping[str, Any]) -> Mapping[str, Any]:
     return {
         "job_name": name,
         "static_configs": [{"targets": [target], "labels": {"instance": host}}],
-        "metric_relabel_configs": [dict(one) for one in relabelled],  # the same one would be an alias in YAML
+        "metric_relabel_configs": [dict(rule) for rule in relabelled],  # a shared object would become a YAML alias
     }
 
 

@@ -1,4 +1,4 @@
-"""All that a host reports."""
+"""The component that sends a host's metrics and logs."""
 
 from kbootstrap.components.monitoring import logs, metrics
 from kbootstrap.components.reporting import CERTIFICATE, KEY, identity
@@ -10,7 +10,7 @@ from kbootstrap.steps.step import Step
 
 
 def units(cluster: Cluster) -> tuple[str, ...]:
-    """The services of the add-ons that the inventory has, on every host."""
+    """The units that run on every host for the enabled add-ons."""
     addons = cluster.settings.addons
     return (
         *(metrics.UNITS if settings_of(addons, metrics.ADDON) else ()),
@@ -19,7 +19,7 @@ def units(cluster: Cluster) -> tuple[str, ...]:
 
 
 def reports(site: Site) -> list[Step]:
-    """What sends metrics and logs to the add-ons that gather them; what sent them before is ended by `retired-ways`.
+    """Install the senders of metrics and logs. `retired-ways` removes the senders of disabled add-ons.
 
     Healthy when `kubectl get services -n monitoring` and `-n logs` have pods behind them.
     """

@@ -1,1 +1,1 @@
-"""What runs on every node: containers, the kubelet, the network of pods."""
+"""Components of every node: the container runtime, the kubelet and the pod network."""

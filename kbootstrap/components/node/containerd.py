@@ -16,7 +16,7 @@ from kbootstrap.steps.unit import Unit
 
 UNIT = "containerd.service"
 START_SECONDS = 300
-"""For it, and for the kubelet. An emulated host took 72 s to start an apiserver, of the same kind and size."""
+"""Start timeout of containerd and the kubelet. An emulated host took 72 s to start an apiserver, a similar binary."""
 CONFIG = PurePosixPath("/etc/containerd/config.toml")
 SOCKET = PurePosixPath("/run/containerd/containerd.sock")
 PROXY = PurePosixPath("/etc/containerd/proxy.env")
@@ -28,7 +28,7 @@ CNI_CONFIG = PurePosixPath("/etc/cni/net.d")
 
 @dataclass(frozen=True, slots=True)
 class ContainerdConfig:
-    """What differs from containerd's defaults."""
+    """The settings that differ from containerd's defaults."""
 
     sandbox_image: str
     restrict_oom_score_adj: bool
@@ -40,7 +40,7 @@ class ContainerdConfig:
 
 
 def containerd(site: Site) -> list[Step]:
-    """The container runtime. Its binaries are delivered by `node_binaries`.
+    """Install the container runtime. Its binaries are delivered by `node_binaries`.
 
     A restart leaves containers running. Healthy when `crictl info` on the host reports RuntimeReady.
     """
@@ -67,7 +67,7 @@ def _config(site: Site) -> list[Step]:
         Directory(CNI_CONFIG.parent),
         Directory(CNI_CONFIG),
         Command(
-            "put aside the configuration of another containerd",
+            "move aside an existing containerd configuration",
             f"mv {CONFIG} {CONFIG}{ASIDE}",
             unless=f"[ ! -e {CONFIG} ] || grep -qF 'Written by kbootstrap' {CONFIG}",
         ),
@@ -77,7 +77,7 @@ def _config(site: Site) -> list[Step]:
 
 
 def _proxy(site: Site) -> Step:
-    """Not in the unit, which everybody may read. CNI plugins get these variables as well."""
+    """Write the HTTP proxy variables to a file, because the unit is world-readable. CNI plugins inherit them."""
     if site.way_out is None:
         return Absent(PROXY)
     lines = "".join(f"{name}={value}\n" for name, value in site.way_out.environment.items())
@@ -91,12 +91,12 @@ def _service(site: Site) -> list[Step]:
         command=(str(CONTAINERD.program()), f"--config={CONFIG}"),
         limit_nofile=site.cluster.settings.systemd.limit_nofile,
         type="notify",
-        # Finds its shim in PATH.
+        # containerd looks up its shim in PATH.
         environment={"PATH": f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
         environment_file=PROXY if site.way_out else None,
         start_seconds=START_SECONDS,
         oom_score=NODE_OOM_SCORE,
-        # Containers outlive their containerd and manage cgroups of their own (containerd's own unit).
+        # Containers outlive containerd and manage their own cgroups (as in the upstream unit).
         options={"Delegate": "yes", "KillMode": "process", "LimitNPROC": "infinity", "TasksMax": "infinity"},
     )
     inputs = (unit_path(UNIT), *CONTAINERD.inputs(site), CONFIG, *([PROXY] if site.way_out else []))

@@ -47,10 +47,10 @@ _FLANNEL_INVARIANTS = {
 
 
 def data_path_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """What `data_path_faults` needs of a host."""
+    """The facts that `data_path_faults` needs from a host."""
     if not host.is_node:
         return ()
-    own = (_FLANNEL, _DETACHED) if _flannel_is_settled(cluster) else ()
+    own = (_FLANNEL, _DETACHED) if _flannel_is_stable(cluster) else ()
     return (*_FORWARDING, *_invariants(cluster), *own)
 
 
@@ -70,14 +70,14 @@ def data_path_faults(
     }
 
 
-def _flannel_is_settled(cluster: Cluster) -> bool:
+def _flannel_is_stable(cluster: Cluster) -> bool:
     """During a migration of the pod CIDR or the CNI, routes and addresses differ from the inventory on purpose."""
     network = cluster.settings.network
     return network.cni == "flannel" and not network.former_pods
 
 
 def _invariants(cluster: Cluster) -> Mapping[Guard, Fault]:
-    return {**_PROXY_INVARIANTS, **(_FLANNEL_INVARIANTS if _flannel_is_settled(cluster) else {})}
+    return {**_PROXY_INVARIANTS, **(_FLANNEL_INVARIANTS if _flannel_is_stable(cluster) else {})}
 
 
 def _local_faults(cluster: Cluster, facts: Facts) -> Iterator[Fault]:
@@ -85,7 +85,7 @@ def _local_faults(cluster: Cluster, facts: Facts) -> Iterator[Fault]:
         if facts[sysctl] == "0" and sysctl.key not in cluster.settings.host.sysctls:
             yield Fault(f"{sysctl.key} is 0: pod traffic is not forwarded")
     yield from (fault for guard, fault in _invariants(cluster).items() if not facts[guard])
-    if not _flannel_is_settled(cluster):
+    if not _flannel_is_stable(cluster):
         return
     if facts[_FLANNEL].subnet is None:
         yield Fault(f"{flannel.SUBNET_FILE} is missing or damaged", (flannel.UNIT,))
@@ -117,7 +117,7 @@ wait
 def _node_faults(
     cluster: Cluster, facts: Facts, node: NodeState | None, routable: Mapping[str, str]
 ) -> Iterator[Fault]:
-    state = facts[_FLANNEL] if _flannel_is_settled(cluster) else None
+    state = facts[_FLANNEL] if _flannel_is_stable(cluster) else None
     if node is None:
         what = "its Node object is missing, and a kubelet registers only when it starts"
         yield _rejoin_network(what) if state and state.subnet else Fault(what, (kubelet.UNIT,))

@@ -1,7 +1,7 @@
-"""flannel: the pod network, as a service of the host.
+"""flannel: the pod network, as a systemd service.
 
-flanneld learns the node's subnet from its Node object and writes it to a file; a script of ours turns that into
-the CNI configuration. So no pod, and no image, has to run before pods can run.
+flanneld reads the node's subnet from the Node object and writes it to a file; a kbootstrap script generates the CNI
+configuration from that file. The pod network therefore depends on no pod and no image.
 """
 
 import json
@@ -34,7 +34,7 @@ from kbootstrap.steps.unit import Retired, Unit
 
 UNIT = "flanneld.service"
 USER = "flannel"
-"""Its rights are in `rbac`."""
+"""flanneld's user. Its RBAC permissions are in `rbac`."""
 KUBECONFIG = paths.KUBERNETES / "flannel.conf"
 NETWORK_CONFIG = PurePosixPath("/etc/flannel/net-conf.json")
 SUBNET_FILE = PurePosixPath("/run/flannel/subnet.env")
@@ -43,12 +43,12 @@ CONFLIST = "10-flannel.conflist"
 VXLAN_ID = 1
 LINK = f"flannel.{VXLAN_ID}"
 ADDRESS_SECONDS = 120
-"""For flannel to find its node, when that was made anew."""
+"""Timeout for flannel to find its Node object after that was recreated."""
 
 
 @dataclass(frozen=True, slots=True)
 class CniScript:
-    """What the script needs to know; the rest is in the subnet file."""
+    """Input of the CNI configuration script; the rest is in the subnet file."""
 
     subnet_file: PurePosixPath = SUBNET_FILE
     folder: PurePosixPath = CNI_CONFIG
@@ -57,12 +57,12 @@ class CniScript:
 
 
 def flannel(site: Site) -> list[Step]:
-    """The pod network's daemon; nothing when the inventory wants none. Its binary is delivered by `node_binaries`.
+    """Install flanneld, if the inventory uses it. Its binary is delivered by `node_binaries`.
 
-    Where pods leave it for another network, it goes on, and no longer tells the container runtime of itself.
+    During a migration to another CNI it keeps running, but no longer writes its CNI configuration.
 
-    It starts again until the node is registered and has a subnet. Healthy when the unit is active and
-    /etc/cni/net.d/10-flannel.conflist is there.
+    It restarts until the node is registered and has a subnet. Healthy when the unit is active and
+    /etc/cni/net.d/10-flannel.conflist exists.
     """
     network = site.cluster.settings.network
     if not network.has_flannel:
@@ -84,7 +84,7 @@ def flannel(site: Site) -> list[Step]:
         environment={"NODE_NAME": site.host.name, **HTTP2_PING},
         after_start=(str(CNI_SCRIPT),) if network.cni == "flannel" else (),
         restart_seconds=0.5,
-        start_seconds=0,  # it waits for the node to be registered, which takes as long as it takes
+        start_seconds=0,  # no timeout: it waits for the node to register
         oom_score=NODE_OOM_SCORE,
         options={"ReadWritePaths": str(CNI_CONFIG), **NETWORKING},
     )
@@ -100,46 +100,46 @@ def flannel(site: Site) -> list[Step]:
             (unit_path(UNIT), *FLANNEL.inputs(site), KUBECONFIG, NETWORK_CONFIG, CNI_SCRIPT),
             wait=False,
         ),
-        *_tidied(site),
-        # With iptables flannel sees to it itself.
+        *_remove_former_cidr(site),
+        # In iptables mode, flannel adds these rules itself.
         *([forwarded(pods_range(site))] if _uses_nftables(site) else []),
     ]
 
 
 def range_of(host: Host) -> NodeRange:
-    """What tells which range a node's pods have their addresses from, where it may be a former one."""
+    """The fact that reports a node's pod CIDR, which may still be part of a former cluster CIDR."""
     return NodeRange(host.name, NETWORK_CONFIG)
 
 
 def pods_range(site: Site) -> IPv4Network:
-    """The range that this node has a part of: a former one until the node has left it.
+    """The cluster CIDR that contains this node's subnet: a former one until the node has been migrated.
 
-    flannel starts only with the one that has its node's part (AcquireLease). Between nodes of two ranges it translates
-    addresses, as between pods and everybody else.
+    flannel starts only with the CIDR that contains its node's subnet (AcquireLease). It masquerades traffic between
+    nodes of different CIDRs, like any traffic that leaves the pod network.
     """
     network, part = site.cluster.settings.network, site.facts.get(range_of(site.host), None)
     ranges = (network.pods, *network.former_pods)
-    return next((one for one in ranges if part is not None and part.subnet_of(one)), network.pods)
+    return next((cidr for cidr in ranges if part is not None and part.subnet_of(cidr)), network.pods)
 
 
 def before_nodes(site: Site) -> list[Step]:
-    """What has to be done before kubelet says that the node is ready for pods."""
+    """The steps that must run before the kubelet reports the node as ready."""
     if site.cluster.settings.network.cni != "flannel":
         return []
     return [without_remains(CNI_CONFIG / CONFLIST, CniScript().network)]
 
 
 def renewed(cluster: Cluster, part: IPv4Network) -> str:
-    """Shell for a node whose pods have ended, and whose next ones get addresses of `part`: they wait for flannel."""
+    """Shell that prepares a node with stopped pods for the new subnet `part`. New pods wait for flannel."""
     if cluster.settings.network.cni != "flannel":
         return ""
     forget = without_remains(CNI_CONFIG / CONFLIST, CniScript().network).script
-    # Another node may have had this part: the host would still look for it there.
+    # Another node may have had this subnet, and the host would still route to it.
     return f"{forget}\n[ ! -e /sys/class/net/{LINK} ] || ip route flush root {part} dev {LINK}"
 
 
-def _tidied(site: Site) -> list[Step]:
-    """What flannel leaves of a former range of pods: the node's address in it, and then the routes to it."""
+def _remove_former_cidr(site: Site) -> list[Step]:
+    """Remove flannel's leftovers of a former pod CIDR: first the node's address in it, later the routes to it."""
     settings = site.cluster.settings
     if settings.flannel.backend != "vxlan":
         return []
@@ -147,7 +147,7 @@ def _tidied(site: Site) -> list[Step]:
         routes, inside = (f"ip -4 route show{where} dev {LINK}" for where in ("", f" root {settings.network.pods}"))
         return [
             Command(
-                "remove the routes to a former range of pods",
+                "remove the routes to a former pod CIDR",
                 f"{routes} | while read -r range _; do\n"
                 f'  {inside} | grep -qF "$range " || ip route delete "$range" dev {LINK}\ndone',
                 unless=f'[ "$({routes})" = "$({inside})" ]',
@@ -155,11 +155,11 @@ def _tidied(site: Site) -> list[Step]:
         ]
     addresses = f"ip -4 -oneline address show dev {LINK}"
     inside = f"{addresses} to {pods_range(site)}"
-    # The host prefers the older one towards pods. Others have heard of the new one a moment after it is there.
+    # The host prefers the older address as the source for pod traffic. Other nodes learn the new one shortly after.
     waiting = f"until {inside} | grep -q .; do sleep 0.5; done; sleep 2"
     return [
         Command(
-            "give up the node's address in a former range of pods",
+            "remove the node's address in a former pod CIDR",
             f"timeout {scaled(ADDRESS_SECONDS)} sh -c '{waiting}'\n"
             f"{addresses} | while read -r _ _ _ address _; do\n"
             f'  {inside} | grep -qF " $address " || ip address delete "$address" dev {LINK}\ndone',
@@ -169,7 +169,7 @@ def _tidied(site: Site) -> list[Step]:
 
 
 def retired() -> list[Step]:
-    """Takes flannel off a node whose pods have left it: its interface, its rules, its daemon."""
+    """Remove flannel's interface, rules and daemon from a node whose pods no longer use it."""
     bridge = f"/sys/class/net/{BRIDGE}"
     return [
         Command(

@@ -1,4 +1,4 @@
-"""The cluster's own images, imported into containerd where hosts do not pull them."""
+"""The cluster's system images, imported into containerd on hosts that do not pull them."""
 
 import shlex
 from collections.abc import Mapping, Sequence
@@ -14,19 +14,19 @@ from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 CTR = f"{CONTAINERD.program('ctr')} --namespace k8s.io"
 IMPORT = f"{CTR} images import --local"
-"""Without containerd's transfer service, which takes an archive slowly, in pieces of 32 KiB."""
+"""`--local` bypasses containerd's transfer service, which reads an archive slowly, in 32 KiB chunks."""
 DIGEST_LABEL = "kbootstrap.io/sha256"
 PINNED_LABEL = "io.cri-containerd.pinned"
 FOLDER = "/var/lib/kbootstrap/images"
 
 LISTING_SECONDS = 10
-"""For containerd to say which images it has; scaled."""
+"""Timeout for containerd to list its images, before scaling."""
 
 NODE_IMAGES = ("pause", "coredns")
 
 
 class Imported(NamedTuple):
-    """The digest of the archive that an image came from, empty for one that was pulled; whether it is kept for ever."""
+    """The digest of an image's source archive (empty for a pulled image), and whether the image is pinned."""
 
     digest: str
     pinned: bool
@@ -54,8 +54,8 @@ def _imported(labels: str) -> Imported:
 class ImportedImage:
     """An image archive in containerd.
 
-    It is pinned: when a disk fills up, the kubelet removes images that nothing uses just then, and this host may have
-    no registry to get it back from. Other versions are no longer.
+    The image is pinned: under disk pressure the kubelet removes unused images, and this host may have no registry to
+    pull it from again. Other versions of the image are unpinned.
     """
 
     artifact: Artifact
@@ -70,7 +70,7 @@ class ImportedImage:
             return None
         if now == Imported(digest, pinned=False):
             pinned = fingerprint("pinned image", self.reference, digest)
-            return Change(title=f"keep image {self.reference}", script=self._pin(), fingerprint=pinned)
+            return Change(title=f"pin image {self.reference}", script=self._pin(), fingerprint=pinned)
         archive = f"{FOLDER}/{digest}.tar"
         return Change(
             title=f"import image {self.reference}",
@@ -103,10 +103,10 @@ class ImportedImage:
 
 @dataclass(frozen=True, slots=True)
 class NoOtherImages:
-    """Images that were sent for an add-on that has gone: the kubelet may remove them when it needs their room."""
+    """Unpins the images of removed add-ons, so that the kubelet may delete them when it needs disk space."""
 
     wanted: frozenset[str]
-    """References without a version: ImportedImage sees to other versions."""
+    """References without a tag: ImportedImage handles other versions."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (ImportedImages(),)
@@ -120,20 +120,20 @@ class NoOtherImages:
         if not others:
             return None
         return Change(
-            title=f"no longer keep {', '.join(others)}",
+            title=f"unpin {', '.join(others)}",
             script="\n".join(f"{CTR} images label {shlex.quote(one)} {PINNED_LABEL}= >/dev/null" for one in others),
             fingerprint=fingerprint("no other images", *others),
         )
 
 
 def images(site: Site) -> list[Step]:
-    """The images that this machine has for the nodes; hosts pull the others themselves.
+    """Import the node images that the control machine has; hosts pull the others themselves.
 
     Healthy when `crictl images` on the host lists them.
     """
     names = (*NODE_IMAGES, *of_addons(site.cluster.settings.addons))
     references = {name: site.release.image_reference(name) for name in names}
-    references |= {  # those of add-ons' charts, which the catalogue does not have
+    references |= {  # images of add-on charts, which are not in the catalog
         name: one.reference
         for name, one in site.artifacts.items()
         if one.reference and name not in site.release.entries

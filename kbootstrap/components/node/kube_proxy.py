@@ -20,15 +20,15 @@ FOLDER = PurePosixPath("/var/lib/kube-proxy")
 CONFIG = FOLDER / "config.yaml"
 KUBECONFIG = paths.KUBERNETES / "kube-proxy.conf"
 IPVS_LINK = "kube-ipvs0"
-"""In mode ipvs: has the addresses of all Services."""
+"""The interface that holds all Service addresses in ipvs mode."""
 USER = "system:kube-proxy"
 """Bound to system:node-proxier by the apiserver itself."""
 
 
 def kube_proxy(site: Site) -> list[Step]:
-    """The service proxy. Its binary is delivered by `node_binaries`.
+    """Install kube-proxy. Its binary is delivered by `node_binaries`.
 
-    Healthy when `curl http://127.0.0.1:10256/healthz` on the host answers 200.
+    Healthy when `curl http://127.0.0.1:10256/healthz` on the host returns 200.
     """
     settings = site.cluster.settings
     service = Service(
@@ -47,14 +47,14 @@ def kube_proxy(site: Site) -> list[Step]:
         File(CONFIG, yaml_file(merged(_config(site), settings.kube_proxy.config))),
         service.file(UNIT),
         Unit(UNIT, (unit_path(UNIT), *KUBE_PROXY.inputs(site), CONFIG, KUBECONFIG)),
-        *([_without_ipvs()] if settings.kube_proxy.mode == "iptables" else []),
+        *([_remove_ipvs()] if settings.kube_proxy.mode == "iptables" else []),
     ]
 
 
-def _without_ipvs() -> Step:
-    """kube-proxy does this itself in mode nftables alone (platformCleanup)."""
+def _remove_ipvs() -> Step:
+    """Clean up after ipvs mode. kube-proxy does this itself only in nftables mode (platformCleanup)."""
     return Command(
-        "remove what kube-proxy's mode ipvs has left",
+        "remove leftovers of kube-proxy's ipvs mode",
         f"ipvsadm --clear\nip link delete {IPVS_LINK}",
         unless=f"[ ! -e /sys/class/net/{IPVS_LINK} ]",
     )
@@ -69,7 +69,7 @@ def _config(site: Site) -> dict[str, Any]:
         "hostnameOverride": site.host.name,
         "mode": settings.kube_proxy.mode,
         "clusterCIDR": str(pods_range(site)),
-        # Also on the VIP: left out, nftables mode would serve NodePorts on the node's first address only.
+        # Includes the VIP. By default, nftables mode serves NodePorts only on the node's primary address.
         "nodePortAddresses": ["0.0.0.0/0"],
         "metricsBindAddress": "127.0.0.1:10249",
         "healthzBindAddress": "0.0.0.0:10256",

@@ -24,7 +24,7 @@ UNIT = "kubelet.service"
 UNIT_MODE = 0o600
 """CIS 4.1.1."""
 PORT = 10250
-"""Its own API, on every node."""
+"""The port of the kubelet API."""
 FOLDER = PurePosixPath("/var/lib/kubelet")
 CONFIG = FOLDER / "config.yaml"
 SERVING = FOLDER / "pki/kubelet"
@@ -33,16 +33,16 @@ KUBECONFIG = paths.KUBERNETES / "kubelet.conf"
 CONTROL_PLANE_TAINT = Taint("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 
 POD_PIDS = 4096
-"""A fork bomb stays in its pod (CIS 4.2.13); OpenShift's default as well."""
+"""Confines a fork bomb to its pod (CIS 4.2.13). Also OpenShift's default."""
 SHUTDOWN_SECONDS = 30
 SHUTDOWN_CRITICAL_SECONDS = 10
-"""Of those, for critical pods: the kubelet documentation's example."""
+"""Part of the shutdown grace period reserved for critical pods, as in the kubelet documentation's example."""
 
 
 def kubelet(site: Site) -> list[Step]:
-    """The node agent, with certificates of ours. Its binary is delivered by `node_binaries`.
+    """Install the kubelet with certificates issued by kbootstrap. Its binary is delivered by `node_binaries`.
 
-    Healthy when `curl http://127.0.0.1:10248/healthz` on the host says ok and the node is Ready.
+    Healthy when `curl http://127.0.0.1:10248/healthz` on the host returns ok and the node is Ready.
     """
     host = site.host
     serving = CertificateSpec(
@@ -62,7 +62,7 @@ def kubelet(site: Site) -> list[Step]:
 
 
 def taints(host: Host) -> tuple[Taint, ...]:
-    """The taints of a node: the inventory's, and the one that keeps pods off hosts that are control plane only."""
+    """The taints of a node: the inventory's, plus the control-plane taint if the host is not also a worker."""
     own = () if Role.WORKER in host.roles or not host.is_control_plane else (CONTROL_PLANE_TAINT,)
     return (*own, *(taint for taint in host.taints if taint not in own))
 
@@ -88,7 +88,7 @@ def _service(site: Site) -> list[Step]:
         environment=HTTP2_PING,
         start_seconds=START_SECONDS,
         oom_score=NODE_OOM_SCORE,
-        # Mounts of volumes and helpers outlive a kubelet that is restarted (kubelet's own packages).
+        # Volume mounts and their helpers must survive a kubelet restart (as in the upstream packages).
         options={"KillMode": "process", "CPUAccounting": "true", "MemoryAccounting": "true"},
     )
     inputs = (

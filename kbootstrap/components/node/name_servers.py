@@ -1,4 +1,4 @@
-"""The name servers that a node's pods get, the cluster's own DNS among them."""
+"""The upstream name servers of a node's pods, including CoreDNS."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -24,20 +24,20 @@ for pod in $(crictl pods --quiet --state ready --namespace kube-system --label k
   [ ! -e "$list" ] || grep '^nameserver' "$list" | grep -qv ' 127\\.' || without="$without $pod"
 done
 """
-"""The pods of CoreDNS that were told of no server but themselves."""
+"""Shell that sets `$without` to the CoreDNS pods that have only loopback name servers."""
 
 
 def name_servers(site: Site) -> list[Step]:
-    """The list that kubelet reads, and a CoreDNS that has it: a pod keeps what it was started with.
+    """Write the kubelet's resolv.conf, and restart CoreDNS pods without a usable one: a pod keeps its initial copy.
 
-    Nothing when the inventory says itself which list pods get.
+    Does nothing if the inventory sets `resolvConf`.
     """
     if "resolvConf" in site.cluster.settings.kubelet.config:
         return []
     return [
         PodNameServers(POD_RESOLV_CONF, site.host.address),
         Command(
-            "start CoreDNS anew, with name servers that it reaches",
+            "restart CoreDNS with reachable name servers",
             f"{_WITHOUT_SERVERS}crictl stopp $without",
             unless=f'{_WITHOUT_SERVERS}[ -z "$without" ]',
         ),
@@ -46,11 +46,11 @@ def name_servers(site: Site) -> list[Step]:
 
 @dataclass(frozen=True, slots=True)
 class PodNameServers:
-    """What kubelet reads for each pod that it starts: a resolv.conf without servers that only the host reaches.
+    """The resolv.conf that the kubelet reads for each new pod, without servers that only the host can reach.
 
-    Where the host has such a list it is linked, so that new pods hear of what the network changes. Else the servers
-    behind the host's own resolver are written down. Where none is known, pods ask the host: its resolver may listen at
-    its address, too. CoreDNS does not start without a server, and with one on loopback a pod asks itself.
+    If the host has such a file, it is linked, so that new pods see changes. Otherwise the upstream servers of the
+    host's resolver are written out. If none is known, pods query the host, whose resolver may also listen on its
+    address. CoreDNS does not start without a server, and with a loopback server a pod would query itself.
     """
 
     path: PurePosixPath
@@ -73,5 +73,5 @@ class PodNameServers:
 
 
 def known_servers(lists: ResolverLists) -> tuple[str, ...]:
-    """The servers that a host asks and pods can ask as well."""
+    """The host's name servers that pods can also reach."""
     return lists.own.reachable or lists.resolved.reachable or lists.behind

@@ -1,7 +1,7 @@
-"""kube-router, for the add-on `network-policies`: it keeps pods apart where the pod network does not.
+"""kube-router, for the `network-policies` add-on: it enforces NetworkPolicies if the pod network does not.
 
-It is a service of the host, as kube-proxy is, because it uses the host's iptables and ipset. Of all that it can do, it
-does this alone. When it ends, its rules stay, and go on to hold for the pods that were there.
+Like kube-proxy, it is a systemd service, because it uses the host's iptables and ipset. Only its firewall is enabled.
+When it stops, its rules remain in effect for existing pods.
 """
 
 from kbootstrap.components.binaries import KUBE_ROUTER
@@ -17,20 +17,20 @@ from kbootstrap.steps.unit import Unit
 
 UNIT = "kube-router.service"
 USER = "kube-router"
-"""Its rights are in `rbac`."""
+"""kube-router's user. Its RBAC permissions are in `rbac`."""
 KUBECONFIG = paths.KUBERNETES / "kube-router.conf"
 HEALTH_PORT = 20244
 MOST_RANGES = 2
-"""Of Services, that kube-router takes."""
+"""The maximum number of Service CIDRs that kube-router accepts."""
 
 _CHAINS = "KUBE-ROUTER-|KUBE-POD-FW-|KUBE-NWPLCY-"
 _SETS = "KUBE-(SRC|DST)-"
 
 
 def network_policies(site: Site) -> list[Step]:
-    """What enforces NetworkPolicies on the node; nothing without the add-on.
+    """Install kube-router if the add-on is enabled.
 
-    Healthy when `curl http://127.0.0.1:20244/healthz` on the host answers OK.
+    Healthy when `curl http://127.0.0.1:20244/healthz` on the host returns OK.
     """
     cluster = site.cluster
     if not enforce_policies(cluster.settings.addons):
@@ -44,7 +44,7 @@ def network_policies(site: Site) -> list[Step]:
             "run-router": False,
             "run-service-proxy": False,
             "enable-cni": False,
-            # Pods may send to these, whatever their policies: what counts is the pod that a Service leads to.
+            # Traffic to these CIDRs is always allowed: policies apply to the pod behind the Service.
             "service-cluster-ip-range": (network.services, *network.former_services)[:MOST_RANGES],
             "service-node-port-range": network.node_ports,
             "health-addr": "127.0.0.1",
@@ -71,9 +71,9 @@ def network_policies(site: Site) -> list[Step]:
 
 
 def retired() -> Command:
-    """Ends what it has forbidden, where a node no longer has it."""
+    """Remove kube-router's rules from a node that no longer runs it."""
     return Command(
-        "remove the rules of network policies",
+        "remove network policy rules",
         f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
         f"{without_chains(_CHAINS)}\n{without_sets(_SETS)}",
         unless=f"[ ! -e {unit_path(UNIT)} ]",
@@ -81,10 +81,10 @@ def retired() -> Command:
 
 
 def sets(names: str) -> str:
-    """Shell that prints the sets of addresses whose names begin so, a regular expression."""
+    """Shell that prints the ipsets whose names start with the regular expression `names`."""
     return f"{{ ! command -v ipset >/dev/null || ipset list -name; }} | grep -E '^({names})'"
 
 
 def without_sets(names: str) -> str:
-    """Shell that deletes them, when no rule has them any more."""
+    """Shell that deletes the ipsets whose names start with `names`. No rule may still reference them."""
     return f'{sets(names)} | while read -r name; do ipset destroy "$name"; done'

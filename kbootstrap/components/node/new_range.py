@@ -1,4 +1,4 @@
-"""A node whose pods get their addresses from another range than before."""
+"""Migration of a node to a new pod CIDR."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -14,13 +14,13 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change, Paths, Serving, Step, fingerprint
 
 START_SECONDS = 120
-"""For flannel to find the node that was made anew."""
+"""Timeout for flannel to find the recreated Node object."""
 
 
 def new_range(site: Site) -> list[Step]:
-    """Takes the node out of a former range. The guard `registered-anew` has given it a part of the present one.
+    """Move the node out of a former pod CIDR. The guard `registered-anew` has assigned it a subnet of the new one.
 
-    Healthy when `kubectl get node HOST -o jsonpath={.spec.podCIDR}` and the addresses of its pods are in the range.
+    Healthy when `kubectl get node HOST -o jsonpath={.spec.podCIDR}` and its pods' addresses are in the new CIDR.
     """
     former, wanted = flannel.pods_range(site), site.cluster.settings.network.pods
     if former == wanted:
@@ -30,14 +30,14 @@ def new_range(site: Site) -> list[Step]:
 
 
 def _units(cluster: Cluster) -> tuple[str, ...]:
-    """What gives pods their addresses, and what starts pods."""
+    """The units that assign pod addresses and start pods."""
     return (*((flannel.UNIT,) if cluster.settings.network.cni == "flannel" else ()), kubelet.UNIT)
 
 
 def leave_network(cluster: Cluster, part: IPv4Network) -> str:
-    """Shell that ends the pods of a node which gets another `part` of the range; none begins until `Returned`.
+    """Shell that stops the pods of a node that gets the new subnet `part`. No pod starts until `Returned`.
 
-    Cut short, `up` starts what it has stopped.
+    If the run is interrupted, `up` restarts the stopped units.
     """
     stop = f"systemctl stop {' '.join(_units(cluster))}"
     return "\n".join(["set -eu", stop, end_pods(), flannel.renewed(cluster, part)])
@@ -45,7 +45,7 @@ def leave_network(cluster: Cluster, part: IPv4Network) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Returned(Serving):
-    """A node that takes pods again, with addresses of another range."""
+    """Lets a node run pods again, with addresses from the new CIDR."""
 
     former: IPv4Network
     wanted: IPv4Network
@@ -55,15 +55,15 @@ class Returned(Serving):
         return ()
 
     def serves(self, seen: Facts) -> bool:
-        """Its pods are felt when they go, whatever state its services are in."""
+        """Always: stopping the node's pods is disruptive, whatever the state of its services."""
         return True
 
     def diff(self, seen: Facts, touched: Paths) -> Change:
         start = "; ".join(f"until systemctl start {unit}; do sleep 1; done" for unit in self.units)
         return Change(
-            title=f"give the node a part of {self.wanted}",
+            title=f"assign the node a subnet of {self.wanted}",
             script=f"timeout {scaled(START_SECONDS)} sh -c '{start}'",
             fingerprint=fingerprint("new-range", self.wanted),
-            diff=f"it has one of {self.former}; its pods move away, and those of DaemonSets start again",
+            diff=f"it has a subnet of {self.former}; its pods are evicted, and DaemonSet pods restart",
             disrupts=True,
         )

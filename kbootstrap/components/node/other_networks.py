@@ -1,4 +1,4 @@
-"""What other programs on a node do to the network of its pods, or have done before they were taken off."""
+"""Handling of other software, present or uninstalled, that interferes with a node's pod network."""
 
 from ipaddress import IPv4Network
 from pathlib import PurePosixPath
@@ -9,46 +9,48 @@ from kbootstrap.steps.command import Command
 
 BRIDGE = "cni0"
 ASIDE = ".before-kbootstrap"
-"""Ends the name of a file of somebody else's that was in the way; `reset` gives it back."""
+"""Suffix of a pre-existing file that was moved aside; `reset` restores it."""
 FORWARDING = UNITS / "flanneld.service.d/forwarding.conf"
 _HAS_OUR_FLANNELD = f"grep -qs {OPT}/ {UNITS}/flanneld.service"
 
 
 def without_remains(own: PurePosixPath, network: str) -> Command:
-    """A node where another Kubernetes was, or podman is. containerd takes the first configuration by name, the bridge
-    keeps its old address and so takes no pod, and addresses of pods that are gone stay taken.
+    """Clean up the CNI state of podman or an earlier Kubernetes installation.
 
-    Until our `own` configuration is there, pods would start in any other network that has one: one in its place, which
-    starts none, lets them wait. What somebody adds later is meant. Once our flanneld is installed, the bridge and the
-    addresses belong to running pods, even if `own` has been deleted.
+    Otherwise containerd uses the first configuration by name, the bridge keeps its old address and accepts no pod,
+    and the addresses of deleted pods stay allocated.
+
+    Until the `own` configuration exists, pods would start in any other configured network, so a placeholder that starts
+    no pod makes them wait. Configurations added later are taken as intentional. Once kbootstrap's flanneld is
+    installed, the bridge and the addresses belong to running pods, even if `own` has been deleted.
     """
-    folder, bridge, taken = own.parent, f"/sys/class/net/{BRIDGE}", f"/var/lib/cni/networks/{network}"
-    others = f"ls {folder} | LC_ALL=C awk '/[.](conf|conflist|json)$/"
+    directory, bridge, taken = own.parent, f"/sys/class/net/{BRIDGE}", f"/var/lib/cni/networks/{network}"
+    others = f"ls {directory} | LC_ALL=C awk '/[.](conf|conflist|json)$/"
     waiting = f'{{"cniVersion": "1.0.0", "name": "{network}", "plugins": [{{"type": "waits-for-flannel"}}]}}'
     return Command(
-        "put aside what another pod network has left",
+        "move aside leftovers of another pod network",
         f'{others} && $0 < "{own.name}"\' | while read -r file; do'
-        f" mv {folder}/$file {folder}/$file{ASIDE}; done\n"
+        f" mv {directory}/$file {directory}/$file{ASIDE}; done\n"
         f"[ ! -e {bridge} ] || ip link delete {BRIDGE}\n"
         f"rm -rf {taken}\n"
-        f"mkdir -p {folder}\n"
+        f"mkdir -p {directory}\n"
         f"echo '{waiting}' >{own}",
         unless=f'[ -e {own} ] || {_HAS_OUR_FLANNELD} || [ -z "$({others}\'; ls -d {bridge} {taken})" ]',
     )
 
 
 def tables(*names: str) -> str:
-    """Shell that prints the tables of nftables with these names."""
+    """Shell that prints the nftables tables with these names."""
     return f"nft list tables | grep -E ' ({'|'.join(names)})$'"
 
 
 def without_tables(*names: str) -> str:
-    """Shell that deletes them."""
+    """Shell that deletes the nftables tables with these names."""
     return f"{tables(*names)} | while read -r _ family name; do nft delete table $family $name; done"
 
 
 def without_chains(names: str) -> str:
-    """Shell that deletes all rules of iptables that have to do with chains of these names, a regular expression."""
+    """Shell that deletes all iptables rules that mention a chain matching the regular expression `names`."""
     return (
         "for family in iptables ip6tables; do\n"
         f"  ! $family-save | grep -qE '{names}' || $family-save | grep -vE '{names}' | $family-restore\n"
@@ -57,15 +59,15 @@ def without_chains(names: str) -> str:
 
 
 def forwarded(pods: IPv4Network) -> Command:
-    """Docker and ufw have iptables drop what is forwarded, unless a rule of iptables accepts it: none of nftables can.
+    """Accept forwarded pod traffic, which Docker and ufw drop in iptables. An nftables rule cannot override that.
 
-    The pod network's daemon makes the rules anew with each boot. They bear a name by which `reset` finds them.
+    flanneld's unit recreates the rules at each boot. They carry a comment by which `reset` finds them.
     """
-    rules = [f"FORWARD {way} {pods} -m comment --comment FLANNEL-PODS -j ACCEPT" for way in ("-s", "-d")]
+    rules = [f"FORWARD {direction} {pods} -m comment --comment FLANNEL-PODS -j ACCEPT" for direction in ("-s", "-d")]
     accept = "; ".join(f"iptables -w -C {rule} 2>/dev/null || iptables -w -I {rule}" for rule in rules)
     accepted = " && ".join(f"iptables -w -C {rule}" for rule in rules)
     return Command(
-        "let pods through what Docker or ufw drops",
+        "allow pod traffic that Docker or ufw drops",
         f"mkdir -p {FORWARDING.parent}\n"
         f"cat >{FORWARDING} <<'END'\n[Service]\nExecStartPost=+/bin/sh -c '{accept}'\nEND\n"
         f"systemctl daemon-reload\n{accept}",

@@ -1,4 +1,4 @@
-"""Nodes whose pods leave flannel for a pod network that the cluster's owner has installed."""
+"""Migration of a node's pods from flannel to a CNI that the user has installed."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -19,28 +19,28 @@ IN_FLANNEL = Guard(f"[ -e {OURS} ]")
 HAS_OTHER = Guard(
     f"ls {CNI_CONFIG} | grep -v -e '^{flannel.CONFLIST}$' -e podman | grep -qE '[.](conf|conflist|json)$'"
 )
-"""Whether a node has another pod network; podman's is for its own containers. containerd takes the first by name."""
+"""Whether a node has another CNI configuration, ignoring podman's. containerd uses the first by name."""
 IN_OTHER = Guard(f"[ -e {unit_path(kubelet.UNIT)} ] && ! {IN_FLANNEL.command} && {HAS_OTHER.command}")
-"""Whether the pods of a node of ours are in the other network. Without one, a node waits for flannel from its start."""
+"""Whether an installed node's pods use the other CNI. Without one, a new node is just waiting for flannel."""
 
 
 def own_network(site: Site) -> list[Step]:
-    """Moves the node's pods from flannel to the other network, when the guard `drained` has moved away what it can.
+    """Move the node's pods from flannel to the other CNI, after the guard `drained` has evicted what it can.
 
-    Healthy when the pods of the node have addresses of the other network.
+    Healthy when the node's pods have addresses from the other CNI.
     """
     return [Left()] if site.cluster.settings.network.former_cni else []
 
 
 @dataclass(frozen=True, slots=True)
 class Left(Serving):
-    """A node none of whose pods is in flannel."""
+    """Ensures that no pod of the node uses flannel."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (IN_FLANNEL,)
 
     def serves(self, seen: Facts) -> bool:
-        """Its pods are felt when they go, whatever state its services are in."""
+        """Always: stopping the node's pods is disruptive, whatever the state of its services."""
         return True
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
@@ -48,9 +48,9 @@ class Left(Serving):
             return None
         return Change(
             title="move the node's pods to the other pod network",
-            # The file goes last: a run that was cut short begins with it again.
+            # The file is removed last, so that an interrupted run repeats this step.
             script=f"systemctl stop {kubelet.UNIT}\n{end_pods()}\nrm {OURS}\nsystemctl start {kubelet.UNIT}",
             fingerprint=fingerprint("own-network"),
-            diff="they are in flannel's; they move away, and those of DaemonSets start again",
+            diff="they use flannel; they are evicted, and DaemonSet pods restart",
             disrupts=True,
         )

@@ -1,14 +1,14 @@
-"""The pods of a node as a whole."""
+"""Operations on all pods of a node."""
 
 from kbootstrap.components.binaries import CRICTL
 from kbootstrap.facts.fact import scaled
 
 STOP_SECONDS = 30
-"""For a container to end by itself: Kubernetes' default for pods."""
+"""Grace period for a container to exit: the Kubernetes default."""
 
 
 def end_pods() -> str:
-    """Shell that ends all pods of a node, those of DaemonSets too; a kubelet that runs would start them again."""
+    """Shell that stops all pods of a node, including DaemonSet pods. A running kubelet would restart them."""
     crictl = f"{CRICTL.program()} --timeout={scaled(STOP_SECONDS)}s"
     containers = f"xargs --no-run-if-empty --max-args=1 --max-procs=16 {crictl} stop --timeout={STOP_SECONDS}"
     return (

@@ -1,4 +1,4 @@
-"""Image registries as containerd sees them: mirrors, authorities, credentials, a hosts.toml for each."""
+"""containerd's registry configuration: a hosts.toml for each registry, with mirrors, CAs and credentials."""
 
 import base64
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,16 +24,16 @@ CERTS = PurePosixPath("/etc/containerd/certs.d")
 TOML = "hosts.toml"
 
 IDENTITY = paths.PKI / "registry-client"
-"""What the host shows the cluster's own registry. To the API it is nobody."""
+"""The host's client certificate for the cluster's own registry. It has no API permissions."""
 CLIENT = IDENTITY.with_suffix(".crt"), IDENTITY.with_suffix(".key")
 
 _SERVERS = {"docker.io": "https://registry-1.docker.io", EVERY: ""}
-"""Registries that answer at another address than their name; the empty one is for containerd to tell."""
+"""Registries whose URL differs from their name. containerd fills in the empty one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """One address at which images are asked for, and what it gets to see."""
+    """One URL that images are pulled from, with its TLS settings and credentials."""
 
     address: str
     authority: str | None
@@ -45,13 +45,13 @@ class Server:
 
     @property
     def whole_path(self) -> bool:
-        """Whether images lie right below its path, as Harbor's; containerd appends `/v2` to every other one."""
+        """Whether the URL has the full API path, as with Harbor. containerd appends `/v2` to any other URL."""
         return "/v2/" in urlsplit(self.address).path.rstrip("/")
 
 
 @dataclass(frozen=True, slots=True)
 class HostsToml:
-    """One registry's hosts.toml: the mirrors in their order, and the registry itself, which is asked last."""
+    """One registry's hosts.toml: the mirrors in order, and the registry itself, which is tried last."""
 
     registry: Server
     mirrors: tuple[Server, ...]
@@ -59,7 +59,7 @@ class HostsToml:
 
 @dataclass(frozen=True, slots=True)
 class RegistryFiles(Single[tuple[PurePosixPath, ...]]):
-    """Every hosts.toml that says that kbootstrap wrote it, and the authorities that it names."""
+    """Every hosts.toml that has kbootstrap's header, and the CA files that it references."""
 
     @property
     def command(self) -> str:
@@ -75,7 +75,7 @@ class RegistryFiles(Single[tuple[PurePosixPath, ...]]):
 
 @dataclass(frozen=True, slots=True)
 class NoOtherRegistries:
-    """Of the files that we have written for registries none but these is left; others' stay."""
+    """Removes the registry files that kbootstrap wrote, except `files`. Files written by others stay."""
 
     files: tuple[PurePosixPath, ...]
 
@@ -86,37 +86,38 @@ class NoOtherRegistries:
         left = [path for path in seen[RegistryFiles()] if path not in self.files]
         if not left:
             return None
-        left.sort(key=lambda path: path.name == TOML)  # it names the others, for a run after one that died
-        folders = " ".join(quote(folder) for folder in dict.fromkeys(path.parent for path in left))
+        left.sort(key=lambda path: path.name == TOML)  # last: after an interruption, it leads to the others
+        directories = " ".join(quote(directory) for directory in dict.fromkeys(path.parent for path in left))
         return Change(
             title=f"remove files of registry {' '.join(dict.fromkeys(path.parent.name for path in left))}",
-            script="".join(f"rm -f {quote(path)}\n" for path in left) + f"rmdir {folders} 2>/dev/null || true",
+            script="".join(f"rm -f {quote(path)}\n" for path in left) + f"rmdir {directories} 2>/dev/null || true",
             fingerprint=fingerprint("no-other-registries", *self.files),
             diff="\n".join(map(str, left)),
         )
 
 
 def registries(site: Site) -> list[Step]:
-    """What the inventory says of registries.
+    """Configure the registries of the inventory.
 
-    An entry with mirrors says how these are asked, one without how the server of its name is, also where that is the
-    mirror of another. The nearest entry counts. Credentials are sent as HTTP basic authentication, to the server and to
-    whom it names for tokens. The cluster's own registry, where there is one, is asked first for all images.
+    The settings of an entry with mirrors apply to those mirrors. The settings of an entry without mirrors apply to the
+    server of that name, also where it mirrors another registry. The closest entry wins. Credentials are sent as HTTP
+    basic authentication, to the server and to its token service. The cluster's own registry, if enabled, is tried first
+    for all images.
     """
     own, wanted = own_servers(site.cluster, site.host), site.cluster.settings.containerd.registries
     if own:
-        # What the inventory says of the cluster's own is for Helm on this machine: nodes have a way of their own there.
+        # An entry for the cluster's own registry is for Helm on the control machine: nodes have their own access.
         others = {name: one for name, one in wanted.items() if name != site.cluster.registry_address}
         wanted = {EVERY: Registry(), **others}
     steps = [step for name, registry in wanted.items() for step in _registry(name, registry, wanted, site, own)]
     steps += _own_registry(site.cluster.registry_address, own)
     files = tuple(step.path for step in steps if isinstance(step, File))
-    # First: once a hosts.toml no longer names its authority, nobody would know whose that is.
+    # Clean up first: a CA file can no longer be identified as ours once its hosts.toml stops referencing it.
     return [*_identity(site), Directory(CERTS), NoOtherRegistries(files), *steps]
 
 
 def own_servers(cluster: Cluster, host: Host) -> tuple[Server, ...]:
-    """Where a node asks the cluster's own registry: by its own proxy, at the endpoint, or the hosts one by one."""
+    """Where a node reaches the cluster's own registry: its local proxy, the endpoint, or each host in turn."""
     if not cluster.settings.registry.on:
         return ()
     addresses = cluster.registries
@@ -128,7 +129,7 @@ def own_servers(cluster: Cluster, host: Host) -> tuple[Server, ...]:
 
 
 def _own_server(address: str) -> Server:
-    """One that is down costs each pull three seconds, not thirty; while a VIP moves, the second attempt succeeds."""
+    """A server with a 3 s dial timeout instead of 30 s. During a VIP failover, the second attempt succeeds."""
     return Server(f"https://{address}", str(paths.CA_CERTIFICATE), insecure=False, client=CLIENT, dial_timeout="3s")
 
 
@@ -141,7 +142,7 @@ def _identity(site: Site) -> list[Step]:
 
 
 def _own_registry(address: str, own: Sequence[Server]) -> list[Step]:
-    """For images that are named after the cluster's own registry."""
+    """The hosts.toml for images whose reference names the cluster's own registry."""
     if not own:
         return []
     itself = _own_server(address)
@@ -165,7 +166,7 @@ def _registry(
         entries = {**nearest, **({host: servers[host]} if host in servers else {})}
         return Server(
             address=address,
-            authority=next((str(_authority(entry)) for entry, one in entries.items() if one.ca_file), None),
+            authority=next((str(_ca_path(entry)) for entry, one in entries.items() if one.ca_file), None),
             insecure=any(one.insecure for one in entries.values()),
             authorization=_authorization(entries.values(), site.files) or (login and _basic(login.encode())),
         )
@@ -175,7 +176,7 @@ def _registry(
         registry=server(itself, {name: registry} if name in servers else {}),
         mirrors=(*first, *(server(mirror, {name: registry}) for mirror in dict.fromkeys(registry.mirrors))),
     )
-    authority = [File(_authority(name), site.files[registry.ca_file])] if registry.ca_file else []
+    authority = [File(_ca_path(name), site.files[registry.ca_file])] if registry.ca_file else []
     return _hosts_toml(name, toml, authority)
 
 
@@ -189,7 +190,7 @@ def _hosts_toml(name: str, toml: HostsToml, authority: Sequence[Step] = ()) -> l
     ]
 
 
-def _authority(name: str) -> PurePosixPath:
+def _ca_path(name: str) -> PurePosixPath:
     return CERTS / name / "ca.crt"
 
 

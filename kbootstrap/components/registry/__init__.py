@@ -1,1 +1,1 @@
-"""The cluster's own image registry, and its copies on the other control-plane hosts."""
+"""The cluster's own image registry, and its replication across control-plane hosts."""

@@ -1,6 +1,6 @@
-"""The same images on all control-plane hosts: Syncthing tells the others within seconds what has come, and what went.
+"""Image replication across control-plane hosts: Syncthing propagates additions and deletions within seconds.
 
-A registry's storage is made for that: layers never change, and every tag is a file of its own.
+A registry's storage suits this: layers are immutable, and every tag is a separate file.
 """
 
 from dataclasses import dataclass, field
@@ -23,25 +23,25 @@ USER = "kube-registry"
 PORT = 22000
 DATA = IMAGES.parent
 KNOWN = DATA / "known"
-"""What Syncthing knows of the images, on this host and others."""
+"""Syncthing's index of the images on this host and the others."""
 FOLDER = CONFIG_FOLDER / "registry/copies"
 RUNTIME = PurePosixPath("/run/kube-registry-copies")
 FULL = PurePosixPath("/run/kube-registry-room/full")
-"""There while the disk has no room for further images."""
+"""Marker file: the disk has no free space for more images."""
 PROGRAM = LIBEXEC / "registry-copies"
 CATCH_UP_SECONDS = 60
-"""For a host that was away, before clients come to it; it goes on afterwards."""
+"""How long a returning host may sync before it serves clients. Syncing continues afterward."""
 
 
 MOST_USED = 85
-"""Percent of the disk, for images to be taken: from 90 on the kubelet puts pods off the node, and etcd needs room."""
+"""Disk usage in percent up to which images are accepted. The kubelet evicts pods at 90, and etcd needs free space."""
 LOOK_SECONDS = 5
-"""Between two looks at the disk: at 1 GB/s, 5 GB come in this time."""
+"""Interval of the disk usage check. At 1 GB/s, 5 GB can arrive in this time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A host that has the same images."""
+    """A host that replicates the images."""
 
     name: str
     id: str
@@ -50,7 +50,7 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class _Syncthing:
-    """Its configuration, of the oldest version that a supported distribution understands; newer ones convert it."""
+    """Syncthing's configuration, in the format of the oldest supported version. Newer versions convert it."""
 
     peers: tuple[Peer, ...]
     listen: str
@@ -77,9 +77,9 @@ class _Program:
 
 
 def copies(site: Site) -> list[Step]:
-    """Keeps this host's images like the others'.
+    """Keep this host's images in sync with the other hosts.
 
-    Healthy when `/opt/kbootstrap/libexec/registry-copies in-step` ends with 0.
+    Healthy when `/opt/kbootstrap/libexec/registry-copies in-step` exits with 0.
     """
     devices: dict[str, Device] = {host.name: device(site.pki, host.name) for host in site.cluster.control_planes}
     own = devices[site.host.name]
@@ -118,11 +118,11 @@ def copies(site: Site) -> list[Step]:
         *files,
         service.file(UNIT),
         Unit(UNIT, (unit_path(UNIT), *(file.path for file in files))),
-        *_room(site),
+        *_disk_watcher(site),
     ]
 
 
-def _room(site: Site) -> list[Step]:
+def _disk_watcher(site: Site) -> list[Step]:
     service = Service(
         description="Room for the image registry's images",
         documentation="https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/",

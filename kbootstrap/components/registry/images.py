@@ -1,4 +1,4 @@
-"""Images that the control machine has for the cluster's own registry, where nodes cannot pull them from elsewhere."""
+"""Images pushed from the control machine to the cluster's own registry, if nodes cannot pull them from elsewhere."""
 
 import base64
 import json
@@ -18,15 +18,15 @@ from kbootstrap.pki import paths
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 FOLDER = "/run/kbootstrap/images"
-"""For the login, which ends with the run."""
+"""Holds the registry credentials during a push."""
 STORE = "/var/lib/kbootstrap/images"
 SECONDS = 1800
-"""For an image to be pushed: some have gigabytes."""
+"""Timeout for pushing one image, which may be several gigabytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class RegistryDigest(Single[str]):
-    """What the registry of this host has under a name; empty where it has nothing, or does not run."""
+    """The digest of an image in this host's registry; empty if the image is missing or the registry is down."""
 
     path: str
     version: str
@@ -45,21 +45,21 @@ class RegistryDigest(Single[str]):
 
 @dataclass(frozen=True, slots=True)
 class PushedImage:
-    """An image in the cluster's own registry, under the name of the one that it is from."""
+    """An image in the cluster's own registry, stored under the name of its source registry."""
 
     image: PublishedImage
     registry: str
     password: str = field(repr=False)
 
     def needs(self) -> Sequence[Fact[Any]]:
-        return (self._now(),)
+        return (self._current_digest(),)
 
-    def _now(self) -> RegistryDigest:
+    def _current_digest(self) -> RegistryDigest:
         return RegistryDigest(self.image.name.path, self.image.name.version)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         name, archive = self.image.name, self.image.archive
-        if seen[self._now()] == self.image.digest:
+        if seen[self._current_digest()] == self.image.digest:
             return None
         login = base64.b64encode(f"{OWN_USER}:{self.password}".encode()).decode()
         config = json.dumps({"auths": {self.registry: {"auth": login}}})
@@ -86,9 +86,9 @@ class PushedImage:
 
 
 def registry_images(site: Site) -> list[Step]:
-    """The images of the inventory's own manifests and charts, where they came in a bundle.
+    """Push the images of the inventory's manifests and charts, if they came in a bundle.
 
-    Healthy when `crictl pull` on a node gets them by their own names.
+    Healthy when `crictl pull` on a node can pull them by their original names.
     """
     if not site.images:
         return []

@@ -1,7 +1,7 @@
-"""The cluster's own image registry: on every control-plane host the same images, behind the API's endpoint.
+"""The cluster's own image registry: it runs on every control-plane host, behind the API endpoint.
 
-Docker's registry keeps the images; in front of it, Nginx knows who may push and pull. `copies` has the other hosts have
-the same.
+Docker's registry stores the images, Nginx in front of it authorizes pushes and pulls, and `copies` replicates the
+images to the other hosts.
 """
 
 from dataclasses import dataclass
@@ -34,15 +34,15 @@ CONFIG = FOLDER / "registry.yaml"
 NGINX_CONFIG = FOLDER / "nginx.conf"
 USERS = FOLDER / "users"
 OWN_USER = "kbootstrap"
-"""Whom kbootstrap pushes images as that came in a bundle."""
+"""The user that kbootstrap pushes bundled images as."""
 RUNTIME = PurePosixPath("/run/kube-registry")
 NGINX_RUNTIME = PurePosixPath("/run/kube-registry-nginx")
 CERTIFICATE, KEY = (SERVING.with_suffix(end) for end in (".crt", ".key"))
-"""The apiserver's: clients find both at the same names."""
+"""The apiserver's serving certificate: clients reach both under the same names."""
 CLOSED = NGINX_RUNTIME / "closed"
-"""As long as it is there, nobody pushes."""
+"""Marker file that blocks pushes."""
 SOCKET = RUNTIME / "socket"
-"""Not a port: every process of the host could push there."""
+"""A Unix socket, because any process on the host could push to a port."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,8 +53,10 @@ class _Registry:
 
 @dataclass(frozen=True, slots=True)
 class _Nginx:
-    """The proxy. containerd asks mirrors with the name of the registry that an image is from (`ns`): images of other
-    registries lie below these names, but what is asked by one of `own_names` is the registry's own.
+    """Configuration of the registry's proxy.
+
+    containerd sends a mirror the name of an image's source registry (`ns`). Images of other registries are stored under
+    that name; requests for one of `own_names` refer to the registry's own images.
     """
 
     listen: str
@@ -72,13 +74,13 @@ class _Nginx:
     ciphers: tuple[str, ...] = CIPHERS
     connections: int = 4096
     patience: str = "15m"
-    """For a layer to be stored, or to be taken: a client may be slow."""
+    """Timeout for uploading or downloading a layer; clients may be slow."""
 
 
 def registry(site: Site) -> list[Step]:
-    """The registry of this host; nothing where the inventory names nobody who may use it.
+    """Install the registry on this host, if the inventory defines registry users.
 
-    Healthy when `curl --cacert /etc/kubernetes/pki/ca.crt --user NAME https://HOST:5000/v2/` answers `{}`.
+    Healthy when `curl --cacert /etc/kubernetes/pki/ca.crt --user NAME https://HOST:5000/v2/` returns `{}`.
     """
     if not site.cluster.settings.registry.on:
         return []
@@ -94,7 +96,7 @@ def registry(site: Site) -> list[Step]:
 
 
 def own_password(pki: Pki) -> str:
-    """That of kbootstrap's own user."""
+    """The password of kbootstrap's own registry user."""
     return secret(pki, "registry login").hex()
 
 
@@ -107,7 +109,7 @@ def _program(site: Site) -> list[Step]:
         options={
             **CONFINED,
             "User": USER,
-            "Group": NGINX_USER,  # so that Nginx, and nobody else, reaches the socket
+            "Group": NGINX_USER,  # so that only Nginx can reach the socket
             "UMask": "0007",
             "RuntimeDirectory": RUNTIME.name,
             "RuntimeDirectoryMode": "0750",
