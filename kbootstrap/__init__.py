@@ -1,3 +1,3 @@
-"""kbootstrap: a highly available Kubernetes from bare Linux hosts, over SSH."""
+"""kbootstrap: install and operate highly available Kubernetes on bare Linux hosts over SSH."""
 
 __version__ = "0.1.0"

@@ -1,4 +1,4 @@
-"""`python -m kbootstrap`, for environments whose programs are not in PATH."""
+"""`python -m kbootstrap`, for environments whose scripts are not on PATH."""
 
 from kbootstrap.cli.main import main
 

@@ -1,14 +1,14 @@
-"""Every failure a user can meet: what happened, where, with which command, and what to do next."""
+"""User-facing errors: what happened, where, with which command, and what to do next."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 
 class KbootstrapError(Exception):
-    """The base of all expected failures; `exit_code` is what the command line ends with.
+    """Base class of all expected errors. The CLI exits with `exit_code`.
 
-    `message` says what happened; `host` where; `command` and `output` what was run and what it printed
-    (never a secret); `hint` what the reader can do next.
+    `message` states what happened and `host` where. `command` and `output` are what ran and what it printed (never a
+    secret). `hint` suggests a next step.
     """
 
     exit_code = 1
@@ -35,9 +35,9 @@ class KbootstrapError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One thing wrong in something the user wrote, with its place (1-based line and column).
+    """One problem in user input, with its location (1-based line and column).
 
-    `excerpt` is the line it is in with a caret under the column, left out where it might show a secret.
+    `excerpt` is the source line with a caret under the column. It is omitted if it might reveal a secret.
     """
 
     message: str
@@ -49,12 +49,12 @@ class Problem:
 
     @property
     def place(self) -> str:
-        """`file:line:column`, as far as known."""
+        """The location as `file:line:column`, without the unknown parts."""
         return ":".join(str(part) for part in (self.file, self.line, self.column) if part is not None)
 
 
 class InvalidInput(KbootstrapError):
-    """An inventory or playbook is wrong; carries every problem found, not only the first."""
+    """An inventory or playbook is invalid. Holds all problems found, not just the first."""
 
     exit_code = 3
 
@@ -64,13 +64,13 @@ class InvalidInput(KbootstrapError):
 
 
 class Unreachable(KbootstrapError):
-    """A host cannot be reached or logged in to: network, host key, credentials, sudo."""
+    """Connecting or logging in to a host failed: network, host key, credentials or sudo."""
 
     exit_code = 4
 
 
 class PreflightFailed(KbootstrapError):
-    """The hosts are not fit for what was asked; carries every finding. Nothing has been changed."""
+    """The hosts do not meet the operation's requirements. Holds all findings. Nothing was changed."""
 
     exit_code = 5
 
@@ -80,26 +80,26 @@ class PreflightFailed(KbootstrapError):
 
 
 class PkiUnusable(PreflightFailed):
-    """The cluster's own authorities and keys, as the hosts hold them, contradict each other, are incomplete or expired.
+    """The cluster's CAs and keys on the hosts are inconsistent, incomplete or expired.
 
-    Nothing has been changed, and nothing is made in their place: a cluster that exists would not accept it.
+    Nothing was changed. They are not regenerated, because an existing cluster would reject new ones.
     """
 
 
 class Locked(KbootstrapError):
-    """Somebody else is changing this cluster."""
+    """Another run is changing this cluster."""
 
     exit_code = 6
 
 
 class CheckFailed(KbootstrapError):
-    """A state that had to be reached was not reached before its deadline, or a verification failed."""
+    """A required state was not reached before its deadline, or a verification failed."""
 
     exit_code = 7
 
 
 class Unhealthy(CheckFailed):
-    """The cluster is not healthy at the end of a run; carries every problem."""
+    """The cluster is unhealthy at the end of a run. Holds all problems."""
 
     def __init__(self, message: str, problems: Sequence[Problem]) -> None:
         super().__init__(message)
@@ -107,27 +107,27 @@ class Unhealthy(CheckFailed):
 
 
 class ArtifactError(KbootstrapError):
-    """A binary, image or package cannot be had, or is not what its digest says."""
+    """A binary, image or package is unavailable or does not match its digest."""
 
     exit_code = 8
 
 
 class CommandFailed(KbootstrapError):
-    """A command on a host, or a local program, ended with a failure."""
+    """A remote or local command failed."""
 
 
 class LabError(KbootstrapError):
-    """The test hosts cannot be made, found or removed."""
+    """The lab's test hosts cannot be created, found or removed."""
 
 
 class Unexpected(KbootstrapError):
-    """A fault of kbootstrap's own, or of a library that it uses."""
+    """A bug in kbootstrap or in one of its dependencies."""
 
-    exit_code = 70  # EX_SOFTWARE of sysexits.h
+    exit_code = 70  # EX_SOFTWARE from sysexits.h
 
 
 class HostsFailed(KbootstrapError):
-    """Several hosts failed at once; carries each host's own error."""
+    """Several hosts failed. Holds each host's error."""
 
     def __init__(self, message: str, failures: Sequence[KbootstrapError], *, hint: str | None = None) -> None:
         super().__init__(message, hint=hint)

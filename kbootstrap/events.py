@@ -1,4 +1,4 @@
-"""What happens during a run, as values. Sinks (terminal, JSON lines, journal) decide what becomes of them."""
+"""Events emitted during a run. Sinks (terminal, JSON lines, journal) display or store them."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -7,7 +7,7 @@ from typing import Literal
 
 @dataclass(frozen=True, slots=True)
 class PhaseStarted:
-    """A phase begins on a host."""
+    """A phase started on a host."""
 
     phase: str
     host: str
@@ -15,7 +15,7 @@ class PhaseStarted:
 
 @dataclass(frozen=True, slots=True)
 class PhaseFinished:
-    """A phase ended on a host after `seconds`; `changes` is how many it made; `error` is set if it failed."""
+    """A phase finished on a host after `seconds`, with `changes` changes. `error` is set if it failed."""
 
     phase: str
     host: str
@@ -26,7 +26,7 @@ class PhaseFinished:
 
 @dataclass(frozen=True, slots=True)
 class ChangeMade:
-    """One change was made on a host."""
+    """A change was applied to a host."""
 
     phase: str
     host: str
@@ -35,7 +35,7 @@ class ChangeMade:
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far something long has come, e.g. `subject` "kubelet 1.36.4", `done` and `total` in `unit`s."""
+    """Progress of a long task on `subject` (e.g. "kubelet 1.36.4"): `done` of `total`, measured in `unit`."""
 
     subject: str
     done: float
@@ -46,7 +46,7 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """Something worth a line for the person who watches."""
+    """A one-line message for the user."""
 
     text: str
     host: str | None = None
@@ -58,4 +58,4 @@ Sink = Callable[[Event], None]
 
 
 def ignore(_event: Event) -> None:
-    """A sink for callers who do not want to watch."""
+    """Discard the event. A sink for callers that need no progress."""

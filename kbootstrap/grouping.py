@@ -1,4 +1,4 @@
-"""Many things in groups, and a group of hosts in few words."""
+"""Helpers to group items and abbreviate host lists."""
 
 from collections.abc import Callable, Iterable
 from typing import TypeVar
@@ -7,13 +7,13 @@ T = TypeVar("T")
 K = TypeVar("K")
 
 MOST_LINES = 20
-"""Hosts that have a line each: with all other lines of a healthy cluster's status they fit a screen of 40."""
+"""Maximum hosts shown one per line, so that a healthy cluster's status fits on a 40-line screen."""
 NAMED = 10
-"""Hosts that are named together."""
+"""Maximum host names in one list."""
 
 
 def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
-    """The items of each key, in their order; keys are in the order in which they appear."""
+    """Group items by key, preserving the order of both items and keys."""
     groups: dict[K, list[T]] = {}
     for item in items:
         groups.setdefault(key(item), []).append(item)
@@ -21,7 +21,7 @@ def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
 
 
 def named(hosts: Iterable[str]) -> str:
-    """The first names, and how many more there are."""
+    """Join the first `NAMED` host names and count the rest."""
     names = list(hosts)
     more = f" and {len(names) - NAMED} more" if len(names) > NAMED else ""
     return ", ".join(names[:NAMED]) + more

@@ -1,4 +1,4 @@
-"""Processes that measure go before all others."""
+"""CPU priority for measuring processes."""
 
 import os
 from contextlib import suppress
@@ -9,9 +9,9 @@ AUTOGROUP = Path("/proc/self/autogroup")
 
 
 def go_first() -> None:
-    """The cluster is measured, not what else this machine does; only root may ask for that.
+    """Raise this process's priority so that local load does not skew measurements. Only effective as root.
 
-    Where Linux groups processes by session, for desktops' sake, niceness counts between the groups (sched(7)).
+    With autogroup scheduling, niceness applies between sessions, so the group's is set too (see sched(7)).
     """
     with suppress(OSError):
         os.nice(NICENESS)

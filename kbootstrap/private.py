@@ -1,4 +1,4 @@
-"""A folder on this machine that is gone afterwards, also when this process is killed: for secrets, for one."""
+"""A local temporary directory, e.g. for secrets, that is removed even if this process is killed."""
 
 import subprocess
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from tempfile import mkdtemp
 from kbootstrap.errors import CommandFailed
 
 PIDS = "*.pid"
-"""Files in the folder that name processes: they end with it."""
+"""PID files in the directory. These processes are killed when it is removed."""
 
 KEEPER = f"""\
 cat >/dev/null
@@ -17,20 +17,20 @@ for file in "$1"/{PIDS}; do [ ! -e "$file" ] || kill -KILL "$(cat "$file")"; don
 tries=0
 while ! rm -rf "$1" && [ "$tries" -lt 20 ]; do tries=$((tries + 1)); sleep 0.1; done
 """
-"""Shell that waits for the end of its stdin, and takes the folder `$1` away with its processes."""
+"""Shell script that waits for EOF on stdin, then kills the listed processes and removes the directory `$1`."""
 
 
 @contextmanager
 def private_folder() -> Iterator[Path]:
-    """A folder that only this user may enter. It ends with its processes (see PIDS) and with everything in it."""
+    """Yield a directory that only this user can access. On exit, kill its processes (see PIDS) and remove it."""
     try:
-        place = mkdtemp(prefix="kbootstrap-")  # mode 0700
+        directory = mkdtemp(prefix="kbootstrap-")  # mode 0700
     except OSError as error:
         raise CommandFailed(
-            f"no temporary folder can be made: {error}", hint="set TMPDIR to a folder on a disk with room"
+            f"cannot create a temporary directory: {error}", hint="set TMPDIR to a directory with free space"
         ) from error
     with subprocess.Popen(
-        ["sh", "-c", KEEPER, "keeper", place],
+        ["sh", "-c", KEEPER, "keeper", directory],
         stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, start_new_session=True,
     ):  # fmt: skip
-        yield Path(place)
+        yield Path(directory)

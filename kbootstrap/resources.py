@@ -1,10 +1,10 @@
-"""The files that come with the package: templates, playbooks, example inventories."""
+"""Data files shipped with the package: templates, playbooks and example inventories."""
 
 from pathlib import Path
 
 
 def folder(name: str) -> Path:
-    """`templates`, `playbooks` or `inventories`: in a checkout beside the package, in a wheel inside it."""
+    """Locate `templates`, `playbooks` or `inventories`: next to the package in a checkout, inside it in a wheel."""
     package = Path(__file__).parent
     bundled = package / "_bundled" / name
     return bundled if bundled.is_dir() else package.parent / name

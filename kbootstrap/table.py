@@ -1,4 +1,4 @@
-"""Tables as `kubectl get` prints them: plain columns with whole values, which can be searched and copied."""
+"""Tables in the style of `kubectl get`: plain columns with untruncated values that can be searched and copied."""
 
 import textwrap
 from collections.abc import Sequence
@@ -11,17 +11,17 @@ from rich.console import Console, ConsoleOptions, RenderResult
 from rich.text import Text
 
 Cell = str | tuple[str, str]
-"""Text, or text and its style. Nothing in it is read as markup."""
+"""Text, or text and its style. Never interpreted as markup."""
 
 PROSE = 24
-"""Characters of a line that sentences need at least."""
+"""Minimum width of a prose column, in characters."""
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """Where there is no room for all, the column with the highest `drop` goes first; one with 0 stays.
+    """A table column. If the table is too wide, the column with the highest `drop` is hidden first; 0 is never hidden.
 
-    The last column may be `prose`, which goes on below where it does not fit. A column of marks has no title.
+    The last column may be `prose`, which wraps. A column of status symbols has no title.
     """
 
     title: str
@@ -31,12 +31,12 @@ class Column:
 
     @property
     def gap(self) -> int:
-        """Blanks behind it."""
+        """The number of spaces after the column."""
         return 2 if self.title else 1
 
 
 class Table:
-    """Rows below titles; `wide` with all columns, whether there is room or not. Names and numbers are never cut."""
+    """A table with a header row. `wide` shows all columns, even if they overflow. Values are never truncated."""
 
     def __init__(self, *columns: str | Column, wide: bool = False) -> None:
         self._columns = [Column(column) if isinstance(column, str) else column for column in columns]
@@ -44,7 +44,7 @@ class Table:
         self._rows = [[(column.title.upper(), "dim") for column in self._columns]]
 
     def row(self, *cells: Cell) -> Self:
-        """Adds a row: a cell for each column."""
+        """Add a row with one cell per column."""
         pairs = [(cell, "") if isinstance(cell, str) else cell for cell in cells]
         self._rows.append([(" ".join(text.splitlines()), style) for text, style in pairs])
         return self
@@ -53,7 +53,7 @@ class Table:
         widths = [max(cell_len(text) for text, _ in cells) for cells in zip(*self._rows, strict=True)]
         shown = [*range(len(widths))]
         if not self._wide:
-            shown = _fitting(self._columns, widths, options.max_width)
+            shown = _visible_columns(self._columns, widths, options.max_width)
             *others, last = shown
             rest = options.max_width - sum(widths[number] + self._columns[number].gap for number in others)
             if self._columns[last].prose and rest >= PROSE:
@@ -68,11 +68,11 @@ class Table:
                 yield line
 
 
-def _fitting(columns: Sequence[Column], widths: Sequence[int], room: int) -> list[int]:
-    """The numbers of the columns to show."""
+def _visible_columns(columns: Sequence[Column], widths: Sequence[int], max_width: int) -> list[int]:
+    """Return the indexes of the columns to show."""
     needed = [min(width, PROSE) if column.prose else width for column, width in zip(columns, widths, strict=True)]
     shown = [*range(len(columns))]
-    while sum(needed[number] + columns[number].gap for number in shown) - columns[shown[-1]].gap > room:
+    while sum(needed[number] + columns[number].gap for number in shown) - columns[shown[-1]].gap > max_width:
         first = max(shown, key=lambda number: columns[number].drop)
         if not columns[first].drop:
             break

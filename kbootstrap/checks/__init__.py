@@ -1,1 +1,1 @@
-"""Named waits: a probe that must succeed before a deadline."""
+"""Named checks: probes that must succeed before a deadline."""

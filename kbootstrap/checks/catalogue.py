@@ -1,4 +1,4 @@
-"""The checks that playbooks name, and how long each may take."""
+"""The checks that playbooks refer to by name, with their deadlines."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
@@ -18,17 +18,17 @@ ETCDCTL = "/usr/local/bin/etcdctl"
 LIBEXEC = "/opt/kbootstrap/libexec"
 
 RAFT_ENTRIES_BEHIND = 1000
-"""How far apart members may be: they are asked one after another while clients write on, and a follower that is
-5000 behind (etcd's --experimental-snapshot-catch-up-entries) would need a whole snapshot."""
+"""Maximum lag between members. They are queried in sequence while clients keep writing. A follower that is 5000
+entries behind (etcd's --experimental-snapshot-catch-up-entries) would need a full snapshot."""
 
 _ALL_HEALTHY = f"{ETCDCTL} endpoint health --cluster"
-_IN_STEP = (
+_IN_SYNC = (
     'NF > 12 { seen++; learners += ($10 == "true"); if (!low || $13 < low) low = $13; if ($13 > high) high = $13 }'
     " END { if (seen < members || learners || high - low > bound) {"
     ' print seen + 0 " of " members " members, " learners + 0 " learners, " high - low " raft entries apart"'
     "; exit 1 } }"
 )
-"""awk, over etcdctl's lines: the tenth column says whether it is a learner, the thirteenth is its applied index."""
+"""awk program for etcdctl's output: column 10 is the learner flag and column 13 is the applied index."""
 
 
 _TROUBLE = "{.state.waiting.reason} {.state.waiting.message} {.lastState.terminated.message}"
@@ -38,12 +38,12 @@ _WAITING = (
     f"{{range .status.containerStatuses[*]}} {_TROUBLE}{{end}}"
     '{"\\n"}{end}'
 )
-"""What pods say of themselves that do not run, a line for each."""
+"""JSONPath template that prints why each pod is not running, one line per pod."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """What a check is about: a host of a cluster, and all hosts that the run concerns (`--limit`)."""
+    """The subject of a check: one host of a cluster, and all hosts selected for the run (`--limit`)."""
 
     cluster: Cluster
     host: Host
@@ -51,7 +51,7 @@ class Scope:
 
 
 def etcd_healthy(scope: Scope) -> Check:
-    """The host's own member answers a linearizable read, so there is a leader and a quorum."""
+    """Check that the host's etcd member serves a linearizable read, which implies a leader and a quorum."""
     return Check(
         "etcd-healthy",
         f"{ETCDCTL} endpoint health",
@@ -67,7 +67,7 @@ def etcd_serving(scope: Scope) -> Check:
 
 def etcd_replicating(scope: Scope) -> Check:
     """Like `etcd_in_step`, but passes while an alarm is active."""
-    return _in_step(scope, "etcd-replicating", _ignoring_alarms(_ALL_HEALTHY))
+    return _sync_check(scope, "etcd-replicating", _ignoring_alarms(_ALL_HEALTHY))
 
 
 def _ignoring_alarms(health: str) -> str:
@@ -79,38 +79,38 @@ def _ignoring_alarms(health: str) -> str:
 
 
 def etcd_in_step(scope: Scope) -> Check:
-    """All members are healthy voters, and none lags behind. During a move there are more than the inventory has."""
-    return _in_step(scope, "etcd-in-step", _ALL_HEALTHY)
+    """Check that all members are healthy voters and none lags. During a move, there are more than the inventory has."""
+    return _sync_check(scope, "etcd-in-step", _ALL_HEALTHY)
 
 
-def _in_step(scope: Scope, name: str, health: str) -> Check:
+def _sync_check(scope: Scope, name: str, health: str) -> Check:
     members = len(scope.cluster.etcd_members)
     return Check(
         name,
         f"{health} && {ETCDCTL} endpoint status --cluster |"
-        f" awk -F', ' '{_IN_STEP}' members={members} bound={RAFT_ENTRIES_BEHIND} -",
+        f" awk -F', ' '{_IN_SYNC}' members={members} bound={RAFT_ENTRIES_BEHIND} -",
         deadline=60,
-        hint="`kbootstrap status` shows every member; on the one that lags: journalctl -u etcd",
+        hint="`kbootstrap status` shows every member; on the lagging one: journalctl -u etcd",
         asked=tuple(member.name for member in (scope.host, *scope.cluster.etcd_members) if member.is_etcd),
     )
 
 
 def apiserver_ready(scope: Scope) -> Check:
-    """The host's own apiserver says that it is ready."""
+    """Check that the host's API server reports ready."""
     url = endpoints.apiserver(scope.cluster, scope.host)
     return Check(
         "apiserver-ready",
         f"{CURL} --show-error --fail --max-time 3 --cacert {CA} {url}",
         deadline=90,
-        interval=0.4,  # every curl takes processor time from an apiserver that starts
+        interval=0.4,  # each curl takes CPU time from the starting API server
         hint="on the host: journalctl -u kube-apiserver",
     )
 
 
 def apiserver_well(scope: Scope) -> Check:
-    """The same, or it does not run at all: a run that was cut short stopped it, or it cannot start.
+    """Check that the host's API server is ready or not running (stopped by an interrupted run, or unable to start).
 
-    Then it is the first that a rollout mends, and must not keep it from beginning.
+    A rollout repairs a stopped API server first, so it must not block the rollout from starting.
     """
     ready = apiserver_ready(scope)
     probe = f"! systemctl is-active --quiet kube-apiserver || {ready.probe}"
@@ -118,7 +118,7 @@ def apiserver_well(scope: Scope) -> Check:
 
 
 def controllers_healthy(scope: Scope) -> Check:
-    """The host's own controller-manager and scheduler say that they are."""
+    """Check that the host's controller manager and scheduler report healthy."""
     return Check(
         "controllers-healthy",
         f"{CURL} --show-error --fail --insecure --max-time 3 {endpoints.CONTROLLER_MANAGER} {endpoints.SCHEDULER}",
@@ -128,10 +128,10 @@ def controllers_healthy(scope: Scope) -> Check:
 
 
 def controllers_led(scope: Scope) -> Check:
-    """Somebody leads the controller-managers and the schedulers: both leases are renewed, which leaders do every 2 s.
+    """Check that the controller manager and the scheduler have leaders, which renew their leases every 2 s.
 
-    It takes seconds until another leads, and the lease's 12 s more when the leader could not give it up. Meanwhile
-    nobody takes a pod that ends out of its Services: whoever drains a node then has users run into the void.
+    A leader change takes seconds, plus the 12 s lease if the old leader could not release it. During that time,
+    terminating pods are not removed from their Services, so draining a node would drop client requests.
     """
     leases = (
         f"{KUBECTL} --namespace=kube-system get lease kube-controller-manager kube-scheduler"
@@ -152,7 +152,7 @@ def controllers_led(scope: Scope) -> Check:
 
 
 def node_ready(scope: Scope) -> Check:
-    """The host's node is Ready, and says so with the version that is wanted."""
+    """Check that the host's node is Ready and reports the desired version."""
     states = '{.status.nodeInfo.kubeletVersion} {.status.conditions[?(@.type=="Ready")].status}'
     return Check(
         "node-ready",
@@ -166,9 +166,9 @@ def node_ready(scope: Scope) -> Check:
 
 
 def boot_known(scope: Scope) -> Check:
-    """The host's kubelet has told the API of its present boot, and with it how its node is.
+    """Check that the host's kubelet has reported its current boot ID, and with it the node status, to the API.
 
-    Until it has, the node may still be Ready from before: for as long as the controllers wait for one that is silent.
+    Until then, the node may still be Ready from before the reboot, for up to the node monitor grace period.
     """
     return Check(
         "boot-known",
@@ -180,7 +180,7 @@ def boot_known(scope: Scope) -> Check:
 
 
 def kubelet_healthy(scope: Scope) -> Check:
-    """The host's own kubelet and kube-proxy answer."""
+    """Check that the host's kubelet and kube-proxy respond."""
     return Check(
         "kubelet-healthy",
         f"{CURL} --show-error --fail --max-time 3 {endpoints.KUBELET} {endpoints.KUBE_PROXY}",
@@ -190,7 +190,7 @@ def kubelet_healthy(scope: Scope) -> Check:
 
 
 def policies_enforced(_scope: Scope) -> Check:
-    """The host's own kube-router answers."""
+    """Check that the host's kube-router responds."""
     return Check(
         "policies-enforced",
         f"{CURL} --show-error --fail --max-time 3 {endpoints.KUBE_ROUTER}",
@@ -200,7 +200,7 @@ def policies_enforced(_scope: Scope) -> Check:
 
 
 def endpoint_ready(scope: Scope) -> Check:
-    """The API answers at the address that clients use."""
+    """Check that the API responds at the address that clients use."""
     port = scope.cluster.settings.endpoint.port
     url = f"https://{scope.cluster.endpoint_host}:{port}/readyz"
     return Check(
@@ -208,33 +208,33 @@ def endpoint_ready(scope: Scope) -> Check:
         f"{CURL} --show-error --fail --max-time 3 --cacert {CA} {url}",
         deadline=60,
         interval=0.1,
-        hint="which host holds the VIP, and do nginx and keepalived run there? `kbootstrap status` shows it",
+        hint="run `kbootstrap status` to see which host holds the VIP, and whether nginx and keepalived run there",
     )
 
 
 def vip_held(scope: Scope) -> Check:
-    """Exactly one host holds each virtual IP, and other hosts reach the API's."""
+    """Check that exactly one host holds each virtual IP, and that other hosts can reach the API's."""
     return Check("vip-held", "", deadline=60, condition=vip_condition(scope.cluster))
 
 
 def balancer_ready(scope: Scope) -> Check:
-    """The host's own proxies live, and it would take a virtual IP.
+    """Check that the host's proxies are up and that it can take over a virtual IP.
 
-    keepalived, which starts before they listen, needs two good looks in a row, and up to two more until it has acted on
-    them: the next load balancer would give its address to nobody.
+    keepalived starts before the proxies listen. It needs two consecutive successful health checks, and up to two more
+    intervals to act on them. Before that, no host would take over the next load balancer's address.
     """
-    look = ceil(scope.cluster.settings.timeouts.of_daemons)
+    check_interval = ceil(scope.cluster.settings.timeouts.of_daemons)
     return Check(
         "balancer-ready",
         f"systemctl is-active --quiet kube-endpoint-keepalived &&"
-        f" {LIBEXEC}/endpoint-alive {4 * look + 1} && {LIBEXEC}/endpoint-useful",
+        f" {LIBEXEC}/endpoint-alive {4 * check_interval + 1} && {LIBEXEC}/endpoint-useful",
         deadline=60,
         hint="on the host: journalctl -u kube-endpoint-keepalived -u kube-endpoint-nginx -u kube-edge-nginx",
     )
 
 
 def nodes_ready(scope: Scope) -> Check:
-    """Every host that the run is about, and that should be a node, is one and Ready."""
+    """Check that every selected host that should be a node is registered and Ready."""
     nodes = [node.name for node in scope.hosts if node.is_node]
     names = " ".join(f"node/{name}" for name in nodes)
     return Check(
@@ -248,18 +248,18 @@ def nodes_ready(scope: Scope) -> Check:
 
 
 def dns_ready(scope: Scope) -> Check:
-    """CoreDNS has all its replicas."""
+    """Check that all CoreDNS replicas are available."""
     return Check(
         "dns-ready",
         f"{glance.deployment_complete('kube-system', 'coredns')} ||"
         f' {KUBECTL} --namespace=kube-system rollout status deployment/coredns --timeout="$(remaining)s"',
         deadline=180,
-        hint="kubectl -n kube-system describe deployment/coredns says why its pods do not start",
+        hint="kubectl -n kube-system describe deployment/coredns shows why its pods do not start",
     )
 
 
 def addons_ready(scope: Scope) -> Check:
-    """Every add-on of the inventory runs, and the API has the parts that they answer for."""
+    """Check that every add-on in the inventory is running and that its APIServices are available."""
     probes = [
         probe
         for name, addon, *_ in chosen(scope.cluster.settings.addons)
@@ -275,19 +275,19 @@ def addons_ready(scope: Scope) -> Check:
         "addons-ready",
         " &&\n".join(probes),
         deadline=300,
-        hint="`kubectl describe pod` tells more; once the cause is gone, the same command goes on from here",
+        hint="see `kubectl describe pod`; fix the cause, then run the same command again to resume",
     )
 
 
 def _rolled_out(addon: str, namespace: str, workload: str) -> str:
-    """Shell that waits for a workload; else it says which of the add-on's pods do not run, and why."""
+    """Return shell code that waits for a workload and, on failure, prints which add-on pods are not running and why."""
     wait = f'{KUBECTL} --namespace={namespace} rollout status {workload} --timeout="$(remaining)s"'
     pods = not_running(f"--selector={PART_OF}={addon} --namespace={namespace}")
     return f"{{ {wait} || {{ {pods}; false; }}; }}"
 
 
 def not_running(pods: str) -> str:
-    """Shell that says which of these pods, by options of kubectl, do not run, and why."""
+    """Return shell code that prints which pods are not running and why. `pods` holds kubectl selection options."""
     return f"{KUBECTL} get pods {pods} --output=jsonpath={quote(_WAITING)} | grep -v ': *$'"
 
 

@@ -1,4 +1,4 @@
-"""A check, and the shell that waits for it on the host itself."""
+"""Checks, and the shell loop that polls them on the host."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,9 +17,9 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class ClusterCondition:
-    """A condition that no single host can see. It must hold twice in a row, `stable_seconds` apart.
+    """A condition that spans several hosts. It must hold twice in a row, `stable_seconds` apart.
 
-    `facts` are read by host name, from those hosts that are connected, and passed to `evaluate`.
+    `facts` maps host names to the facts to read. They are read from the connected hosts and passed to `evaluate`.
     """
 
     facts: Mapping[str, Sequence[Fact[Any]]]
@@ -31,10 +31,10 @@ class ClusterCondition:
 class Check:
     """A state that must be reached within `deadline` seconds.
 
-    `probe` is shell that succeeds when it is; what it prints explains a failure. Without one there is nothing to wait
-    for. It is repeated on the host every
-    `interval` seconds, so that waiting costs no round trips; a probe that watches by itself may take as many seconds
-    as `$(remaining)` says: at least one, because kubectl takes a negative timeout for a week.
+    `probe` is shell code that succeeds once the state is reached; its output explains a failure. An empty probe passes
+    immediately. The probe is repeated on the host every `interval` seconds, so waiting needs no round trips. A probe
+    that does its own waiting may take `$(remaining)` seconds. That value is at least 1, because kubectl treats a
+    negative timeout as one week.
     """
 
     name: str
@@ -43,12 +43,12 @@ class Check:
     hint: str = ""
     interval: float = 0.2
     asked: tuple[str, ...] = ()
-    """Who can answer in place of the host itself: the first of these that is connected is asked."""
+    """Hosts that can run the probe instead of the host itself. The first connected one is used."""
     condition: ClusterCondition | None = None
-    """Waited for in place of a probe."""
+    """A condition to wait for instead of a probe."""
 
     def script(self, scale: float = 1.0) -> str:
-        """Shell that ends with 0 as soon as the probe does, or with 1 and the probe's last words."""
+        """Return shell code that exits 0 once the probe succeeds, or 1 with its last output at the deadline."""
         return f"""\
 deadline=$(( $(date +%s) + {max(1, round(self.deadline * scale))} ))
 remaining() {{ left=$(( deadline - $(date +%s) )); [ "$left" -gt 0 ] && echo "$left" || echo 1; }}

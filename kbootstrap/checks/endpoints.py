@@ -1,4 +1,4 @@
-"""The health endpoints of the daemons, for the checks of playbooks and for `status`."""
+"""The daemons' health endpoints, used by playbook checks and by `status`."""
 
 from kbootstrap.model.cluster import Cluster, Host
 
@@ -11,5 +11,5 @@ KUBE_ROUTER = "http://127.0.0.1:20244/healthz"
 
 
 def apiserver(cluster: Cluster, host: Host) -> str:
-    """The readiness endpoint of a control-plane host's own apiserver."""
+    """Return the readiness URL of a control-plane host's API server."""
     return f"https://{host.address}:{cluster.settings.endpoint.port}/readyz"

@@ -1,6 +1,6 @@
-"""Whether something in the cluster is so already, told by one request: what a run that changes nothing needs.
+"""Single-request checks of whether a cluster state already holds: the fast path for runs that change nothing.
 
-Waiting is kubectl's work. It watches, and takes a tenth of a second of CPU to start.
+Waiting is left to kubectl, which can watch but takes 0.1 s of CPU time to start.
 """
 
 from collections.abc import Sequence
@@ -10,7 +10,7 @@ from kbootstrap.facts.boot import BOOT_ID
 
 
 def nodes_ready(names: Sequence[str]) -> str:
-    """Shell that succeeds when all these nodes are there and Ready, as the API prints it for people."""
+    """Return shell code that succeeds if all these nodes exist and are Ready in the API's table output."""
     lines = "\n".join(names)
     return f"""\
 ( said=$(
@@ -20,21 +20,21 @@ ready=$(printf '%s\\n' "$said" | grep -o '"cells":."[^"]*","Ready[",]' | cut -d'
 
 
 def boot_known(name: str) -> str:
-    """Shell for a node's own host that succeeds when the API knows of its present boot."""
+    """Return shell code, to run on the node, that succeeds if the API has its current boot ID."""
     return f"""\
 ( boot=$(cat {BOOT_ID})
 said=$(
 {ask([f"/api/v1/nodes/{name}"], kubeconfig=KUBELET_CONF)})
 case $said in
   *'"bootID":"'"$boot"'"'*) ;;
-  *) echo "the API knows nothing of the boot $boot"; exit 1 ;;
+  *) echo "the API does not have the boot ID $boot"; exit 1 ;;
 esac )"""
 
 
 def deployment_complete(namespace: str, name: str) -> str:
-    """Shell that succeeds when all replicas of the deployment's present generation are there and available.
+    """Return shell code that succeeds if all replicas of the Deployment's current generation are available.
 
-    It is stricter than `kubectl rollout status`: the status has to name every count, each the wanted one.
+    This is stricter than `kubectl rollout status`: the status must include every count, each at the desired value.
     """
     same = ("replicas", "updatedReplicas", "readyReplicas", "availableReplicas")
     status = ",".join(('"observedGeneration":\\1', *(f'"{count}":\\2' for count in same)))

@@ -1,4 +1,4 @@
-"""Whether each virtual IP has exactly one holder, and the network delivers to it."""
+"""Check that each virtual IP has exactly one holder and is reachable."""
 
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -16,30 +16,30 @@ KEEPALIVED = "kube-endpoint-keepalived.service"
 STATES = VrrpStates(KEEPALIVED)
 
 MISSED_ADVERTS = 4
-"""A backup that hears no master takes the VIP after three intervals and a part of the fourth (RFC 9568, 6.1)."""
+"""A backup that hears no master takes over the VIP after three intervals and part of a fourth (RFC 9568, 6.1)."""
 
 _WITHOUT_VIP = (
-    "where the network does not allow that (most clouds), build the cluster without a VIP: `kbootstrap reset`, which"
-    " deletes all that is in it, then cluster: {endpoint: {mode: local}}, or with a load balancer of the provider's"
+    "if the network does not allow that (most clouds), build the cluster without a VIP: `kbootstrap reset`, which"
+    " deletes all its data, then cluster: {endpoint: {mode: local}}, or with the provider's load balancer"
     " cluster: {endpoint: {address: …}}"
 )
 
 
 def vip_condition(cluster: Cluster) -> ClusterCondition | None:
-    """The condition for all VIPs of the cluster; None when it has none."""
+    """Return the condition for all VIPs of the cluster, or None if it has none."""
     if not cluster.vips:
         return None
     workers = [host for host in cluster.nodes if not host.is_control_plane]
-    asked = (*cluster.vip_hosts, cluster.control_planes[0], *workers[:1])
+    queried = (*cluster.vip_hosts, cluster.control_planes[0], *workers[:1])
     return ClusterCondition(
-        {host.name: _facts(cluster, host) for host in asked},
+        {host.name: _facts(cluster, host) for host in queried},
         partial(_evaluate, cluster),
         MISSED_ADVERTS * cluster.settings.keepalived.advert_interval,
     )
 
 
 def has_address(vip: IPv4Address) -> Guard:
-    """Whether a host has the address, other than as a Service's external IP in kube-proxy's IPVS mode."""
+    """Return a fact: whether a host has the address, other than as a Service's external IP in IPVS mode."""
     return Guard(f"ip -4 -oneline address show to {vip}/32 | grep -qv kube-ipvs0")
 
 
@@ -66,17 +66,17 @@ def _evaluate(cluster: Cluster, seen: Mapping[str, Facts]) -> Failure | None:
                 f"{', '.join(names)} all hold the VIP {vip}: they do not receive each other's VRRP packets",
                 f"allow IP protocol 112 between them (`kbootstrap preflight` tests it); {_WITHOUT_VIP}",
             )
-    # Until a host takes part in the election, it does not show whether it would hear the holder.
+    # Until a host joins the election, it is unknown whether it can hear the holder.
     for name in candidates:
         if reason := _not_electing(seen[name]):
-            # Each reading of its state has left two lines in the journal.
+            # Each state query adds two lines to the journal.
             hint = f"on {name}: journalctl -u {KEEPALIVED} | grep -v Printing | tail -n 50"
             return Failure(f"keepalived on {name} {reason}", hint)
     for vip, names in holders.items():
         if not names and len(candidates) == len(cluster.vip_hosts):
             return Failure(
                 f"no host holds the VIP {vip}",
-                "does another machine use its VRRP router id? `kbootstrap preflight` tests it",
+                "check whether another machine uses its VRRP router id; `kbootstrap preflight` tests this",
             )
     api = _api(cluster)
     return None if api is None else _unreachable(api, holders[api.address], seen)
@@ -92,7 +92,7 @@ def _not_electing(facts: Facts) -> str:
 
 
 def _unreachable(api: PeerPort, holder: Sequence[str], seen: Mapping[str, Facts]) -> Failure | None:
-    """Hosts that have the address, such as the real servers of LVS, would only reach themselves."""
+    """Report hosts that cannot reach the VIP. Skip those that have the address, such as LVS real servers."""
     probe = PeerPorts((api,))
     others = (name for name, facts in seen.items() if probe in facts and not facts[has_address(api.address)])
     failed = [name for name in others if seen[name][probe][api] != "open"]

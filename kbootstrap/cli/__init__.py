@@ -1,1 +1,1 @@
-"""The command line: parses, prints, exits. No decisions."""
+"""The command line: parses arguments, prints results and sets exit codes. Contains no business logic."""

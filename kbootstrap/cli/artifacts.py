@@ -1,4 +1,4 @@
-"""`kbootstrap artifacts`: fills the cache, shows what is in it, checks it."""
+"""`kbootstrap artifacts`: fill, list and verify the artifact cache."""
 
 import json
 from collections.abc import Iterable
@@ -40,8 +40,8 @@ _STYLES = {Status.OK: "green", Status.OUTDATED: "yellow", Status.UNKNOWN: "yello
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    group = typer.Typer(name="artifacts", help="Binaries and images on this machine.", no_args_is_help=True)
+    """Register the commands."""
+    group = typer.Typer(name="artifacts", help="Manage cached binaries and images.", no_args_is_help=True)
     add(group, fetch, exits=(8,))
     add(group, addresses, exits=(8,))
     add(group, check, exits=tuple(_EXIT_CODES.values()))
@@ -52,24 +52,24 @@ def register(app: typer.Typer) -> None:
 
 Names = Annotated[
     list[str] | None,
-    typer.Argument(metavar="NAME", help="Such as kubelet, or etcd=3.6.15. Default: what every cluster needs."),
+    typer.Argument(metavar="NAME", help="Artifact, e.g. kubelet or etcd=3.6.15. Default: those every cluster needs."),
 ]
 Kubernetes = Annotated[
-    str | None, typer.Option("--kubernetes", "-k", help="Version; without it the newest that was tried.")
+    str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest tested.")
 ]
-Mirror = Annotated[str | None, typer.Option(help="Base address of a mirror of the release files.")]
-Arch = Annotated[str, typer.Option(help="The hosts' processor: amd64 or arm64.")]
+Mirror = Annotated[str | None, typer.Option(help="Base URL of a mirror of the release files.")]
+Arch = Annotated[str, typer.Option(help="CPU architecture of the hosts: amd64 or arm64.")]
 
 
 def fetch(
     names: Names = None,
     kubernetes: Kubernetes = None,
-    source: Annotated[Origin, typer.Option(help="Where missing ones come from.")] = Origin.AUTO,
+    source: Annotated[Origin, typer.Option(help="Source of missing artifacts.")] = Origin.AUTO,
     mirror: Mirror = None,
     arch: Arch = "amd64",
     as_json: Json = False,
 ) -> None:
-    """Gets artifacts, from releases or by building them."""
+    """Download or build artifacts."""
     console = Output()
     release = _release(kubernetes)
     wanted = _refs(release, names)
@@ -88,9 +88,9 @@ def fetch(
 
 
 def addresses(names: Names = None, kubernetes: Kubernetes = None, arch: Arch = "amd64") -> None:
-    """Prints what a mirror must have.
+    """Print the URLs that a mirror must serve.
 
-    These are the addresses where release files and their digests are published.
+    These are the upstream URLs of the release files and their checksums.
     """
     for address in published(_refs(_release(kubernetes), names), arch):
         typer.echo(f"https://{address}")
@@ -98,14 +98,14 @@ def addresses(names: Names = None, kubernetes: Kubernetes = None, arch: Arch = "
 
 def check(
     names: Annotated[
-        list[str] | None, typer.Argument(metavar="NAME", help="Such as kubelet, or etcd=3.6.15. Default: all.")
+        list[str] | None, typer.Argument(metavar="NAME", help="Artifact, e.g. kubelet or etcd=3.6.15. Default: all.")
     ] = None,
     kubernetes: Kubernetes = None,
     mirror: Mirror = None,
     arch: Arch = "amd64",
     as_json: Json = False,
 ) -> None:
-    """Checks that artifacts are published and up to date.
+    """Check that artifacts are published and up to date.
 
     Exits with 8 if something is missing, else with 4 if a server gave no clear response, else with 2 if a newer patch
     is published.
@@ -126,26 +126,26 @@ def check(
 def _availability_table(results: Iterable[Availability]) -> Table:
     table = Table("project", "version", "status", "newer patch", Column("detail", prose=True))
     for result in results:
-        worst = (one for one in result.lookups if one.status is result.status and one.detail)
-        detail = next((f"{one.address}: {one.detail}" for one in worst), "")
+        worst = (entry for entry in result.lookups if entry.status is result.status and entry.detail)
+        detail = next((f"{entry.address}: {entry.detail}" for entry in worst), "")
         table.row(result.name, result.version, (result.status, _STYLES[result.status]), result.newer or "", detail)
     return table
 
 
 def list_(wide: Wide = False, as_json: Json = False) -> None:
-    """Shows what is in the cache."""
+    """List the cached artifacts."""
     _print(default_cache().contents(), wide=wide, as_json=as_json)
 
 
 def verify(wide: Wide = False, as_json: Json = False) -> None:
-    """Hashes every file again, and drops the damaged ones."""
+    """Verify cached files and delete corrupt ones."""
     with watching(Output(), "artifacts verify", json_lines=as_json) as emit:
         results = default_cache().verify(lambda artifact: emit(Progress(f"hashing {artifact.ref}", 0, artifact.size)))
     _print(results, wide=wide, as_json=as_json)
     damaged = [str(stored.artifact.ref) for stored in results if not stored.sound]
     if damaged:
         raise ArtifactError(
-            f"damaged and dropped: {', '.join(damaged)}", hint="run `kbootstrap artifacts fetch` to get them anew"
+            f"deleted as corrupt: {', '.join(damaged)}", hint="run `kbootstrap artifacts fetch` to fetch them again"
         )
 
 
@@ -155,7 +155,7 @@ def _release(kubernetes: str | None) -> ReleaseSet:
 
 
 def _refs(release: ReleaseSet, names: list[str] | None) -> tuple[ArtifactRef, ...]:
-    """The artifacts for arguments of the form NAME or NAME=VERSION; without any, those of every cluster."""
+    """Resolve NAME or NAME=VERSION arguments. Default: the artifacts that every cluster needs."""
     refs = []
     for name, equals, version in (argument.partition("=") for argument in names or ()):
         ref = release.ref(name)
@@ -171,12 +171,12 @@ def _version(text: str) -> Version:
 
 
 def show(stored: Iterable[Stored], console: Output, *, wide: bool = False) -> None:
-    """Prints a row for each artifact."""
+    """Print a row for each artifact."""
     columns = ("artifact", "version", Column("MB", right=True), Column("origin", drop=1), Column("sha256", drop=2))
     table = Table(*columns, wide=wide)
-    for one in stored:
-        artifact = one.artifact
-        origin = one.made_from if one.sound else ("damaged or missing", "red")
+    for entry in stored:
+        artifact = entry.artifact
+        origin = entry.made_from if entry.sound else ("corrupt or missing", "red")
         table.row(artifact.ref.name, artifact.ref.version, f"{artifact.size / 1e6:,.1f}", origin, artifact.sha256)
     console.print(table)
 
@@ -184,7 +184,7 @@ def show(stored: Iterable[Stored], console: Output, *, wide: bool = False) -> No
 def _print(contents: Iterable[Stored], *, wide: bool, as_json: bool) -> None:
     ordered = sorted(contents, key=lambda stored: (stored.artifact.ref.name, stored.artifact.ref.version))
     if as_json:
-        values = [{**_row(one.artifact), "made_from": one.made_from, "sound": one.sound} for one in ordered]
+        values = [{**_row(entry.artifact), "made_from": entry.made_from, "sound": entry.sound} for entry in ordered]
         Output().print_json(json.dumps(values))
     else:
         show(ordered, Output(), wide=wide)

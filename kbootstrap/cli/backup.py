@@ -1,4 +1,4 @@
-"""`kbootstrap backup`: makes backups, shows what there is, reads copies again, prunes, says when."""
+"""`kbootstrap backup`: create, list, verify, prune and schedule backups."""
 
 import json
 from dataclasses import asdict
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from kbootstrap.workflows.backups.operate import Verdict
     from kbootstrap.workflows.backups.overview import Kept, Overview
 
-BackupId = Annotated[str, typer.Argument(metavar="ID|latest", help="Which backup.")]
+BackupId = Annotated[str, typer.Argument(metavar="ID|latest", help="Backup ID.")]
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    group = typer.Typer(name="backup", help="Backups of etcd and of the cluster's keys.", no_args_is_help=True)
+    """Register the commands."""
+    group = typer.Typer(name="backup", help="Back up etcd and the cluster's keys.", no_args_is_help=True)
     add(group, run, exits=(4, 5, 6, 7))
     add(group, list_, "list", exits=(4, 7))
     add(group, verify, exits=(4, 7))
@@ -45,29 +45,29 @@ def run(
     limit: options.Limit = None,
     json_: options.Json = False,
 ) -> None:
-    """Makes a backup now, and copies it to the targets.
+    """Create a backup and copy it to the targets.
 
-    It is made on the host of etcd's leader, or on those of --limit. Every copy is read back.
+    The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
     """
     from kbootstrap.workflows.backups.operate import run as workflow  # noqa: PLC0415 - heavy; not for --help
 
     cluster = options.load(inventory)
     console = Output(stderr=json_)
     with timed(console, f"backup run {cluster.name}") as (emit, timings):
-        made = workflow(cluster, tuple(limit or ()), emit)
+        created = workflow(cluster, tuple(limit or ()), emit)
     Output(stderr=json_, aside=True).print(timings.table())
     if json_:
-        typer.echo(json.dumps(made))
-    for host, backup in made.items():
+        typer.echo(json.dumps(created))
+    for host, backup in created.items():
         console.print(f"{escape(backup)} is on {escape(host)}; kbootstrap backup list shows its copies.")
 
 
 def list_(
     inventory: options.Inventory = options.DEFAULT_INVENTORY, wide: options.Wide = False, json_: options.Json = False
 ) -> int:
-    """Shows all backups, and what could be recovered now.
+    """List backups and the current recovery point.
 
-    Exit code 7: there is no good one.
+    Exits with 7 if there is no valid backup.
     """
     from kbootstrap.workflows.backups.overview import overview  # noqa: PLC0415
 
@@ -83,7 +83,7 @@ def list_(
 
 
 def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
-    """Prints the list and the recovery point."""
+    """Print the backups and the recovery point."""
     table = Table(
         "backup",
         Column("age", right=True),
@@ -100,10 +100,10 @@ def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
     if found.backups:
         console.print(table)
     for kept in found.backups:
-        for place, why in kept.damaged.items():
-            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: the copy on {escape(place)}: {escape(why)}")
+        for place, reason in kept.damaged.items():
+            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: the copy on {escape(place)}: {escape(reason)}")
         if kept.rehearsed is not None and not kept.rehearsed.ok:
-            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: its rehearsal: {escape(kept.rehearsed.error)}")
+            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: rehearsal failed: {escape(kept.rehearsed.error)}")
     for host, last in found.runs.items():
         if not last.ok:
             line = f"[red]✗[/] [bold]{escape(host)}[/]: the last run ({escape(last.at)}) failed: {escape(last.error)}"
@@ -128,22 +128,22 @@ def _row(kept: "Kept", found: "Overview") -> tuple[Cell, ...]:
 def _recovery_point(found: "Overview") -> str:
     point = found.recovery_point
     if point is None:
-        return "[bold red]There is no good backup: nothing could be recovered.[/]"
+        return "[bold red]There is no valid backup: nothing can be recovered.[/]"
     behind = f", {found.revision - point.revision} revisions ago" if found.revision else ""
-    proven = "" if point.proven else " It is unproven: kbootstrap backup rehearse"
+    proven = "" if point.proven else " To test it: kbootstrap backup rehearse"
     old = age((found.seen_at - point.made).total_seconds())
     return f"Recovery point now: [bold]{escape(point.id)}[/], {old} ago{behind}.{proven}"
 
 
 def verify(
     backup: BackupId = "latest",
-    all_: Annotated[bool, typer.Option("--all", help="Every backup: all of it is read.")] = False,
+    all_: Annotated[bool, typer.Option("--all", help="Read and verify every backup in full.")] = False,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     json_: options.Json = False,
 ) -> int:
-    """Reads every copy again, and compares its digest.
+    """Verify the checksum of every copy of a backup.
 
-    Exit code 7: one is damaged.
+    Exits with 7 if a copy is damaged.
     """
     from kbootstrap.workflows.backups.operate import verify as workflow  # noqa: PLC0415
 
@@ -155,28 +155,28 @@ def verify(
     else:
         show_verdicts(found, Output())
     if not found:
-        raise InvalidInput(f"there is no copy of {backup} anywhere", hint="kbootstrap backup list")
+        raise InvalidInput(f"no copy of {backup} was found", hint="kbootstrap backup list")
     return 0 if all(verdict.ok for verdict in found) else CheckFailed.exit_code
 
 
 def show_verdicts(found: "Sequence[Verdict]", console: Output) -> None:
-    """Prints a row for each copy."""
-    table = Table("", "place", "backup", Column("found", prose=True))
+    """Print a row for each copy."""
+    table = Table("", "location", "backup", Column("result", prose=True))
     for verdict in found:
         mark = ("✓", "green") if verdict.ok else ("✗", "red")
-        table.row(mark, verdict.place, verdict.id, verdict.reason or "as it was written")
+        table.row(mark, verdict.place, verdict.id, verdict.reason or "intact")
     console.print(table)
 
 
 def prune(
-    plan: Annotated[bool, typer.Option("--plan", help="Only say what would be deleted.")] = False,
+    plan: Annotated[bool, typer.Option("--plan", help="Dry run: show what would be deleted.")] = False,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     yes: options.Unasked = False,
     json_: options.Json = False,
 ) -> None:
-    """Deletes what the inventory's `keep` does not keep.
+    """Delete backups outside the retention policy.
 
-    Never the last good backup, nor the last one rehearsed.
+    The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
     """
     from kbootstrap.workflows.backups.operate import prune as workflow  # noqa: PLC0415
 
@@ -186,7 +186,7 @@ def prune(
     if json_:
         typer.echo(json.dumps([{"place": place, "id": backup} for place, backup in dropped]))
         return
-    table = Table("place", "backup")
+    table = Table("location", "backup")
     for copy in dropped:
         table.row(*copy)
     if dropped:
@@ -195,13 +195,13 @@ def prune(
 
 
 def schedule(
-    when: Annotated[str | None, typer.Argument(help="systemd's '*-*-* 00/6:00:00', or cron's '0 */6 * * *'.")] = None,
-    off: Annotated[bool, typer.Option("--off", help="No timer: only when asked.")] = False,
+    when: Annotated[str | None, typer.Argument(help="systemd ('*-*-* 00/6:00:00') or cron ('0 */6 * * *').")] = None,
+    off: Annotated[bool, typer.Option("--off", help="Remove the timer; back up only on demand.")] = False,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
 ) -> None:
-    """Shows when backups are made, or changes it.
+    """Show or change the backup schedule.
 
-    A change goes into the inventory and onto the hosts.
+    A change is written to the inventory and applied to the hosts.
     """
     from kbootstrap.workflows.backups import schedule as workflow  # noqa: PLC0415
     from kbootstrap.workflows.backups.overview import timers  # noqa: PLC0415
@@ -209,7 +209,7 @@ def schedule(
     from kbootstrap.workflows.converge.playbooks import builtin  # noqa: PLC0415
 
     if when is not None and off:
-        raise InvalidInput("say when, or --off, not both")
+        raise InvalidInput("specify a schedule or --off, not both")
     if when is not None or off:
         options.require_file(inventory)
     cluster = options.load(inventory)
@@ -221,9 +221,9 @@ def schedule(
             workflow.change(inventory, when)
             cluster = options.load(inventory)
             converge(cluster, Goal(builtin("backup")), emit, command="backup schedule")
-        following = timers(cluster, emit)
-    console.print(f"Schedule: {escape(cluster.settings.backup.schedule or 'only when asked')}")
+        next_runs = timers(cluster, emit)
+    console.print(f"Schedule: {escape(cluster.settings.backup.schedule or 'on demand only')}")
     table = Table("host", "next")
-    for host, moment in following.items():
+    for host, moment in next_runs.items():
         table.row(host, moment or "no timer")
     console.print(table)

@@ -1,4 +1,4 @@
-"""`bundle`: everything that a cluster needs in one file, for machines without internet."""
+"""`bundle`: package everything a cluster needs in one file for air-gapped installs."""
 
 import json
 from collections.abc import Sequence
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from kbootstrap.artifacts.bundles.contents import Contents, Item
     from kbootstrap.model.versions import Version
 
-File = Annotated[Path, typer.Argument(metavar="BUNDLE", help="The bundle.")]
+File = Annotated[Path, typer.Argument(metavar="BUNDLE", help="Bundle file.")]
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    group = typer.Typer(name="bundle", help="All that a cluster needs, in one file.", no_args_is_help=True)
+    """Register the commands."""
+    group = typer.Typer(name="bundle", help="Manage bundles for air-gapped installs.", no_args_is_help=True)
     add(group, create, exits=(8,))
     add(group, show, exits=(8,))
     add(group, verify, exits=(8,))
@@ -39,39 +39,39 @@ def create(
     out: Annotated[Path | None, typer.Option("--out", help="Default: CLUSTER-VERSION.bundle.", metavar="FILE")] = None,
     kubernetes: Annotated[
         list[str] | None,
-        typer.Option("--kubernetes", "-k", metavar="VERSION", help="One to upgrade to, also (may be given again)."),
+        typer.Option("--kubernetes", "-k", metavar="VERSION", help="Also include this upgrade version (repeatable)."),
     ] = None,
     release: Annotated[
         list[str] | None,
         typer.Option(
             "--release",
             metavar="CODENAME",
-            help="The hosts' Debian or Ubuntu, e.g. trixie (again for more). Default: this.",
+            help="Debian or Ubuntu release of the hosts, e.g. trixie (repeatable). Default: this machine's.",
         ),
     ] = None,
     since: Annotated[
-        Path | None, typer.Option("--since", metavar="BUNDLE", help="Leave out what this earlier bundle has.")
+        Path | None, typer.Option("--since", metavar="BUNDLE", help="Omit files that are in this earlier bundle.")
     ] = None,
     sign: Annotated[
-        Path | None, typer.Option("--sign", metavar="KEY", help="An SSH key to sign with, e.g. ~/.ssh/id_ed25519.")
+        Path | None, typer.Option("--sign", metavar="KEY", help="SSH key to sign with, e.g. ~/.ssh/id_ed25519.")
     ] = None,
     json_: options.Json = False,
 ) -> None:
-    """Writes everything that the inventory needs into one file.
+    """Create a bundle with everything the inventory needs.
 
-    That is kbootstrap with its Python packages, programs, images, charts, and packages of the operating system.
+    The bundle contains kbootstrap and its Python dependencies, binaries, images, charts and OS packages.
     """
     from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.bundles import create as workflow  # noqa: PLC0415
 
-    cluster = options.load(inventory, local=False)  # keys to the hosts are where these are
+    cluster = options.load(inventory, local=False)  # the SSH keys are on the air-gapped side
     versions = tuple(map(_version, kubernetes or ()))
     order = workflow.Order(versions, tuple(release or ()), open_bundle(since) if since else None, sign)
     target = out or Path(f"{cluster.name}-{max((cluster.kubernetes, *versions))}.bundle")
     if not target.absolute().parent.is_dir():
-        raise InvalidInput(f"there is no folder {target.parent} for the bundle")
+        raise InvalidInput(f"the output directory {target.parent} does not exist")
     if sign is not None and not sign.is_file():
-        raise InvalidInput(f"there is no key {sign} to sign with")
+        raise InvalidInput(f"the signing key {sign} does not exist")
     with watching(Output(stderr=True), f"bundle create {target}", json_lines=json_) as emit:
         contents = workflow.create(cluster, order, target, emit)
     if json_:
@@ -80,11 +80,11 @@ def create(
     console = Output()
     files, megabytes = counted(len(contents.items), "file"), target.stat().st_size / 1e6
     console.print(f"{target}: {files}, {megabytes:,.0f} MB", markup=False)
-    console.print(f"There: tar -xf {target.name} install.sh && sh install.sh {target.name}", markup=False)
+    console.print(f"To install: tar -xf {target.name} install.sh && sh install.sh {target.name}", markup=False)
 
 
 def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) -> None:
-    """Shows what is in a bundle."""
+    """List the contents of a bundle."""
     from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
 
     contents = open_bundle(bundle).contents
@@ -95,7 +95,7 @@ def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) 
 
 
 def verify(bundle: File, signer: Signer = None) -> None:
-    """Checks the signature, and compares every file with its digest."""
+    """Verify a bundle's signature and checksums."""
     from kbootstrap.artifacts.bundles.signature import public_keys  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.bundles.use import judged  # noqa: PLC0415
 
@@ -105,13 +105,13 @@ def verify(bundle: File, signer: Signer = None) -> None:
         found.check(emit)
     signed = "signed" if found.signature else "not signed"
     files = counted(len(found.contents.items), "file")
-    Output().print(f"{bundle}: {files}, all as they were; {signed}.", markup=False)
+    Output().print(f"{bundle}: {files}, all intact; {signed}.", markup=False)
 
 
 def diff(old: File, new: File, json_: options.Json = False) -> int:
-    """Shows what a bundle has that another one does not have.
+    """Show the differences between two bundles.
 
-    Exit code 2 when they differ, as `plan` has it.
+    Exits with 2 if they differ, like `plan`.
     """
     from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
 
@@ -126,9 +126,9 @@ def diff(old: File, new: File, json_: options.Json = False) -> int:
 
 
 def load(bundle: File, signer: Signer = None) -> None:
-    """Puts a bundle's files into the cache.
+    """Load a bundle into the artifact cache.
 
-    Later runs find them there without `--bundle`.
+    Later runs then do not need `--bundle`.
     """
     from kbootstrap.artifacts.bundles.signature import public_keys  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.artifacts.cache import default_cache  # noqa: PLC0415
@@ -141,7 +141,7 @@ def load(bundle: File, signer: Signer = None) -> None:
 
 
 def show_contents(contents: "Contents", console: Output, *, wide: bool = False) -> None:
-    """Prints a row for each file."""
+    """Print a row for each file."""
     versions, releases = ", ".join(contents.kubernetes), ", ".join(contents.releases)
     console.print(f"Kubernetes {versions} for {contents.cluster}, on {releases} ({contents.arch}).", markup=False)
     table = Table("file", "version", "kind", Column("MB", right=True), Column("licence", drop=1), wide=wide)
@@ -151,9 +151,9 @@ def show_contents(contents: "Contents", console: Output, *, wide: bool = False) 
 
 
 def show_difference(rows: Sequence[tuple[str, str, str, str]], console: Output) -> None:
-    """Prints what two bundles do not have in common."""
+    """Print the differences between two bundles."""
     if not rows:
-        console.print("They have the same files.")
+        console.print("The bundles contain the same files.")
         return
     table = Table("kind", "file", "old", "new")
     for row in rows:
@@ -162,7 +162,7 @@ def show_difference(rows: Sequence[tuple[str, str, str, str]], console: Output) 
 
 
 def _files(contents: "Contents") -> dict[tuple[str, str], tuple["Item", ...]]:
-    """By kind and name: there may be several versions. What is written for each bundle does not count."""
+    """Group files by kind and name, since there may be several versions. Skip the documents generated per bundle."""
     found: dict[tuple[str, str], tuple[Item, ...]] = {}
     for item in contents.items:
         if item.kind != "document":
@@ -171,7 +171,7 @@ def _files(contents: "Contents") -> dict[tuple[str, str], tuple["Item", ...]]:
 
 
 def _difference(old: tuple["Item", ...], new: tuple["Item", ...]) -> tuple[str, str]:
-    """The versions; where these are the same, the beginnings of the digests."""
+    """Return the old and new versions, with digest prefixes if the versions are equal."""
     before, after = (", ".join(item.version for item in items) for items in (old, new))
     if before == after:
         before, after = (", ".join(f"{item.version} ({item.sha256[:8]})" for item in items) for items in (old, new))
@@ -179,7 +179,7 @@ def _difference(old: tuple["Item", ...], new: tuple["Item", ...]) -> tuple[str, 
 
 
 def _megabytes(item: "Item") -> str:
-    """In the bundle; files that an earlier one has are not here."""
+    """Format the packed size, or return "earlier" if the file is in an earlier bundle."""
     return "earlier" if item.packed is None else f"{item.packed / 1e6:,.1f}"
 
 

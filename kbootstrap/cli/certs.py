@@ -1,4 +1,4 @@
-"""`certs`: the certificates of a cluster's hosts."""
+"""`certs`: check and renew the certificates on a cluster's hosts."""
 
 import json
 import time
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    group = typer.Typer(name="certs", help="Certificates: how long they last, and new ones.", no_args_is_help=True)
+    """Register the commands."""
+    group = typer.Typer(name="certs", help="Check and renew certificates.", no_args_is_help=True)
     add(group, check, exits=(4, 7))
     add(group, renew, exits=CHANGING_HOSTS)
     app.add_typer(group)
@@ -34,14 +34,14 @@ def check(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     days: Annotated[
         int | None,
-        typer.Option("--days", min=0, help="Fewer days left need attention; without it: as few as `up` renews at."),
+        typer.Option("--days", min=0, help="Flag certificates with fewer days left. Default: when `up` renews them."),
     ] = None,
     wide: options.Wide = False,
     json_: options.Json = False,
 ) -> int:
-    """Lists every certificate of every host.
+    """Check the certificates on every host.
 
-    Exit code 7: one runs out, or is not from the cluster's authority.
+    Exits with 7 if a certificate is expiring or was not issued by the cluster's CA.
     """
     from kbootstrap.workflows.certificates.check import check_certificates  # noqa: PLC0415 - heavy; not for --help
 
@@ -57,15 +57,15 @@ def check(
 
 def renew(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    everything: Annotated[bool, typer.Option("--all", help="Also those that are good for long yet.")] = False,
+    everything: Annotated[bool, typer.Option("--all", help="Renew all, regardless of expiry.")] = False,
     limit: options.Limit = None,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
     yes: options.Unasked = False,
     json_: options.Json = False,
 ) -> None:
-    """Issues anew what runs out.
+    """Renew expiring certificates.
 
-    What uses it is restarted host by host, as by `up`. Run it again to go on after a failure.
+    Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
     """
     from kbootstrap.workflows.certificates.renew import renew as workflow  # noqa: PLC0415 - heavy; not for --help
 
@@ -78,30 +78,30 @@ def renew(
 
 
 def show_certificates(found: "Certificates", console: Output, *, wide: bool = False) -> None:
-    """Prints them, and what to do about those that need attention."""
+    """Print the certificates, with next steps for those that need attention."""
     columns = (
         "",
         "host",
         Column("days", right=True),
         "certificate",
-        Column("for", drop=1),
+        Column("purpose", drop=1),
         Column("issuer", drop=2),
     )
     table = Table(*columns, wide=wide)
-    for one in found.listed:
-        table.row(*_row(one))
+    for certificate in found.listed:
+        table.row(*_row(certificate))
     console.print(table)
     for host, unread in found.unread.items():
         console.print(f"[red]✗[/] {escape(host)}: {escape(unread.why)}")
-    for one in found.faulty:
-        line = f"[red]✗[/] {escape(one.host)}: {one.path}: {escape('; '.join(one.faults))}"
+    for certificate in found.faulty:
+        line = f"[red]✗[/] {escape(certificate.host)}: {certificate.path}: {escape('; '.join(certificate.faults))}"
         console.print(line)
-        console.print(f"    [dim]next: {escape(one.next)}[/]")
+        console.print(f"    [dim]next: {escape(certificate.next)}[/]")
     need = "needs" if len(found.faulty) == 1 else "need"
     console.print(f"{counted(len(found.listed), 'certificate')}, {len(found.faulty)} {need} attention.")
 
 
-def _row(one: "Judged") -> tuple[Cell, ...]:
-    left = "?" if one.days_left is None else str(one.days_left)
-    mark = ("✗", "red") if one.faults else ("✓", "green")
-    return mark, one.host, left, str(one.path), one.purpose, one.issuer
+def _row(certificate: "Judged") -> tuple[Cell, ...]:
+    left = "?" if certificate.days_left is None else str(certificate.days_left)
+    mark = ("✗", "red") if certificate.faults else ("✓", "green")
+    return mark, certificate.host, left, str(certificate.path), certificate.purpose, certificate.issuer

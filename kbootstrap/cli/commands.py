@@ -1,4 +1,4 @@
-"""How commands are added: with the options that every command has, and with their exit codes in the help."""
+"""Command registration: adds the common options and lists the exit codes in the help."""
 
 import os
 from collections.abc import Callable, Mapping
@@ -11,24 +11,24 @@ import typer
 from kbootstrap.cli.output import QUIET
 
 CHANGES_PENDING = 2
-"""What plans end with when something would change, as `terraform plan -detailed-exitcode` does."""
+"""Exit code of a plan with pending changes, as with `terraform plan -detailed-exitcode`."""
 USAGE = 64
-"""EX_USAGE of sysexits.h; 2 would mean "there are changes" to who calls `plan`."""
+"""EX_USAGE from sysexits.h. The usual 2 would mean "changes pending" to callers of `plan`."""
 INTERRUPTED = 130
 
 MEANINGS: Mapping[int, str] = {
-    0: "done",
-    1: "a failure",
-    CHANGES_PENDING: "something would change",
+    0: "success",
+    1: "failure",
+    CHANGES_PENDING: "changes pending",
     3: "invalid input",
-    4: "a host cannot be reached",
+    4: "host unreachable",
     5: "refused with nothing changed",
     6: "locked by another run",
-    7: "something is not as it should be",
-    8: "an artifact cannot be had",
-    9: "a backup cannot be used",
-    USAGE: "wrong usage",
-    70: "a fault of kbootstrap's own",
+    7: "check failed",
+    8: "artifact unavailable",
+    9: "backup unusable",
+    USAGE: "usage error",
+    70: "internal error",
     INTERRUPTED: "interrupted",
 }
 ALWAYS = (0, 1, 3, USAGE, 70, INTERRUPTED)
@@ -39,28 +39,28 @@ NoColor = Annotated[bool, typer.Option("--no-color", help="Print plain text, as 
 
 
 def add(app: typer.Typer, command: Callable[..., Any], name: str | None = None, *, exits: tuple[int, ...] = ()) -> None:
-    """Adds a command to a group. `exits` are its exit codes besides those that every command has."""
+    """Add a command to a group. `exits` lists its exit codes in addition to the common ones."""
     codes = ", ".join(f"{code} {MEANINGS[code]}" for code in sorted({*ALWAYS, *exits}))
     app.command(name, epilog=f"Exit codes: {codes}.")(_with_common_options(command))
 
 
 def instead(app: typer.Typer, word: str, answer: str) -> None:
-    """What somebody is told who tries a word of other tools. Nothing is run."""
+    """Add a hidden command, named after another tool's verb, that only prints a hint."""
 
-    def tell(context: typer.Context) -> None:
-        typer.echo(f"there is no `{context.command_path}`: {answer}", err=True)
+    def print_hint(context: typer.Context) -> None:
+        typer.echo(f"unknown command `{context.command_path}`: {answer}", err=True)
         raise typer.Exit(USAGE)
 
-    anything = {"allow_extra_args": True, "ignore_unknown_options": True}
-    app.command(word, hidden=True, add_help_option=False, context_settings=anything)(tell)
+    settings = {"allow_extra_args": True, "ignore_unknown_options": True}
+    app.command(word, hidden=True, add_help_option=False, context_settings=settings)(print_hint)
 
 
 def take_common_options(*, quiet: bool, no_color: bool) -> None:
-    """Takes in the options that every command has."""
+    """Apply the options common to all commands."""
     if quiet:
         QUIET.set(True)
     if no_color:
-        os.environ["NO_COLOR"] = "1"  # programs that are started see it, too
+        os.environ["NO_COLOR"] = "1"  # child processes inherit it
 
 
 def _with_common_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -74,7 +74,7 @@ def _with_common_options(command: Callable[..., Any]) -> Callable[..., Any]:
         Parameter(name, Parameter.KEYWORD_ONLY, default=False, annotation=kind)
         for name, kind in (("quiet", Quiet), ("no_color", NoColor))
     ]
-    # What typer reads, instead of what `wraps` says.
+    # Typer reads these; they override what `wraps` copied.
     run.__signature__ = own.replace(parameters=[*own.parameters.values(), *common])  # type: ignore[attr-defined]
     run.__annotations__ = get_type_hints(command, include_extras=True) | {"quiet": Quiet, "no_color": NoColor}
     return run

@@ -1,4 +1,4 @@
-"""Event sinks: live progress for people, plain lines where there is no terminal, JSON lines for machines."""
+"""Event sinks: live progress on a terminal, plain lines without one, or JSON lines."""
 
 import json
 import threading
@@ -21,19 +21,19 @@ from kbootstrap.table import Column, Table
 
 REFRESH_PER_SECOND = 8
 PAUSES = (2, 15, 30, 60)
-"""Seconds before each line about what goes on, where there is no terminal; the last one again and again."""
+"""Seconds between progress lines when there is no terminal. The last interval repeats."""
 
 
 def as_json(event: Event) -> str:
-    """One event as a line of JSON."""
+    """Serialize an event as one line of JSON."""
     return json.dumps({"event": type(event).__name__, **asdict(event)})
 
 
 @contextmanager
 def watching(console: Output, doing: str = "", *, json_lines: bool = False, verbose: bool = False) -> Iterator[Sink]:
-    """The sink that fits the console. `doing` is what is done and to whom, e.g. "verify demo"."""
+    """Yield the sink that suits the console. `doing` names the operation and its target, e.g. "verify demo"."""
     if QUIET.get():
-        console = Output(aside=True)  # what happens meanwhile is not the result
+        console = Output(aside=True)  # --quiet suppresses progress
     if json_lines:
         lock = threading.Lock()
 
@@ -45,7 +45,7 @@ def watching(console: Output, doing: str = "", *, json_lines: bool = False, verb
         return
     began = time.monotonic()
     screen = _Screen(console, verbose, doing)
-    with _live(console, screen) if console.file.isatty() else _now_and_then(console, screen):
+    with _live(console, screen) if console.file.isatty() else _periodic_progress(console, screen):
         yield screen.show
     if doing:
         note(screen.kind, time.monotonic() - began)
@@ -58,28 +58,28 @@ def _live(console: Output, screen: "_Screen") -> Live:
 
 
 @contextmanager
-def _now_and_then(console: Output, screen: "_Screen") -> Iterator[None]:
-    """Says what goes on while it takes long."""
-    over = threading.Event()
+def _periodic_progress(console: Output, screen: "_Screen") -> Iterator[None]:
+    """Print progress lines periodically during a long operation."""
+    finished = threading.Event()
 
-    def say() -> None:
+    def print_progress() -> None:
         for pause in chain(PAUSES, repeat(PAUSES[-1])):
-            if over.wait(pause):
+            if finished.wait(pause):
                 return
             for line in screen.lines():
                 console.print(line, style="dim", markup=False)
 
-    thread = threading.Thread(target=say, name="now-and-then", daemon=True)
+    thread = threading.Thread(target=print_progress, name="now-and-then", daemon=True)
     thread.start()
     try:
         yield
     finally:
-        over.set()
+        finished.set()
         thread.join()
 
 
 class _Screen:
-    """What goes on now, as a table; what has ended, as lines above it."""
+    """Progress display: running phases in a table, finished ones as lines above it."""
 
     def __init__(self, console: Output, verbose: bool, doing: str) -> None:
         self._console = console
@@ -87,19 +87,19 @@ class _Screen:
         self._doing = doing
         self._began = time.monotonic()
         self.kind = doing
-        """What its time is noted under."""
+        """Key under which the duration is recorded."""
         self._lock = threading.Lock()
         self._running: dict[tuple[str, str], tuple[float, str]] = {}
-        self._progress: dict[str, _Advance] = {}
+        self._progress: dict[str, _Task] = {}
 
     def show(self, event: Event) -> None:
-        """Takes an event in; called from many threads."""
+        """Handle an event. Thread-safe."""
         with self._lock:
-            line = self._take(event)
+            line = self._handle(event)
         if line is not None:
             self._console.print(line)
 
-    def _take(self, event: Event) -> str | None:
+    def _handle(self, event: Event) -> str | None:
         match event:
             case PhaseStarted(phase, host):
                 self._running[(phase, host)] = (time.monotonic(), "")
@@ -120,7 +120,7 @@ class _Screen:
     def _advance(self, event: Progress) -> None:
         known = self._progress.get(event.subject)
         if event.total is None or event.done < event.total:
-            advance = _Advance(event, known.began if known else time.monotonic())
+            advance = _Task(event, known.began if known else time.monotonic())
             self._progress[event.subject] = advance
             self.kind = FETCHING if advance.name else self.kind
         elif known:
@@ -129,20 +129,20 @@ class _Screen:
                 note(known.name, time.monotonic() - known.began)
 
     def lines(self) -> Iterator[str]:
-        """What goes on now, for who reads it later."""
+        """Yield the current progress as plain lines, for logs."""
         with self._lock:
             running = [f"{host} {phase}" for phase, host in self._running]
-            advances = [*self._progress.values()]
+            tasks = [*self._progress.values()]
         if self._doing or running:
             yield f"… {': '.join(filter(None, (self._head(), ', '.join(running))))}"
-        for one in advances:
-            yield f"… {one.event.subject}: {one}"
+        for task in tasks:
+            yield f"… {task.event.subject}: {task}"
 
     def _head(self) -> str:
         return f"{self._doing}, {_spent(time.monotonic() - self._began, usual(self.kind))}" if self._doing else ""
 
     def now(self) -> Group:
-        """What goes on now, for who watches: a line that is too long ends at the edge."""
+        """Render the current progress for a terminal, truncating long lines."""
         shown: list[RenderableType] = []
         if self._doing and time.monotonic() - self._began > 1:
             shown.append(Text(self._head(), "dim"))
@@ -152,20 +152,20 @@ class _Screen:
                 table.row((host, "cyan"), phase, f"{time.monotonic() - since:.1f} s", (title, "dim"))
             if self._running:
                 shown.append(table)
-            shown += [Text(f"{one.event.subject}: {one}") for one in self._progress.values()]
+            shown += [Text(f"{task.event.subject}: {task}") for task in self._progress.values()]
         return Group(*shown)
 
 
 @dataclass(frozen=True, slots=True)
-class _Advance:
-    """Something long: how far it is, and since when."""
+class _Task:
+    """The progress and start time of a long-running task."""
 
     event: Progress
     began: float
 
     @property
     def name(self) -> str:
-        """What its time is noted under: what is compiled has steps that can be counted."""
+        """Key under which a build's duration is recorded, or "" for other tasks. Builds count progress in steps."""
         return f"building {self.event.subject}" if self.event.unit == "steps" and self.event.total else ""
 
     def __str__(self) -> str:
@@ -178,13 +178,13 @@ class _Advance:
 def _spent(seconds: float, usually: float | None) -> str:
     if usually is None:
         return age(seconds)
-    return f"{age(seconds)} {'of usually' if seconds <= usually else 'instead of usually'} {age(usually)}"
+    return f"{age(seconds)} {'of about' if seconds <= usually else 'so far, usually'} {age(usually)}"
 
 
 def _finished_line(event: PhaseFinished) -> str:
     mark = "[red]✗[/]" if event.error else "[green]✓[/]"
-    said = f"[red]{escape(event.error)}[/]" if event.error else counted(event.changes, "change")
-    return f"{mark} {escape(event.host):<12} {event.phase:<14} {event.seconds:6.1f} s  {said}"
+    outcome = f"[red]{escape(event.error)}[/]" if event.error else counted(event.changes, "change")
+    return f"{mark} {escape(event.host):<12} {event.phase:<14} {event.seconds:6.1f} s  {outcome}"
 
 
 def _amount(progress: Progress) -> str:

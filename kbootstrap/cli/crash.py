@@ -1,4 +1,4 @@
-"""What becomes of an exception that nobody expected: a message, and a report that can be handed on."""
+"""Handling of unexpected exceptions: an error message and a crash report that is safe to share."""
 
 import os
 import platform
@@ -18,7 +18,7 @@ from kbootstrap.cli.output import Output
 from kbootstrap.errors import KbootstrapError, Unexpected
 
 PLAIN = (AttributeError, ImportError, IndexError, NameError, OSError, TypeError)
-"""Python makes their messages of names in the code and of paths; those of others may hold any value."""
+"""Exceptions whose built-in messages contain only identifiers and paths. Other messages may contain any value."""
 MASKED = "***"
 _OPTION = re.compile(r"--[a-z-]+|-[a-zA-Z]")
 _HARMLESS = re.compile(rf"{_OPTION.pattern}|\d+(\.\d+){{0,2}}[%smhd]?")
@@ -27,35 +27,34 @@ _COMMAND = re.compile(r"[a-z]+(-[a-z]+)*")
 
 
 def reported(error: BaseException, arguments: Sequence[str]) -> Unexpected:
-    """The failure to show for an exception; its report is written."""
+    """Write a crash report for an exception and return the error to show."""
     where = traceback.extract_tb(error.__traceback__)[-1:]
     place = "".join(f" in {Path(frame.filename).name}, line {frame.lineno}" for frame in where)
-    message = f"a fault of kbootstrap's own: {_said(error)}{place}"
+    message = f"internal error: {_describe(error)}{place}"
     text = "\n".join(_report(error, arguments)) + "\n"
     try:
         file = _write(text)
-    except (OSError, RuntimeError) as trouble:  # RuntimeError: nobody knows where home is
-        return Unexpected(message, output=text, hint=f"no report could be written ({trouble}): keep this output")
+    except (OSError, RuntimeError) as write_error:  # RuntimeError: the home directory is unknown
+        return Unexpected(message, output=text, hint=f"cannot write a crash report ({write_error}): keep this output")
     return Unexpected(
         message,
-        hint=f"attach {file} where you report this: it says what happened, without secrets."
-        " The same command goes on from here",
+        hint=f"attach {file} to your bug report; it contains no secrets. Run the same command again to resume",
     )
 
 
 def watch(arguments: Sequence[str]) -> None:
-    """The same for what is raised where nobody can catch it: in threads, and when something is cleared away."""
+    """Report exceptions that cannot be caught: those raised in threads and finalizers."""
 
     def show(error: BaseException | None) -> None:
         if error is not None and not isinstance(error, SystemExit | KeyboardInterrupt):
             show_failure(reported(error, arguments), Output(stderr=True))
 
-    threading.excepthook = lambda told: show(told.exc_value)
-    sys.unraisablehook = lambda told: show(told.exc_value)
+    threading.excepthook = lambda hook_args: show(hook_args.exc_value)
+    sys.unraisablehook = lambda hook_args: show(hook_args.exc_value)
 
 
 def _write(text: str) -> Path:
-    """A file beside the clusters' journals; several exceptions of one process are in one file."""
+    """Append the report to this process's crash file in the state directory and return its path."""
     from kbootstrap.engine.journal import state_folder  # noqa: PLC0415 - heavy; not for --help
 
     folder = state_folder("")
@@ -71,12 +70,12 @@ def _report(error: BaseException, arguments: Sequence[str]) -> Iterator[str]:
     yield ", ".join(_dependencies())
     yield f"command: {' '.join(['kbootstrap', *masked(arguments)])}"
     for one in _chain(error):
-        yield f"\n{_said(one)}"
-        yield from (_place(frame) for frame in traceback.extract_tb(one.__traceback__))
+        yield f"\n{_describe(one)}"
+        yield from (_format_frame(frame) for frame in traceback.extract_tb(one.__traceback__))
 
 
 def masked(arguments: Sequence[str]) -> Iterator[str]:
-    """A command line without what is given to its options: that may be a name, an address or a secret."""
+    """Yield the command line with its values masked, since they may be names, addresses or secrets."""
     for number, word in enumerate(arguments):
         option, equals, _ = word.partition("=")
         if _HARMLESS.fullmatch(word) or (number < 2 and all(map(_COMMAND.fullmatch, arguments[: number + 1]))):
@@ -86,7 +85,7 @@ def masked(arguments: Sequence[str]) -> Iterator[str]:
 
 
 def _dependencies() -> Iterator[str]:
-    """Those of this package, as they are installed."""
+    """Yield the name and version of each installed dependency."""
     try:
         wanted = metadata.requires("kbootstrap") or []
     except metadata.PackageNotFoundError:
@@ -98,21 +97,21 @@ def _dependencies() -> Iterator[str]:
 
 
 def _chain(error: BaseException) -> Iterator[BaseException]:
-    """What an exception came from, and the exception."""
+    """Yield the causes of an exception, oldest first, then the exception itself."""
     before = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
     if before is not None:
         yield from _chain(before)
     yield error
 
 
-def _said(error: BaseException) -> str:
-    """The type, and the message where it can have no secret: ours, and what Python makes of names and paths."""
+def _describe(error: BaseException) -> str:
+    """Return the exception type, plus the message if it cannot contain secrets: ours, or a built-in one in `PLAIN`."""
     raised = any((frame.line or "").startswith("raise") for frame in traceback.extract_tb(error.__traceback__)[-1:])
     plain = isinstance(error, PLAIN) and type(error).__module__ == "builtins" and not raised
     return f"{type(error).__name__}{f': {error}' if plain or isinstance(error, KbootstrapError) else ''}"
 
 
-def _place(frame: traceback.FrameSummary) -> str:
-    """Lines of programs alone: a template of the user's may have a secret in it."""
+def _format_frame(frame: traceback.FrameSummary) -> str:
+    """Format a frame. Only Python source lines are included, since a user's template may contain secrets."""
     line = f"\n    {frame.line}" if frame.filename.endswith(".py") else ""
     return f"  {frame.filename}:{frame.lineno}, {frame.name}{line}"

@@ -28,33 +28,33 @@ if TYPE_CHECKING:
 Allowed = Annotated[
     str | None,
     typer.Option(
-        "--yes-break-production", metavar="CLUSTER", help="Hurt this cluster although users depend on it: its name."
+        "--yes-break-production", metavar="CLUSTER", help="Name the production cluster to allow disrupting it."
     ),
 ]
 Rate = Annotated[
     float | None,
     typer.Option(
-        "--probe-rate", min=1, max=1000, help="Maximum requests a second of each probe. Default: from the inventory."
+        "--probe-rate", min=1, max=1000, help="Maximum requests per second per probe. Default: from the inventory."
     ),
 ]
 
-Names = Annotated[list[str], typer.Argument(metavar="DRILL", help="Which drills, in this order.")]
+Names = Annotated[list[str], typer.Argument(metavar="DRILL", help="Drills to run, in order.")]
 Verify = Annotated[
     bool | None,
     typer.Option(
         "--verify/--no-verify",
-        help="Whether the tests of `verify` prove the steady state before and after. Default: with `suite`.",
+        help="Run the `verify` tests before and after the drills. Default: only for `suite`.",
         show_default=False,
     ),
 ]
 
 _EXITS = (4, 5, 7, 8, 9)
-"""A cluster that somebody else works on is not steady, so a drill is refused: 5."""
+"""No 6 (locked): a cluster with another run in progress is not in a steady state, so the drill is refused with 5."""
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    drill = typer.Typer(name="drill", help="Failover drills with a measured outage.", no_args_is_help=True)
+    """Register the commands."""
+    drill = typer.Typer(name="drill", help="Run failover drills and measure outages.", no_args_is_help=True)
     add(drill, list_, "list")
     add(drill, with_fields(run), exits=_EXITS)
     add(drill, with_fields(suite), exits=_EXITS)
@@ -67,9 +67,9 @@ def register(app: typer.Typer) -> None:
 def list_(
     inventory: options.Inventory = options.DEFAULT_INVENTORY, wide: options.Wide = False, json_: options.Json = False
 ) -> None:
-    """Names the drills, and which this cluster can have.
+    """List the drills and which this cluster supports.
 
-    Each has a budget: what may fail, and for how long (--wide).
+    Each drill has an outage budget: what may fail, and for how long (see --wide).
     """
     from kbootstrap.drills.catalogue import DRILLS  # noqa: PLC0415 - heavy; not for --help
 
@@ -81,7 +81,7 @@ def list_(
 
 
 def show_drills(cluster: "Cluster", console: Output, *, wide: bool = False) -> None:
-    """Prints a row for each drill, and why some are not possible."""
+    """Print a row for each drill, and why some are unsupported."""
     from kbootstrap.drills.catalogue import DRILLS  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.drills.reports.words import allowed  # noqa: PLC0415
 
@@ -89,18 +89,18 @@ def show_drills(cluster: "Cluster", console: Output, *, wide: bool = False) -> N
     impossible: dict[str, list[str]] = {}
     for drill in DRILLS:
         budget = ", ".join(f"{rule.limit.what}: {allowed(rule.limit)}" for rule in drill.budget(cluster))
-        why = drill.needs(cluster)
-        table.row(drill.name, "yes" if why is None else ("no", "yellow"), budget, drill.title)
-        if why is not None:
-            impossible.setdefault(why, []).append(drill.name)
+        reason = drill.needs(cluster)
+        table.row(drill.name, "yes" if reason is None else ("no", "yellow"), budget, drill.title)
+        if reason is not None:
+            impossible.setdefault(reason, []).append(drill.name)
     console.print(table)
-    for why, names in impossible.items():
-        console.print(f"not here: {', '.join(names)}: {why}", style="yellow", markup=False)
+    for reason, names in impossible.items():
+        console.print(f"not supported here: {', '.join(names)}: {reason}", style="yellow", markup=False)
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """What is asked for, whichever drills are run."""
+    """Options shared by `drill run` and `drill suite`."""
 
     inventory: options.Inventory = options.DEFAULT_INVENTORY
     allowed: Allowed = None
@@ -125,11 +125,11 @@ class Asked:
 
 
 def run(asked: Asked, names: Names) -> int:
-    """Runs drills, one after another.
+    """Run drills in sequence.
 
-    One that finds the cluster unsteady is refused.
+    A drill is refused if the cluster is not in a steady state.
 
-    Exit code 7 when one fails, 5 when one is refused: nothing was done then.
+    Exits with 7 if a drill fails, or with 5 if one is refused. A refused drill changes nothing.
     """
     from kbootstrap.drills.catalogue import named  # noqa: PLC0415 - heavy; not for --help
 
@@ -141,26 +141,26 @@ def suite(
     asked: Asked,
     without: Without = None,
 ) -> int:
-    """Runs all drills that this cluster can have.
+    """Run all drills that this cluster supports.
 
-    The tests of `verify` run before and after them.
+    The `verify` tests run before and after them.
     """
     from kbootstrap.drills.catalogue import DRILLS, named  # noqa: PLC0415 - heavy; not for --help
 
     cluster = options.load(asked.inventory)
-    left_out = {drill.name for drill in named(without or [])}
+    excluded = {drill.name for drill in named(without or [])}
     chosen = []
     for drill in DRILLS:
-        why = "it was asked for" if drill.name in left_out else drill.needs(cluster)
-        if why is None:
+        reason = "excluded with --without" if drill.name in excluded else drill.needs(cluster)
+        if reason is None:
             chosen.append(drill)
         else:
-            _leave_out(drill.name, why)
+            _report_skipped(drill.name, reason)
     return _run(cluster, chosen, asked, suite=True)
 
 
-def _leave_out(drill: str, why: str) -> None:
-    Output(stderr=True).print(f"{drill} is left out: {why}", markup=False)
+def _report_skipped(drill: str, reason: str) -> None:
+    Output(stderr=True).print(f"{drill} is skipped: {reason}", markup=False)
 
 
 def _run(cluster: "Cluster", drills: "Sequence[Drill]", asked: Asked, *, suite: bool = False) -> int:
@@ -178,7 +178,7 @@ def _run(cluster: "Cluster", drills: "Sequence[Drill]", asked: Asked, *, suite: 
             for drill in drills:
                 result = run_drill(cluster, drill, order, emit)
                 if suite and not result.possible:
-                    _leave_out(drill.name, "; ".join(result.problems))
+                    _report_skipped(drill.name, "; ".join(result.problems))
                     continue
                 results.append(replace(result, series=results[0].run if results else result.run))
                 keep(results[-1])

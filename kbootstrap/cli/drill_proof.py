@@ -1,4 +1,4 @@
-"""What testinfra says of the steady state, before drills and after them: the same tests as those of `verify`."""
+"""Steady-state checks before and after drills, using the testinfra tests of `verify`."""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -13,22 +13,22 @@ if TYPE_CHECKING:
 
 
 def verified_before(cluster: "Cluster", emit: "Sink") -> "Report":
-    """Hosts and cluster as they are now. Raises PreflightFailed when they are not what the inventory says."""
-    report = _verified(cluster, emit)
+    """Verify the hosts and the cluster. Raises PreflightFailed if they do not match the inventory."""
+    report = _run_verify(cluster, emit)
     if not report.ok:
         raise PreflightFailed(
-            "the hosts are not as the inventory says, so no drill is begun",
+            "the hosts do not match the inventory, so no drill was started",
             [Problem(failure) for failure in _failures(report)],
-            hint="`kbootstrap verify` tells more; --no-verify drills all the same",
+            hint="run `kbootstrap verify` for details, or pass --no-verify to run the drills anyway",
         )
     return report
 
 
 def verified_after(cluster: "Cluster", before: "Report", last: "DrillResult", emit: "Sink") -> "DrillResult":
-    """The last result, with what was found after it: it has failed when drills have left something behind."""
+    """Verify again and add the findings to the last result, which fails if the drills left a problem behind."""
     from kbootstrap.drills.results.result import Verdict  # noqa: PLC0415 - heavy; not for --help
 
-    after = _verified(cluster, emit)
+    after = _run_verify(cluster, emit)
     counts = f"{_passed(before)} tests of `verify` passed before the drills, {_passed(after)} after them"
     problems = tuple(f"after the drills: {failure}" for failure in _failures(after))
     failed = problems and last.verdict is Verdict.PASSED
@@ -40,8 +40,8 @@ def verified_after(cluster: "Cluster", before: "Report", last: "DrillResult", em
     )
 
 
-def _verified(cluster: "Cluster", emit: "Sink") -> "Report":
-    """Without what has pods of its own: the probes of the drills have some, too."""
+def _run_verify(cluster: "Cluster", emit: "Sink") -> "Report":
+    """Run the tests, except those that start pods: the drill probes already start their own."""
     from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
 
     verification.prepare()

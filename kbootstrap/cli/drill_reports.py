@@ -1,4 +1,4 @@
-"""What drills found: shown, written to files, and compared over time."""
+"""Drill results: display, report files and trends."""
 
 import json
 import os
@@ -18,16 +18,16 @@ if TYPE_CHECKING:
     from kbootstrap.drills.results.history import Rates
     from kbootstrap.drills.results.result import DrillResult
 
-Html = Annotated[Path | None, typer.Option("--report", help="Where to write the HTML report.")]
-Junit = Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML there.")]
+Html = Annotated[Path | None, typer.Option("--report", help="Write the HTML report to this file.")]
+Junit = Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML to this file.")]
 Metrics = Annotated[
-    Path | None, typer.Option("--metrics", help="Write metrics there, for node_exporter's textfile collector.")
+    Path | None, typer.Option("--metrics", help="Write metrics to this file, for node_exporter's textfile collector.")
 ]
 
 
 @dataclass(frozen=True, slots=True)
 class Files:
-    """Where reports go; the HTML goes into the state folder where nothing else is said."""
+    """Paths of the report files. The HTML report defaults to the state directory."""
 
     html: Path | None = None
     junit: Path | None = None
@@ -35,14 +35,14 @@ class Files:
 
 
 def require_places(files: Files) -> None:
-    """Says what cannot be written before anything is done. Raises InvalidInput."""
+    """Check up front that the report files can be written. Raises InvalidInput."""
     for file in filter(None, (files.html, files.junit, files.metrics)):
         if not os.access(file.parent, os.W_OK | os.X_OK):
-            raise InvalidInput(f"{file} cannot be written: there is no such folder, or it is another's")
+            raise InvalidInput(f"{file} cannot be written: the directory does not exist or is not writable")
 
 
 def show(results: "Sequence[DrillResult]", files: Files, console: Output, *, wide: bool = False, json_: bool) -> None:
-    """Prints what one run found, and writes its reports. The results are kept already (`drills.kept.keep`)."""
+    """Print the results of one run and write its reports. The results are already stored (`kept.keep`)."""
     from kbootstrap.drills.reports.junit import junit  # noqa: PLC0415
     from kbootstrap.drills.reports.metrics import metrics  # noqa: PLC0415
     from kbootstrap.drills.reports.page import html  # noqa: PLC0415
@@ -69,7 +69,7 @@ def show(results: "Sequence[DrillResult]", files: Files, console: Output, *, wid
 
 
 def report(
-    run: Annotated[str, typer.Argument(metavar="RUN|latest", help="Which run.")] = "latest",
+    run: Annotated[str, typer.Argument(metavar="RUN|latest", help="Run ID.")] = "latest",
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     html: Html = None,
     junit: Junit = None,
@@ -77,9 +77,9 @@ def report(
     wide: options.Wide = False,
     json_: options.Json = False,
 ) -> None:
-    """Writes the reports of a past run again.
+    """Regenerate the reports of a past run.
 
-    This machine keeps what runs have found.
+    Results are stored on the machine that ran the drills.
     """
     from kbootstrap.drills.results import kept  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.drills.results.folder import drills_folder  # noqa: PLC0415
@@ -95,18 +95,18 @@ def history(
         typer.Option(
             "--faults-per-year",
             metavar="N|DRILL=N",
-            help="How often such a fault is expected: for each drill, or for one (may be given again). Default: 1.",
+            help="Expected faults per year, for every drill or for one (repeatable). Default: 1.",
         ),
     ] = None,
     drill: Annotated[
-        list[str] | None, typer.Option("--drill", metavar="DRILL", help="Only this one; again for more.")
+        list[str] | None, typer.Option("--drill", metavar="DRILL", help="Show only this drill (repeatable).")
     ] = None,
     wide: options.Wide = False,
     json_: options.Json = False,
 ) -> None:
-    """Compares past drills, and the availability they allow.
+    """Compare past drills and estimate availability.
 
-    This machine keeps the results of its runs.
+    Results are stored on the machine that ran the drills.
     """
     from kbootstrap.drills.reports.trends import as_value, terminal  # noqa: PLC0415
     from kbootstrap.drills.results import kept  # noqa: PLC0415 - heavy; not for --help
@@ -121,11 +121,11 @@ def history(
     elif found:
         Output().print(terminal(found, rates, wide=wide))
     else:
-        typer.echo("No drills are kept here: kbootstrap drill run, or drill suite.")
+        typer.echo("No drill results on this machine. Run kbootstrap drill run, or drill suite.")
 
 
 def fault_rates(words: Sequence[str]) -> "Rates":
-    """What `--faults-per-year` says: N for each drill, DRILL=N for one. Raises InvalidInput."""
+    """Parse `--faults-per-year`: N for every drill, DRILL=N for one. Raises InvalidInput."""
     from kbootstrap.drills.catalogue import named  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.drills.results.history import Rates  # noqa: PLC0415
 
@@ -138,7 +138,7 @@ def fault_rates(words: Sequence[str]) -> "Rates":
             rate = 0.0
         if not 0 < rate < float("inf"):
             raise InvalidInput(
-                f"--faults-per-year: {word!r} says no number above 0", hint="e.g. 4, or vip-holder-power-off=12"
+                f"--faults-per-year: {word!r} is not a positive number", hint="e.g. 4, or vip-holder-power-off=12"
             )
         if drill:
             named([drill])

@@ -1,22 +1,22 @@
-"""Words of other tools: what is said to who tries them."""
+"""Hints for users who try the command names of other tools."""
 
 import typer
 
 from kbootstrap.cli.commands import instead
 
-UP = "`kbootstrap up` makes the hosts what the inventory says"
-RESET = "`kbootstrap reset` takes the cluster off its hosts"
+UP = "`kbootstrap up` applies the inventory to the hosts"
+RESET = "`kbootstrap reset` removes the cluster from its hosts"
 ANSWERS = {
     "apply": UP,
     "install": UP,
-    "create": "`kbootstrap init` writes an inventory, and `kbootstrap up` makes the cluster",
+    "create": "`kbootstrap init` writes an inventory, and `kbootstrap up` creates the cluster",
     "destroy": RESET,
     "uninstall": RESET,
-    "delete": f"{RESET}, and `kbootstrap node remove` takes out a host",
+    "delete": f"{RESET}, and `kbootstrap node remove` removes one host",
 }
 
 
 def register(app: typer.Typer) -> None:
-    """Adds them; the help does not show them."""
+    """Register the hints as hidden commands."""
     for word, answer in ANSWERS.items():
         instead(app, word, answer)

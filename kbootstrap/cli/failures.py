@@ -1,4 +1,4 @@
-"""How expected failures are shown: what happened, where, what was run, what to do next."""
+"""Display of expected errors: what happened, where, which command ran, and what to do next."""
 
 import json
 from collections.abc import Iterator
@@ -12,13 +12,13 @@ SHOWN_OUTPUT_LINES = 40
 
 
 def show_failure(error: KbootstrapError, console: Output) -> None:
-    """Prints an error for people."""
+    """Print an error in human-readable form."""
     for line in _lines(error):
         console.print(line)
 
 
 def failure_as_json(error: KbootstrapError) -> str:
-    """An error for machines."""
+    """Serialize an error as JSON."""
     return json.dumps({"error": _value(error)})
 
 

@@ -1,4 +1,4 @@
-"""`help`, `version` and `completion`, as other tools have them beside the options."""
+"""The `help`, `version` and `completion` commands."""
 
 import os
 from enum import StrEnum
@@ -11,7 +11,7 @@ from kbootstrap.cli.commands import add
 
 
 class Shell(StrEnum):
-    """Which there is completion for."""
+    """Shells with completion support."""
 
     BASH = "bash"
     ZSH = "zsh"
@@ -20,16 +20,16 @@ class Shell(StrEnum):
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands; `app` has all others."""
+    """Register the commands. `app` must already have all the others."""
 
     def help_(
         words: Annotated[list[str] | None, typer.Argument(metavar="COMMAND", help="e.g. node replace")] = None,
     ) -> None:
-        """Tells what a command does, and which options it has."""
+        """Show help for a command."""
         app([*(words or ()), "--help"], prog_name="kbootstrap", standalone_mode=False)
 
-    def completion(shell: Annotated[Shell, typer.Argument(help="For which shell.")]) -> None:
-        """Prints the completion for a shell.
+    def completion(shell: Annotated[Shell, typer.Argument(help="Shell to generate the script for.")]) -> None:
+        """Print a shell completion script.
 
         source <(kbootstrap completion bash)
         """
@@ -42,5 +42,5 @@ def register(app: typer.Typer) -> None:
 
 
 def version() -> None:
-    """Prints the version."""
+    """Print the version."""
     typer.echo(f"kbootstrap {kbootstrap.__version__}")

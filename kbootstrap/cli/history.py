@@ -22,20 +22,20 @@ STYLES = {"ok": "green", "failed": "red", "interrupted": "yellow", "cut short": 
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
+    """Register the commands."""
     add(app, history)
     add(app, unlock)
 
 
 def history(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    count: Annotated[int, typer.Option("--count", "-n", min=1, help="How many of the newest runs.")] = 20,
+    count: Annotated[int, typer.Option("--count", "-n", min=1, help="Number of recent runs to show.")] = 20,
     wide: options.Wide = False,
     json_: options.Json = False,
 ) -> None:
-    """Shows the past runs that changed the cluster.
+    """List past runs that changed the cluster.
 
-    Every host notes them in its journal.
+    Every host records them in its journal.
     """
     from kbootstrap.workflows.history import read_history  # noqa: PLC0415 - heavy; not for --help
 
@@ -50,16 +50,16 @@ def history(
     if runs:
         show(runs, console, wide=wide)
     else:
-        console.print("No runs are noted.")
+        console.print("No runs are recorded.")
     _print_unread(past, console)
 
 
 def show(runs: "Sequence[PastRun]", console: Output, *, wide: bool = False) -> None:
-    """Prints a row for each run."""
+    """Print a row for each run."""
     table = Table(
-        Column("began (UTC)", drop=4),
+        Column("started (UTC)", drop=4),
         "run",
-        Column("who", drop=2),
+        Column("user", drop=2),
         "command",
         "outcome",
         Column("changes", drop=1, right=True),
@@ -85,9 +85,9 @@ def _print_unread(past: "History", console: Output) -> None:
 def unlock(
     inventory: options.Inventory = options.DEFAULT_INVENTORY, yes: options.Yes = False, json_: options.Json = False
 ) -> None:
-    """Takes away the lock of a run that is stuck.
+    """Release the lock of a stuck run.
 
-    The run itself goes on if it lives: end that one first.
+    This does not stop the run. If it is still alive, stop it first.
     """
     from kbootstrap.workflows.history import age_text, lock_owners, release  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.hosts.access import reached  # noqa: PLC0415
@@ -101,9 +101,9 @@ def unlock(
             text = f"{owner.who} runs `{owner.command}` since {age_text(owner)} (run {owner.run}) on {hosts}"
             console.print(escape(text))
         if owners and not yes:
-            typer.confirm("Take its lock away? The run itself is not stopped by that", abort=True, err=json_)
-        answers = release(connections)
-    released = [name for name, answer in answers.items() if answer.startswith("released")]
+            typer.confirm("Release its lock? This does not stop the run", abort=True, err=json_)
+        responses = release(connections)
+    released = [name for name, response in responses.items() if response.startswith("released")]
     if json_:
         typer.echo(json.dumps({"released": released, "unreachable": sorted(failures)}))
         return

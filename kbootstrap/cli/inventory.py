@@ -1,4 +1,4 @@
-"""`init`, `validate`, `schema` and `inventory import`: everything about an inventory that needs no host."""
+"""`init`, `validate`, `schema` and `inventory import`: inventory commands that contact no host."""
 
 import json
 import os
@@ -23,22 +23,22 @@ if TYPE_CHECKING:
 
 FILE_MODE = 0o644
 LONGEST_NOTE = 600
-"""Characters of a note on the terminal."""
+"""Maximum length of a note on the terminal, in characters."""
 _EXAMPLE = Choices()
 
 Force = Annotated[bool, typer.Option("--force", "-f", help="Replace the file if it exists.")]
-Kubernetes = Annotated[str | None, typer.Option("--kubernetes", "-k", help="Version; without it the newest.")]
+Kubernetes = Annotated[str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest.")]
 Addresses = Annotated[
-    list[str] | None, typer.Option(metavar="ADDRESS", help="The address of such a host; again for each.")
+    list[str] | None, typer.Option(metavar="ADDRESS", help="Address of a host with this role (repeatable).")
 ]
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
+    """Register the commands."""
     add(app, init)
     add(app, validate)
     add(app, schema)
-    inventory_app = typer.Typer(name="inventory", help="Inventories of other tools.", no_args_is_help=True)
+    inventory_app = typer.Typer(name="inventory", help="Import inventories from other tools.", no_args_is_help=True)
     inventory_app.callback()(_inventory)
     add(inventory_app, import_, "import")
     app.add_typer(inventory_app)
@@ -47,21 +47,21 @@ def register(app: typer.Typer) -> None:
 def init(
     inventory: options.NewInventory = options.DEFAULT_INVENTORY,
     topology: Annotated[str, typer.Option("--topology", "-t", help=", ".join(TOPOLOGIES))] = "ha-workers",
-    name: Annotated[str, typer.Option(help="The cluster's name.")] = _EXAMPLE.name,
+    name: Annotated[str, typer.Option(help="Cluster name.")] = _EXAMPLE.name,
     kubernetes: Kubernetes = None,
-    vip: Annotated[str, typer.Option(help="The virtual IP.")] = _EXAMPLE.vip,
+    vip: Annotated[str, typer.Option(help="Virtual IP address.")] = _EXAMPLE.vip,
     load_balancer: Annotated[
-        str, typer.Option(help="Name or address of one that exists already.")
+        str, typer.Option(help="Name or address of an existing load balancer.")
     ] = _EXAMPLE.load_balancer,
-    user: Annotated[str, typer.Option(help="Who logs in to the hosts.")] = _EXAMPLE.user,
-    identity_file: Annotated[str | None, typer.Option(help="The private key to log in with.")] = None,
+    user: Annotated[str, typer.Option(help="SSH user.")] = _EXAMPLE.user,
+    identity_file: Annotated[str | None, typer.Option(help="SSH private key file.")] = None,
     control_plane: Addresses = None,
     worker: Addresses = None,
     etcd: Addresses = None,
     director: Addresses = None,
     force: Force = False,
 ) -> None:
-    """Writes a commented inventory to start from."""
+    """Create a commented starter inventory."""
     text = inventory_text(
         _topology(topology),
         Choices(
@@ -82,28 +82,28 @@ def init(
     to_output = inventory == options.STANDARD
     if not to_output:
         Output().print(f"{escape(str(inventory))}: {_summary(cluster)}")
-    Output(stderr=to_output, aside=True).print("next: put your hosts' addresses into it, then kbootstrap validate")
+    Output(stderr=to_output, aside=True).print("next: add your hosts' addresses, then run kbootstrap validate")
 
 
 def validate(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     local: Annotated[
         bool,
-        typer.Option(help="Also check the keys, passwords and variables that it names on this machine."),
+        typer.Option(help="Also check the keys, passwords and variables it references on this machine."),
     ] = True,
     json_: options.Json = False,
 ) -> None:
-    """Checks an inventory without touching a host."""
+    """Validate an inventory without contacting any host."""
     warnings: list[str] = []
     console = Output(stderr=True, aside=True)
 
-    def take(event: Event) -> None:
+    def collect_warning(event: Event) -> None:
         if isinstance(event, Note):
             warnings.append(event.text)
             if not json_:
                 console.print(f"[yellow]warning:[/] {escape(event.text)}")
 
-    cluster = options.interpreted(inventory, local=local, emit=take)
+    cluster = options.interpreted(inventory, local=local, emit=collect_warning)
     if json_:
         typer.echo(json.dumps({"valid": True, "warnings": warnings, **_as_value(cluster)}))
     else:
@@ -111,9 +111,9 @@ def validate(
 
 
 def schema(
-    markdown: Annotated[bool, typer.Option("--markdown", help="Tables for people instead.")] = False,
+    markdown: Annotated[bool, typer.Option("--markdown", help="Print Markdown tables instead.")] = False,
 ) -> None:
-    """Prints the JSON Schema of inventories, for editors."""
+    """Print the inventory's JSON Schema, for editors."""
     from kbootstrap.model.reference import reference  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.model.schema import inventory_schema  # noqa: PLC0415
 
@@ -121,46 +121,47 @@ def schema(
 
 
 def _inventory() -> None:
-    """Inventories of other tools."""
+    """Import inventories from other tools."""
 
 
 def import_(
     file: Annotated[
         Path,
-        typer.Argument(help="An Ansible inventory, or what `ansible-inventory --list` prints; - is standard input."),
+        typer.Argument(help="Ansible inventory, or the output of `ansible-inventory --list`; - for standard input."),
     ],
     inventory: options.NewInventory = options.DEFAULT_INVENTORY,
-    name: Annotated[str, typer.Option(help="The cluster's name.")] = _EXAMPLE.name,
+    name: Annotated[str, typer.Option(help="Cluster name.")] = _EXAMPLE.name,
     kubernetes: Annotated[
-        str | None, typer.Option("--kubernetes", "-k", help="Version; without it the inventory's or the newest.")
+        str | None,
+        typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the inventory's, or the newest."),
     ] = None,
-    limit: Annotated[str | None, typer.Option(help="Only these hosts, as for Ansible: '!databases'.")] = None,
+    limit: Annotated[str | None, typer.Option(help="Ansible host pattern to import, e.g. '!databases'.")] = None,
     vault_password_file: Annotated[
-        Path | None, typer.Option(envvar="ANSIBLE_VAULT_PASSWORD_FILE", help="Opens what ansible-vault has encrypted.")
+        Path | None, typer.Option(envvar="ANSIBLE_VAULT_PASSWORD_FILE", help="Password file for ansible-vault.")
     ] = None,
     vault_id: Annotated[
-        list[str] | None, typer.Option(metavar="LABEL@FILE", help="The same for one of several vaults; again for each.")
+        list[str] | None, typer.Option(metavar="LABEL@FILE", help="Password file for a labeled vault (repeatable).")
     ] = None,
     force: Force = False,
     json_: options.Json = False,
 ) -> None:
-    """Writes an inventory with the hosts of an Ansible inventory.
+    """Create an inventory from an Ansible inventory.
 
-    It knows the groups of kubespray, kubeasz, k3s-ansible, rke2-ansible and kubeadm playbooks."""
+    Recognizes the groups of kubespray, kubeasz, k3s-ansible, rke2-ansible and kubeadm playbooks."""
     from kbootstrap.model.ansible.read import import_ansible  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.model.ansible.settings import Versions  # noqa: PLC0415
     from kbootstrap.model.ansible.source import MAX_BYTES, Source  # noqa: PLC0415
 
     to_output = inventory == options.STANDARD
     if to_output and json_:
-        raise InvalidInput("standard output can have the inventory or JSON, not both")
+        raise InvalidInput("cannot write both the inventory and JSON to standard output")
     vaults = [f"--vault-id={vault}" for vault in vault_id or ()]
     if vault_password_file is not None:
         vaults.append(f"--vault-password-file={vault_password_file}")
     piped = options.standard_input(MAX_BYTES) if file == options.STANDARD else None
     source = Source(file, piped, tuple(vaults), limit)
     if not to_output and source.reads(inventory):
-        raise InvalidInput(f"{inventory} is the Ansible inventory itself", hint="another name for the new one, with -i")
+        raise InvalidInput(f"{inventory} is the Ansible inventory itself", hint="choose another output file with -i")
     catalogue = load_catalogue()
     versions = Versions(kubernetes, str(catalogue.newest()), tuple(catalogue.releases))
     imported = import_ansible(source, name=name, versions=versions)
@@ -173,7 +174,7 @@ def import_(
         shown = shorten(note, LONGEST_NOTE, placeholder=" … (--json shows all)")
         console.print(f"[yellow]note:[/] {escape(shown)}")
     if not to_output:
-        console.print(f"{escape(str(inventory))} is written; next: kbootstrap validate -i {escape(str(inventory))}")
+        console.print(f"Wrote {escape(str(inventory))}; next: kbootstrap validate -i {escape(str(inventory))}")
 
 
 def _topology(name: str) -> Topology:
@@ -181,13 +182,13 @@ def _topology(name: str) -> Topology:
 
     if name in TOPOLOGIES:
         return TOPOLOGIES[name]
-    better = did_you_mean(name, TOPOLOGIES)
-    hint = f"did you mean {better!r}?" if better else f"there are: {', '.join(TOPOLOGIES)}"
-    raise InvalidInput(f"there is no topology {name!r}", hint=hint)
+    suggestion = did_you_mean(name, TOPOLOGIES)
+    hint = f"did you mean {suggestion!r}?" if suggestion else f"choose from: {', '.join(TOPOLOGIES)}"
+    raise InvalidInput(f"unknown topology {name!r}", hint=hint)
 
 
 def _read_text(text: str, path: Path) -> "Cluster":
-    """The cluster of an inventory that is not yet written; raises InvalidInput."""
+    """Parse inventory text that has not been written yet. Raises InvalidInput."""
     from kbootstrap.events import ignore  # noqa: PLC0415
     from kbootstrap.model.document import parse_document  # noqa: PLC0415
     from kbootstrap.model.load import interpret  # noqa: PLC0415 - heavy; not for --help
@@ -197,7 +198,7 @@ def _read_text(text: str, path: Path) -> "Cluster":
 
 
 def _write(path: Path, text: str, *, force: bool) -> None:
-    """Writes a new file, or with `force` in place of what is there; raises InvalidInput."""
+    """Create the file, or replace it if `force` is set. Raises InvalidInput."""
     if path == options.STANDARD:
         typer.echo(text, nl=False)
         return
@@ -208,7 +209,7 @@ def _write(path: Path, text: str, *, force: bool) -> None:
             file.write(text)
         target.replace(path)
     except FileExistsError:
-        raise InvalidInput(f"{path} exists already", hint="another name with -i, or --force to replace it") from None
+        raise InvalidInput(f"{path} already exists", hint="pass another name with -i, or --force to replace") from None
     except OSError as error:
         raise InvalidInput(f"{path} cannot be written: {error.strerror}") from None
 

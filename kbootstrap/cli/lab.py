@@ -19,14 +19,14 @@ from kbootstrap.table import Column, Table
 if TYPE_CHECKING:
     from kbootstrap.lab.lab import HostStatus
 
-Name = Annotated[str, typer.Option("--name", help="Which lab; several can run side by side.")]
-Host = Annotated[str, typer.Argument(help="The host's name.")]
+Name = Annotated[str, typer.Option("--name", help="Lab name; several labs can run side by side.")]
+Host = Annotated[str, typer.Argument(help="Host name.")]
 DEFAULT_NAME = "lab"
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    lab = typer.Typer(name="lab", help="Test hosts on this machine.", no_args_is_help=True)
+    """Register the commands."""
+    lab = typer.Typer(name="lab", help="Manage test hosts on this machine.", no_args_is_help=True)
     add(lab, up)
     add(lab, down)
     add(lab, status)
@@ -37,44 +37,42 @@ def register(app: typer.Typer) -> None:
 
 
 def up(
-    file: Annotated[
-        Path | None, typer.Option("--file", "-f", help="The lab's description; counts do not matter then.")
-    ] = None,
+    file: Annotated[Path | None, typer.Option("--file", "-f", help="Lab spec file; overrides the host counts.")] = None,
     name: Name = DEFAULT_NAME,
     subnet: Annotated[
         IPv4Network | None,
-        typer.Option(parser=IPv4Network, metavar="NETWORK", help="In 198.18.0.0/15; default: its first /24."),
+        typer.Option(parser=IPv4Network, metavar="NETWORK", help="CIDR within 198.18.0.0/15. Default: its first /24."),
     ] = None,
-    control_planes: Annotated[int, typer.Option(min=0, help="Hosts of the control plane.")] = 3,
-    workers: Annotated[int, typer.Option(min=0, help="Hosts for pods.")] = 2,
-    etcd: Annotated[int, typer.Option(min=0, help="Hosts for etcd alone.")] = 0,
-    load_balancers: Annotated[int, typer.Option(min=0, help="Hosts that hold the virtual IP in front.")] = 0,
-    bare: Annotated[int, typer.Option(min=0, help="Hosts without a role; they are in no inventory.")] = 0,
+    control_planes: Annotated[int, typer.Option(min=0, help="Number of control-plane hosts.")] = 3,
+    workers: Annotated[int, typer.Option(min=0, help="Number of workers.")] = 2,
+    etcd: Annotated[int, typer.Option(min=0, help="Number of dedicated etcd hosts.")] = 0,
+    load_balancers: Annotated[int, typer.Option(min=0, help="Number of load balancers for the virtual IP.")] = 0,
+    bare: Annotated[int, typer.Option(min=0, help="Number of hosts without a role, not in the inventory.")] = 0,
     vm: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="HOST|ROLE", help="Virtual machines, with a kernel of their own; can be said again for more."
+            metavar="HOST|ROLE", help="Run these hosts as virtual machines with their own kernel (repeatable)."
         ),
     ] = None,
     like: Annotated[
         list[str] | None,
         typer.Option(
             metavar="[HOST|ROLE=]KIND",
-            help="Where hosts seem to come from: clean, cloud, installer, used; can be said again for more.",
+            help="Initial state to simulate: clean, cloud, installer or used (repeatable).",
         ),
     ] = None,
     release: Annotated[
         list[str] | None,
         typer.Option(
             metavar="[HOST|ROLE=]NAME",
-            help="Debian's releases by code name, e.g. trixie; default: this machine's. Can be said again for more.",
+            help="Debian release codename, e.g. trixie (repeatable). Default: this machine's.",
         ),
     ] = None,
     inventory: Annotated[Path | None, typer.Option(help="Write an inventory of the hosts to this file.")] = None,
 ) -> None:
-    """Makes the lab's hosts, or boots those that are off.
+    """Create the lab's hosts, or boot those that are off.
 
-    It waits until all can be logged in to.
+    Waits until all hosts accept SSH logins.
     """
     from kbootstrap.lab import inventory as inventories  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.lab import spec as specs  # noqa: PLC0415
@@ -98,7 +96,7 @@ def up(
         )
     )
     if inventory:
-        inventories.inventory(spec)  # whether there is one is said before anything is made
+        inventories.inventory(spec)  # fail early if no inventory can be generated
     with watching(console, "lab up") as emit:
         lab = Lab.up(spec, emit)
     if inventory:
@@ -108,9 +106,9 @@ def up(
 
 
 def down(name: Name = DEFAULT_NAME, yes: options.Unasked = False) -> None:
-    """Takes the lab away, with everything that is in it.
+    """Delete the lab and everything in it.
 
-    It also removes what a run that was killed has left.
+    Also cleans up after a run that was killed.
     """
     from kbootstrap.lab.lab import Lab  # noqa: PLC0415
 
@@ -119,7 +117,7 @@ def down(name: Name = DEFAULT_NAME, yes: options.Unasked = False) -> None:
 
 
 def status(name: Name = DEFAULT_NAME, wide: options.Wide = False, json_: options.Json = False) -> None:
-    """Shows which hosts there are, which are on, and which answer."""
+    """Show each host's power and SSH status."""
     from kbootstrap.lab.lab import Lab  # noqa: PLC0415
 
     hosts = Lab(name).status()
@@ -130,14 +128,14 @@ def status(name: Name = DEFAULT_NAME, wide: options.Wide = False, json_: options
 
 
 def power_off(host: Host, name: Name = DEFAULT_NAME) -> None:
-    """Cuts a host's power, without a warning to it."""
+    """Cut a host's power without a shutdown."""
     from kbootstrap.lab.lab import Lab  # noqa: PLC0415
 
     Lab(name).power_off(host)
 
 
 def power_on(host: Host, name: Name = DEFAULT_NAME) -> None:
-    """Boots a host, and waits until it can be logged in to."""
+    """Boot a host and wait for SSH."""
     from kbootstrap.lab.lab import Lab  # noqa: PLC0415
 
     lab = Lab(name)
@@ -146,9 +144,9 @@ def power_on(host: Host, name: Name = DEFAULT_NAME) -> None:
 
 
 def reinstall(host: Host, name: Name = DEFAULT_NAME) -> None:
-    """Puts a bare machine in a host's place.
+    """Replace a host with a freshly installed machine.
 
-    All that was on it is lost. It waits until the machine can be logged in to.
+    All data on the host is lost. Waits until the new machine accepts SSH logins.
     """
     from kbootstrap.lab.lab import Lab  # noqa: PLC0415
 
@@ -158,7 +156,7 @@ def reinstall(host: Host, name: Name = DEFAULT_NAME) -> None:
 
 
 def show(hosts: Sequence["HostStatus"], console: Output, *, wide: bool = False) -> None:
-    """Prints a row for each host."""
+    """Print a row for each host."""
     table = Table("host", "address", Column("roles", drop=1), Column("kind", drop=2), "power", "ssh", wide=wide)
     for host in hosts:
         table.row(
@@ -167,6 +165,6 @@ def show(hosts: Sequence["HostStatus"], console: Output, *, wide: bool = False) 
             ", ".join(host.roles),
             "virtual machine" if host.vm else "container",
             ("on", "green") if host.on else ("off", "red"),
-            ("answers", "green") if host.ssh else ("silent", "red"),
+            ("reachable", "green") if host.ssh else ("unreachable", "red"),
         )
     console.print(table)

@@ -9,7 +9,7 @@ from kbootstrap.cli.output import Output
 
 
 def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
-    """Prints the losses under a heading; nothing if there are none."""
+    """Print the losses under a heading, if there are any."""
     if losses:
         console.print(heading, style="bold red", markup=False)
     for loss in losses:
@@ -17,13 +17,13 @@ def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
 
 
 def confirmation(console: Output, *, allowed: bool, interactive: bool) -> Callable[[Sequence[str]], bool]:
-    """Returns what confirms losses: the flag, or else a prompt if the command is `interactive` and on a terminal."""
+    """Return a callback that confirms losses: by the flag, or by a prompt if `interactive` and on a terminal."""
 
     def confirm(losses: Sequence[str]) -> bool:
         if allowed or not (interactive and sys.stdin and sys.stdin.isatty() and console.file.isatty()):
             return allowed
         with console.paused():
             show_losses("These changes lose data and cannot be undone:", losses, console)
-            return typer.confirm("Make them?")
+            return typer.confirm("Apply them?")
 
     return confirm

@@ -1,4 +1,4 @@
-"""The entry point: puts the commands together, and turns failures into messages and exit codes."""
+"""The entry point: assembles the commands and turns errors into messages and exit codes."""
 
 import gc
 import importlib
@@ -40,10 +40,10 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "help": ("help", "version", "completion"),
     "elsewhere": ("apply", "install", "create", "destroy", "uninstall", "delete"),
 }
-"""The modules of this package and the commands that each registers, in the order of the help."""
+"""The commands that each module of this package registers, in the order shown in the help."""
 
 COLLECT_AFTER = 300_000
-"""New objects before Python looks for garbage among them: more than imports make, nearly all of which stay."""
+"""Garbage collection threshold. It exceeds the number of objects that imports allocate, since nearly all survive."""
 
 
 def _version(wanted: bool) -> None:
@@ -53,10 +53,10 @@ def _version(wanted: bool) -> None:
 
 
 def build_app(wanted: str = "") -> typer.Typer:
-    """The command line: with all commands, or with those of the module that has the wanted one, which is quicker."""
+    """Build the CLI. If `wanted` names a command, load only its module, which starts faster."""
     app = typer.Typer(
         name="kbootstrap",
-        help="A highly available Kubernetes from bare Linux hosts, over SSH; and then its operation.",
+        help="Install and operate highly available Kubernetes on bare Linux hosts over SSH.",
         no_args_is_help=True,
         pretty_exceptions_enable=False,
         rich_markup_mode=None,
@@ -73,25 +73,25 @@ def build_app(wanted: str = "") -> typer.Typer:
     ) -> None:
         take_common_options(quiet=quiet, no_color=no_color)
 
-    about_all = wanted in ("help", "completion")
-    modules = [name for name, commands in MODULES.items() if wanted in commands and not about_all]
+    needs_all = wanted in ("help", "completion")
+    modules = [name for name, commands in MODULES.items() if wanted in commands and not needs_all]
     for name in modules or MODULES:
         importlib.import_module(f"kbootstrap.cli.{name}").register(app)
     return app
 
 
 def main() -> None:
-    """Runs the command line and exits with the code of its outcome."""
+    """Run the CLI and exit with its exit code."""
     gc.set_threshold(COLLECT_AFTER)
     crash.watch(sys.argv[1:])
     code = run(sys.argv[1:])
-    # What is left goes with the process: otherwise Python would look through all of it, for a tenth of a second.
+    # Skip the final garbage collection, which takes about 0.1 s; the memory is freed on exit anyway.
     gc.freeze()
     sys.exit(code)
 
 
 def run(arguments: list[str]) -> int:
-    """Runs one command line and returns its exit code. No failure is a traceback."""
+    """Run one command line and return its exit code. Errors are never shown as tracebacks."""
     QUIET.set(False)
     try:
         outcome = build_app(*arguments[:1])(arguments, prog_name="kbootstrap", standalone_mode=False)
@@ -106,12 +106,12 @@ def run(arguments: list[str]) -> int:
         return 1
     except Exception as error:
         if hasattr(error, "show") and hasattr(error, "exit_code"):  # click's usage errors
-            # Help that is shown for want of arguments goes where all help does.
+            # Help shown because arguments are missing goes to standard output, like all help.
             error.show(sys.stdout if type(error).__name__ == "NoArgsIsHelpError" else None)
             return USAGE
         return _fail(crash.reported(error, arguments), arguments)
     if outcome == INTERRUPTED:
-        Output(stderr=True).print("stopped; run the same command again to go on from here")
+        Output(stderr=True).print("interrupted; run the same command again to resume")
     return outcome if isinstance(outcome, int) else 0
 
 

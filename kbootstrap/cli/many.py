@@ -1,4 +1,4 @@
-"""The status of many hosts, on one screen: who is well is counted, and the others are named."""
+"""One-screen status for large clusters: healthy hosts are counted, the rest are listed by name."""
 
 import re
 from collections import Counter
@@ -19,28 +19,28 @@ if TYPE_CHECKING:
 
 
 def are_many(found: "Status") -> bool:
-    """Whether a line for each host would be too long to read."""
+    """Whether there are too many hosts to show one line each."""
     return len(found.hosts) > MOST_LINES
 
 
 def node_state(found: "Status", node: "NodeState") -> tuple[str, str]:
-    """The mark of a node, and its state in a word."""
-    state = "Ready" if node.ready == "True" else "NotReady" if node.ready == "False" else "silent"
+    """Return a node's status symbol and its state as one word."""
+    state = "Ready" if node.ready == "True" else "NotReady" if node.ready == "False" else "Unknown"
     return UNKNOWN if node.name in found.unreachable else GOOD if node.ready == "True" else BAD, state
 
 
 def nodes(found: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
-    """A line for the well nodes of each role and version, and one for all others of the same state."""
-    leading = {part.host for part in found.parts}
-    well: Counter[tuple[str, str]] = Counter()
+    """Yield one line per role and version for healthy nodes, and one line per state for the rest."""
+    control_planes = {part.host for part in found.parts}
+    healthy: Counter[tuple[str, str]] = Counter()
     others: dict[tuple[str, str], list[str]] = {}
     for node in known:
         mark, state = node_state(found, node)
         if mark == GOOD and node.schedulable:
-            well["control-plane node" if node.name in leading else "worker", node.version] += 1
+            healthy["control-plane node" if node.name in control_planes else "worker", node.version] += 1
         else:
             others.setdefault((mark, state if node.schedulable else f"{state}, cordoned"), []).append(node.name)
-    for (role, version), count in well.items():
+    for (role, version), count in healthy.items():
         yield f"{GOOD} {counted(count, role)} Ready, {escape(version)}"
     if found.missing_nodes:
         others[BAD, "missing"] = list(found.missing_nodes)
@@ -49,24 +49,24 @@ def nodes(found: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
 
 
 def unreachable(found: "Status") -> Iterator[str]:
-    """A line for each reason."""
-    for why, names in grouped(found.unreachable, lambda host: found.unreachable[host].why).items():
-        yield f"{BAD} {escape(named(names))}: {escape(why)}"
+    """Yield the unreachable hosts, one line per reason."""
+    for reason, names in grouped(found.unreachable, lambda host: found.unreachable[host].why).items():
+        yield f"{BAD} {escape(named(names))}: {escape(reason)}"
 
 
 def together(wrong: "Iterable[Trouble]", hosts: Collection[str]) -> "list[Trouble]":
-    """The same trouble of several hosts once; HOST stands for the name of each."""
+    """Merge identical problems across hosts, with HOST in place of each host's name."""
     known = set(hosts)
 
-    def without_host(trouble: "Trouble") -> tuple[str, str, str]:
-        if trouble.where not in known:
-            return trouble.where, trouble.what, trouble.next
-        name = re.compile(rf"(?<![\w.-]){re.escape(trouble.where)}(?![\w.-])")
-        return "", name.sub("HOST", trouble.what), name.sub("HOST", trouble.next)
+    def without_host(problem: "Trouble") -> tuple[str, str, str]:
+        if problem.where not in known:
+            return problem.where, problem.what, problem.next
+        name = re.compile(rf"(?<![\w.-]){re.escape(problem.where)}(?![\w.-])")
+        return "", name.sub("HOST", problem.what), name.sub("HOST", problem.next)
 
     return [
         same[0]
         if len(same) == 1
-        else replace(same[0], where=named(trouble.where for trouble in same), what=what, next=next_)
+        else replace(same[0], where=named(problem.where for problem in same), what=what, next=next_)
         for (_, what, next_), same in grouped(wrong, without_host).items()
     ]

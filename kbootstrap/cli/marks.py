@@ -1,3 +1,3 @@
-"""How a line says whether something is well."""
+"""Status symbols for healthy, unhealthy and unknown."""
 
 GOOD, BAD, UNKNOWN = "[green]✓[/]", "[red]✗[/]", "[yellow]?[/]"

@@ -1,4 +1,4 @@
-"""`node`: hosts that are replaced, or taken out for good."""
+"""`node`: replace hosts or remove them permanently."""
 
 import os
 import time
@@ -27,18 +27,18 @@ if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.nodes.judgement import Case, Order
 
-Names = Annotated[list[str], typer.Argument(metavar="NAME", help="The hosts, by their names in the inventory.")]
-Verify = Annotated[bool, typer.Option("--verify/--no-verify", help="Verify hosts and cluster at the end.")]
-Verbose = Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")]
+Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.")]
+Verify = Annotated[bool, typer.Option("--verify/--no-verify", help="Verify the hosts and the cluster afterward.")]
+Verbose = Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")]
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    node = typer.Typer(name="node", help="Replace hosts, or take them out for good.", no_args_is_help=True)
+    """Register the commands."""
+    node = typer.Typer(name="node", help="Replace or remove hosts.", no_args_is_help=True)
     add(node, with_fields(replace), exits=CHANGING_HOSTS)
     add(node, remove, exits=CHANGING_HOSTS)
-    instead(node, "add", "write the host into the inventory, and `kbootstrap up` makes it a node")
-    instead(node, "delete", "`kbootstrap node remove` takes a host out of the cluster")
+    instead(node, "add", "add the host to the inventory, then run `kbootstrap up`")
+    instead(node, "delete", "`kbootstrap node remove` removes a host from the cluster")
     app.add_typer(node)
 
 
@@ -47,7 +47,7 @@ def replace(
     names: Names,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     force: Annotated[
-        bool, typer.Option("--force", help="Also a host that is alive: it is taken out first, with all that is on it.")
+        bool, typer.Option("--force", help="Also replace a running host: it is removed and wiped first.")
     ] = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     yes: options.Yes = False,
@@ -55,9 +55,9 @@ def replace(
     verbose: Verbose = False,
     json_: options.Json = False,
 ) -> int:
-    """Puts a bare machine in the place of a host that was lost.
+    """Replace a lost host with a fresh machine.
 
-    Its etcd member is replaced, too. Run it again to go on after a failure.
+    The host's etcd member is also replaced. After a failure, run it again to resume.
     """
     from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.nodes.judgement import Order  # noqa: PLC0415
@@ -72,9 +72,9 @@ def replace(
 def remove(
     names: Names,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    gone: Annotated[bool, typer.Option("--gone", help="It is dead and never comes back: do not wait for it.")] = False,
+    gone: Annotated[bool, typer.Option("--gone", help="The host is permanently lost: do not wait for it.")] = False,
     keep_inventory: Annotated[
-        bool, typer.Option("--keep-inventory", help="Do not take the hosts out of the inventory at the end.")
+        bool, typer.Option("--keep-inventory", help="Do not remove the hosts from the inventory afterward.")
     ] = False,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
@@ -83,9 +83,9 @@ def remove(
     verbose: Verbose = False,
     json_: options.Json = False,
 ) -> int:
-    """Takes hosts out of the cluster, and resets them.
+    """Remove hosts from the cluster and reset them.
 
-    They leave etcd and the inventory, too. Run it again to go on after a failure.
+    The hosts are also removed from etcd and the inventory. After a failure, run it again to resume.
     """
     from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.nodes.judgement import Order  # noqa: PLC0415
@@ -97,7 +97,7 @@ def remove(
     order = Order(tuple(dict.fromkeys(names)), removes=True, gone=gone, allowed=Losses(force, delete_emptydir_data))
     rest = order.rest(cluster)
     written = tuple(host.name for host in order.hosts(cluster))
-    text = None if inventory == options.STANDARD else _without(inventory, written)
+    text = None if inventory == options.STANDARD else _inventory_without(inventory, written)
     screen = _Screen(json_=json_, verbose=verbose, ask=not yes)
     screen.run(cluster, order, workflow)
     if written and not keep_inventory:
@@ -106,7 +106,7 @@ def remove(
 
 
 class _Screen:
-    """Asks, and shows what happens."""
+    """Prompts for confirmation and shows progress."""
 
     def __init__(self, *, json_: bool, verbose: bool, ask: bool) -> None:
         self._console = Output()
@@ -115,7 +115,7 @@ class _Screen:
         self._ask = ask
 
     def run(self, cluster: "Cluster", order: "Order", workflow: "Callable[[Cluster, Case, Sink], Plan]") -> None:
-        """Judges, asks, and does it."""
+        """Validate the request, ask for confirmation and run the workflow."""
         from kbootstrap.workflows.nodes.judgement import examined  # noqa: PLC0415 - heavy; not for --help
 
         names = ", ".join(order.names)
@@ -123,7 +123,7 @@ class _Screen:
             case = examined(cluster, order).require()
         self._show(cluster, case)
         if self._ask:
-            typer.confirm("Go on?", abort=True, err=self._json)
+            typer.confirm("Continue?", abort=True, err=self._json)
         started = time.monotonic()
         with timed(
             self._console,
@@ -135,7 +135,7 @@ class _Screen:
         show_outcome(done, timings, time.monotonic() - started, self._console, json_=self._json)
 
     def say(self, text: str) -> None:
-        """A line for people."""
+        """Print a line, unless the output is JSON."""
         if not self._json:
             self._console.print(text)
 
@@ -144,32 +144,32 @@ class _Screen:
         if (stacked := case.order.after_etcd_move(cluster)) is not cluster:
             self.say(f"First, etcd moves to {escape(', '.join(host.name for host in stacked.etcd_members))}.")
         for name in case.order.names:
-            where = addresses.get(name, "no host of the inventory")
+            where = addresses.get(name, "not in the inventory")
             self.say(f"[bold]{escape(name)}[/] ({where}): {'; '.join(_steps(cluster, case, name))}.")
         for lost in case.lost:
             self.say(f"[yellow]Warning: {escape(str(lost))}.[/]")
-        for name, why in case.left_out.items():
-            self.say(f"[yellow]{escape(name)} is left as it is: {escape(why)}[/]")
+        for name, reason in case.left_out.items():
+            self.say(f"[yellow]{escape(name)} is skipped: {escape(reason)}[/]")
 
 
 def _steps(cluster: "Cluster", case: "Case", name: str) -> list[str]:
-    """What will be done to a host."""
+    """Describe what will be done to a host."""
     order = case.order
     steps = []
     if name in case.alive and not order.gone:
-        steps += ["its clients and pods go elsewhere"]
+        steps += ["its clients and pods are moved to other hosts"]
     steps += [f"etcd member {member.id:x} is removed" for member in case.leaving if member.host == name]
     if name in case.alive:
-        steps += ["everything of kbootstrap's is taken off it"]
+        steps += ["everything kbootstrap installed is removed"]
     if name in case.forgotten(cluster):
         steps += ["its node is deleted"]
-    return [*steps, "the others go on without it" if order.removes else "the machine at its address takes its place"]
+    return [*steps, "the cluster continues without it" if order.removes else "the machine at its address replaces it"]
 
 
-def _without(inventory: Path, names: tuple[str, ...]) -> str | None:
-    """The inventory's text without these hosts; None where it cannot be changed, which is for the user to do then.
+def _inventory_without(inventory: Path, names: tuple[str, ...]) -> str | None:
+    """Return the inventory text without these hosts, or None if the user has to edit it manually.
 
-    Raises InvalidInput when no cluster can be like that.
+    Raises InvalidInput if the remaining inventory is invalid.
     """
     from kbootstrap.model.document import parse_document  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.model.edit_hosts import without_hosts  # noqa: PLC0415
@@ -185,21 +185,21 @@ def _without(inventory: Path, names: tuple[str, ...]) -> str | None:
         raise InvalidInput(
             f"without {', '.join(names)} the inventory would not be valid; nothing was changed",
             error.problems,
-            hint="name further hosts in the same command, or replace a dead one: `kbootstrap node replace`",
+            hint="remove more hosts in the same command, or replace a lost host: `kbootstrap node replace`",
         ) from error
     return text
 
 
 def _write(inventory: Path, text: str | None, names: tuple[str, ...], screen: _Screen) -> None:
-    """The text into the inventory. The cluster is what it should be, whatever becomes of that."""
+    """Write the text to the inventory. A failure is only a warning, since the cluster is already changed."""
     from kbootstrap.model.edit_hosts import write_hosts  # noqa: PLC0415
 
     gone = ", ".join(names)
     try:
         if text is None:
-            raise InvalidInput(f"{inventory} does not have {gone} in lines of their own")
+            raise InvalidInput(f"{inventory} does not list {gone} on separate lines")
         write_hosts(inventory, text)
     except InvalidInput as error:
-        Output(stderr=True).print(f"warning: {error}; take {gone} out of it yourself", markup=False)
+        Output(stderr=True).print(f"warning: {error}; remove {gone} from it manually", markup=False)
         return
-    screen.say(f"{escape(str(inventory))} no longer has {escape(gone)}.")
+    screen.say(f"Removed {escape(gone)} from {escape(str(inventory))}.")

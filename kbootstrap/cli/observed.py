@@ -1,4 +1,4 @@
-"""What clients saw of a run: on the terminal, and as files."""
+"""Reports of what the client probes observed during a run, on the terminal and as files."""
 
 import json
 from pathlib import Path
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
-    """Writes the HTML to `file` and the JSON beside it, and prints the summary."""
+    """Write the HTML report to `file` and the JSON next to it, and print the summary."""
     from kbootstrap.probes.page import html  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.probes.report import as_json, terminal  # noqa: PLC0415
 

@@ -1,4 +1,4 @@
-"""Options that several commands share as a whole: a dataclass, whose fields become options of each command."""
+"""Shared option groups: the fields of a dataclass become options of each command that takes it."""
 
 from collections.abc import Callable
 from dataclasses import fields, is_dataclass
@@ -10,13 +10,13 @@ R = TypeVar("R")
 
 
 def with_fields(command: Callable[..., R]) -> Callable[..., R]:
-    """The command as typer wants it: its parameter that is a dataclass replaced by the fields of that.
+    """Wrap a command for Typer, replacing its dataclass parameter with the dataclass's fields.
 
-    Each field is annotated and defaults as an option of typer's.
+    Each field must have the annotation and default of a Typer option.
     """
-    taken = _hints(command)
-    name = next(name for name, hint in taken.items() if is_dataclass(hint))
-    group = taken[name]
+    command_hints = _hints(command)
+    name = next(name for name, hint in command_hints.items() if is_dataclass(hint))
+    group = command_hints[name]
     own = [parameter for parameter in signature(command).parameters.values() if parameter.name != name]
     hints = _hints(group)
     parts = [
@@ -25,11 +25,11 @@ def with_fields(command: Callable[..., R]) -> Callable[..., R]:
     ]
 
     @wraps(command)
-    def run(**given: Any) -> R:  # noqa: ANN401 - what the options give
-        whole = group(**{part.name: given.pop(part.name) for part in parts})
-        return command(**given, **{name: whole})
+    def run(**given: Any) -> R:  # noqa: ANN401 - arbitrary option values
+        instance = group(**{part.name: given.pop(part.name) for part in parts})
+        return command(**given, **{name: instance})
 
-    # What typer reads, instead of what `wraps` says.
+    # Typer reads these; they override what `wraps` copied.
     run.__signature__ = signature(command).replace(parameters=[*own, *parts])  # type: ignore[attr-defined]
     run.__annotations__ = {parameter.name: parameter.annotation for parameter in (*own, *parts)}
     return run

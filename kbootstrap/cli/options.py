@@ -17,60 +17,58 @@ if TYPE_CHECKING:
 
 Inventory = Annotated[
     Path,
-    typer.Option(
-        "--inventory", "-i", envvar="KBOOTSTRAP_INVENTORY", help="The cluster's inventory; - is standard input."
-    ),
+    typer.Option("--inventory", "-i", envvar="KBOOTSTRAP_INVENTORY", help="Inventory file; - for standard input."),
 ]
 NewInventory = Annotated[
     Path,
-    typer.Option("--inventory", "-i", envvar="KBOOTSTRAP_INVENTORY", help="File to write; - is standard output."),
+    typer.Option("--inventory", "-i", envvar="KBOOTSTRAP_INVENTORY", help="File to write; - for standard output."),
 ]
-Json = Annotated[bool, typer.Option("--json", help="Print JSON for machines.")]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 Limit = Annotated[
     list[str] | None,
     typer.Option(
         "--limit",
         "-l",
         metavar="HOST|ROLE",
-        help="Only these hosts or roles; '!w7' leaves one out (may be given again).",
+        help="Limit to these hosts or roles; '!w7' excludes one (repeatable).",
     ),
 ]
 Batch = Annotated[
-    str | None, typer.Option("--batch", metavar="N|N%", help="Workers at a time: 3, 20%, or 1,10% to begin with one.")
+    str | None, typer.Option("--batch", metavar="N|N%", help="Workers per batch: 3, 20%, or 1,10% to start with one.")
 ]
-Force = Annotated[bool, typer.Option("--force", help="Also delete pods that nothing makes again (no controller).")]
+Force = Annotated[bool, typer.Option("--force", help="Also evict pods without a controller.")]
 DeleteEmptydirData = Annotated[
-    bool, typer.Option("--delete-emptydir-data", help="Also move pods with an emptyDir: its data are deleted.")
+    bool, typer.Option("--delete-emptydir-data", help="Also evict pods that use emptyDir, deleting that data.")
 ]
 AllPairs = Annotated[
-    bool, typer.Option("--all-pairs", help="Try the network between all hosts, also with more than 30 workers.")
+    bool, typer.Option("--all-pairs", help="Test the network between all hosts, even with more than 30 workers.")
 ]
-Wide = Annotated[bool, typer.Option("--wide", help="Show all columns, also where they do not fit.")]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
-Unasked = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command never asks.")]
-NoPrompt = Annotated[bool, typer.Option("--yes", "-y", help="Never prompt. This does not confirm a loss of data.")]
+Wide = Annotated[bool, typer.Option("--wide", help="Show all columns, even if they do not fit.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
+Unasked = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command never prompts.")]
+NoPrompt = Annotated[bool, typer.Option("--yes", "-y", help="Never prompt. This does not confirm data loss.")]
 AllowDataLoss = Annotated[
-    bool, typer.Option("--allow-data-loss", help="Also make the changes that `plan` lists as losing data.")
+    bool, typer.Option("--allow-data-loss", help="Also apply the changes that `plan` lists as losing data.")
 ]
 
 DEFAULT_INVENTORY = Path("inventory.yml")
 STANDARD = Path("-")
 """Standard input, or standard output."""
-KEEP = "--keep-inventory leaves it as it is"
+KEEP = "pass --keep-inventory to leave it unchanged"
 
 
 def load(inventory: Path, *, asks: bool = False, local: bool = True) -> "Cluster":
-    """The cluster that the inventory describes; warnings go to standard error. `local` is as for `interpreted`.
+    """Load the cluster from the inventory, printing warnings to standard error. See `interpreted` for `local`.
 
-    Raises InvalidInput, also when what the command `asks` could only be answered where the inventory comes from.
+    Raises InvalidInput, also if the command prompts (`asks`) while the inventory comes from standard input.
     """
     if asks and inventory == STANDARD:
-        raise InvalidInput("nobody can answer while standard input is the inventory", hint="--yes does not ask")
+        raise InvalidInput("cannot prompt while reading the inventory from standard input", hint="pass --yes")
     return interpreted(inventory, local=local, emit=_warn)
 
 
 def interpreted(inventory: Path, *, local: bool, emit: Sink) -> "Cluster":
-    """The same; `local` is whether files and variables that it names must be on this machine. Notes go to `emit`."""
+    """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here."""
     from kbootstrap.artifacts.catalogue import load_catalogue  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.model.document import parse_document, read_document  # noqa: PLC0415
     from kbootstrap.model.load import interpret  # noqa: PLC0415
@@ -83,18 +81,18 @@ def interpreted(inventory: Path, *, local: bool, emit: Sink) -> "Cluster":
 
 
 def name_of(inventory: Path) -> str:
-    """What messages call it."""
+    """Return the inventory's name for use in messages."""
     return "standard input" if inventory == STANDARD else str(inventory)
 
 
 def require_file(inventory: Path, hint: str | None = None) -> None:
-    """For what goes on to use the inventory's file, or changes it. Raises InvalidInput."""
+    """Require an inventory file, for commands that reuse or edit it. Raises InvalidInput."""
     if inventory == STANDARD:
-        raise InvalidInput("this needs the inventory in a file, not from standard input", hint=hint)
+        raise InvalidInput("this command needs an inventory file, not standard input", hint=hint)
 
 
 def standard_input(at_most: int | None = None) -> str:
-    """The inventory that was piped in. Raises InvalidInput."""
+    """Read the inventory from standard input. Raises InvalidInput."""
     from kbootstrap.model.document import MAX_BYTES  # noqa: PLC0415
 
     at_most = at_most or MAX_BYTES
@@ -108,7 +106,7 @@ def standard_input(at_most: int | None = None) -> str:
 
 
 def in_batches(cluster: "Cluster", text: str | None) -> "Cluster":
-    """The cluster with as many workers at a time as `--batch` says. Raises InvalidInput."""
+    """Return the cluster with the worker batch sizes from `--batch`. Raises InvalidInput."""
     from pydantic import TypeAdapter  # noqa: PLC0415
 
     from kbootstrap.model.settings import Batches  # noqa: PLC0415
@@ -117,9 +115,9 @@ def in_batches(cluster: "Cluster", text: str | None) -> "Cluster":
         return cluster
     try:
         sizes = TypeAdapter(Batches).validate_python(text)
-    except ValueError:  # pydantic's are, too
-        hint = "e.g. 3, 20%, or 1,10% for batches that grow"
-        raise InvalidInput(f"--batch: {text!r} is neither a number above 0 nor a percentage", hint=hint) from None
+    except ValueError:  # includes pydantic's ValidationError
+        hint = "e.g. 3, 20%, or 1,10% for growing batches"
+        raise InvalidInput(f"--batch: {text!r} is not a positive number or a percentage", hint=hint) from None
     upgrades = cluster.settings.upgrades.model_copy(update={"batch": sizes})
     return replace(cluster, settings=cluster.settings.model_copy(update={"upgrades": upgrades}))
 
@@ -130,7 +128,7 @@ def _warn(event: Event) -> None:
 
 
 def write(path: Path, text: str) -> None:
-    """Writes a file that the user asked for. Raises InvalidInput."""
+    """Write an output file that the user requested. Raises InvalidInput."""
     try:
         path.write_text(text, encoding="utf-8")
     except OSError as error:
@@ -138,7 +136,7 @@ def write(path: Path, text: str) -> None:
 
 
 def write_whole(path: Path, text: str) -> None:
-    """The same for a file that others read at any time: they find the old text or the new. Raises InvalidInput."""
+    """Write a file atomically, for files that may be read at any time. Raises InvalidInput."""
     new = path.with_name(f".{path.name}.new")
     write(new, text)
     try:

@@ -1,4 +1,4 @@
-"""Where commands print: text of others stays text there, and no line is cut."""
+"""Console output that strips control characters from untrusted text and never truncates lines."""
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -12,17 +12,17 @@ if TYPE_CHECKING:
     from rich.live import Live
 
 QUIET = ContextVar("QUIET", default=False)
-"""Whether only errors and the result are wanted."""
+"""Whether to print only errors and the result."""
 
 UNLIMITED = 1_000_000
-"""Columns of a file or a pipe."""
+"""Width used for files and pipes."""
 
 _CONTROLS = dict.fromkeys([*range(32), *range(127, 160)]) | {ord(kept): kept for kept in "\n\t"}
-"""What a terminal would obey, escape codes above all."""
+"""Translation table that removes control characters, including escape codes."""
 
 
 class Output(Console):
-    """Standard output or standard error. `aside` is for what is neither an error nor the result."""
+    """Standard output or standard error. `aside` marks informational output, which --quiet suppresses."""
 
     def __init__(
         self, file: IO[str] | None = None, *, stderr: bool = False, aside: bool = False, width: int | None = None
@@ -38,7 +38,7 @@ class Output(Console):
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """Takes the progress display off the terminal for a while: it would overwrite a prompt."""
+        """Hide the progress display temporarily, so that it does not overwrite a prompt."""
         if self.live is None or not self.live.is_started:
             yield
             return
@@ -47,7 +47,7 @@ class Output(Console):
         self.live.start()
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
-        """As the console does, without what hosts and users may have slipped in; without colours no style at all."""
+        """Render without control characters from hosts or users. With color disabled, drop all styles."""
         for segment in super().render(renderable, options):
             text, style, control = segment
             yield segment if control else Segment(text.translate(_CONTROLS), None if self.no_color else style)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, open_, "open", exits=(4, 7))
 
 
@@ -34,7 +34,7 @@ def open_(
     ] = False,
     as_json: options.Json = False,
 ) -> None:
-    """Opens a web page of an add-on over SSH.
+    """Open an add-on's web page over SSH.
 
     Forwards a port on 127.0.0.1 through a node, prints the address, and runs until Ctrl-C. Only the console needs the
     Kubernetes API.
@@ -74,17 +74,17 @@ def _list_pages(cluster: "Cluster", *, as_json: bool) -> None:
         rows = [
             {
                 "name": name,
-                "addon": one.addon.name,
-                "enabled": one.is_enabled(cluster),
-                "description": one.page.description,
+                "addon": entry.addon.name,
+                "enabled": entry.is_enabled(cluster),
+                "description": entry.page.description,
             }
-            for name, one in pages.items()
+            for name, entry in pages.items()
         ]
         typer.echo(json.dumps({"pages": rows}))
         return
     table = Table("page", "add-on", "enabled", Column("description", prose=True))
-    for name, one in pages.items():
-        table.row(name, one.addon.name, "yes" if one.is_enabled(cluster) else "no", one.page.description)
+    for name, entry in pages.items():
+        table.row(name, entry.addon.name, "yes" if entry.is_enabled(cluster) else "no", entry.page.description)
     Output().print(table)
 
 

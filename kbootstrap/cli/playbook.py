@@ -1,4 +1,4 @@
-"""`playbook`: a user's own phases and steps, by the same machinery as everything else."""
+"""`playbook`: run user-defined phases and steps on the same engine as the built-in commands."""
 
 import time
 from pathlib import Path
@@ -16,12 +16,12 @@ from kbootstrap.cli.supply import Supply
 from kbootstrap.cli.timing import timed
 from kbootstrap.cli.up import show_outcome, show_plan
 
-File = Annotated[Path, typer.Argument(help="The playbook.")]
+File = Annotated[Path, typer.Argument(help="Playbook file.")]
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    group = typer.Typer(name="playbook", help="Run a playbook of your own.", no_args_is_help=True)
+    """Register the commands."""
+    group = typer.Typer(name="playbook", help="Plan and run custom playbooks.", no_args_is_help=True)
     add(group, with_fields(plan), exits=(CHANGES_PENDING, 4, 5, 8))
     add(group, with_fields(run), exits=CHANGING_HOSTS)
     app.add_typer(group)
@@ -30,7 +30,7 @@ def register(app: typer.Typer) -> None:
 def plan(
     supply: Supply, file: File, inventory: options.Inventory = options.DEFAULT_INVENTORY, limit: options.Limit = None
 ) -> int:
-    """Shows what the playbook would change."""
+    """Show what a playbook would change."""
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
 
@@ -49,12 +49,12 @@ def run(
     limit: options.Limit = None,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
     allow_data_loss: options.AllowDataLoss = False,
     yes: options.NoPrompt = False,
     json_: options.Json = False,
 ) -> None:
-    """Runs the playbook."""
+    """Run a playbook."""
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
     from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, preflight, exits=(5,))
 
 
@@ -32,9 +32,9 @@ def preflight(
     all_pairs: options.AllPairs = False,
     json_: options.Json = False,
 ) -> int:
-    """Tells whether the hosts are fit for a cluster.
+    """Check that the hosts meet the requirements.
 
-    It reads system, clock, disks, ports and network, and changes nothing. Exit code 5: they are not fit.
+    Checks the OS, clock, disks, ports and network, and changes nothing. Exits with 5 if a check fails.
     """
     from kbootstrap.workflows.preflight.inspection import deep_preflight  # noqa: PLC0415 - heavy; not for --help
 
@@ -49,11 +49,11 @@ def preflight(
 
 
 def show(report: "Report", console: Output, *, wide: bool = False) -> None:
-    """Prints a row for each host, and what was found. Many hosts that are alike share a row, unless it is `wide`."""
+    """Print a row for each host, then the findings. In large clusters, identical hosts share a row unless `wide`."""
     brief = len(report.hosts) > MOST_LINES and not wide
     table = Table(
         "host",
-        "found",
+        "result",
         Column("system", drop=1),
         Column("kernel", drop=4),
         Column("cpus", drop=3, right=True),
@@ -69,11 +69,11 @@ def show(report: "Report", console: Output, *, wide: bool = False) -> None:
 
 
 def _verdict(host: "Inspected") -> Cell:
-    """What its findings are about, those first that stop."""
-    stopping = dict.fromkeys(finding.topic for finding in host.findings if finding.stops)
-    passing = dict.fromkeys(finding.topic for finding in host.findings if finding.topic not in stopping)
-    marked = [f"{mark} {', '.join(topics)}" for mark, topics in (("✗", stopping), ("!", passing)) if topics]
-    return " ".join(marked) or "✓ fit", "red" if stopping else "yellow" if passing else "green"
+    """Summarize a host's findings by topic, errors first."""
+    errors = dict.fromkeys(finding.topic for finding in host.findings if finding.stops)
+    warnings = dict.fromkeys(finding.topic for finding in host.findings if finding.topic not in errors)
+    marked = [f"{mark} {', '.join(topics)}" for mark, topics in (("✗", errors), ("!", warnings)) if topics]
+    return " ".join(marked) or "✓ passed", "red" if errors else "yellow" if warnings else "green"
 
 
 def _machine(host: "Inspected") -> tuple[str, str, str, str]:
@@ -85,7 +85,7 @@ def _machine(host: "Inspected") -> tuple[str, str, str, str]:
 
 
 def _print_findings(report: "Report", console: Output, *, brief: bool) -> None:
-    """What is the same on several hosts is said once."""
+    """Print the findings, grouping identical ones across hosts."""
     groups = grouped((finding for host in report.hosts for finding in host.findings), _group)
     for (passes, message, hint), same in sorted(groups.items(), key=lambda group: group[0][0]):
         hosts = [finding.host for finding in same]
@@ -93,7 +93,7 @@ def _print_findings(report: "Report", console: Output, *, brief: bool) -> None:
         line = f"{mark} [bold]{escape(named(hosts) if brief else ', '.join(hosts))}[/]: {escape(message)}"
         console.print(line)
         console.print(f"    [dim]{escape(hint)}[/]")
-    verdict = "not fit" if report.errors else "fit"
+    verdict = "failed" if report.errors else "passed"
     console.print(
         f"{counted(len(report.hosts), 'host')}: {verdict}, {counted(report.errors, 'error')}, "
         f"{counted(report.warnings, 'warning')} ({report.seconds:.1f} s).",

@@ -1,4 +1,4 @@
-"""`backup rehearse`, `runbook` and `export-keys`: whether backups are good, and what must be there to use them."""
+"""`backup rehearse`, `runbook` and `export-keys`: test backups and prepare for disaster recovery."""
 
 import json
 from pathlib import Path
@@ -22,43 +22,43 @@ Identity = Annotated[
 ]
 Origin = Annotated[
     str | None,
-    typer.Option("--from", help="Where the backup is: a folder here, a host, or a target. Default: wherever it is."),
+    typer.Option("--from", help="Backup location: a local directory, a host or a target. Default: search all."),
 ]
 
 ExportedKeys = Annotated[
     Path | None,
-    typer.Option("--keys", help="What `backup export-keys` wrote: for a backup of a host that had no keys."),
+    typer.Option("--keys", help="File from `backup export-keys`, for a backup taken on a host without keys."),
 ]
 
 
 def required_identity(identity: Path | None) -> Path:
-    """The key's file. Raises InvalidInput."""
+    """Return the absolute path of the age private key. Raises InvalidInput if none was given."""
     if identity is None:
         raise InvalidInput(
-            "a backup is encrypted, and the key to it is not on the cluster",
-            hint="--identity FILE names the age private key, or KBOOTSTRAP_AGE_IDENTITY does",
+            "backups are encrypted, and the private key is not stored on the cluster",
+            hint="pass the age private key with --identity FILE or KBOOTSTRAP_AGE_IDENTITY",
         )
     return identity.expanduser().absolute()
 
 
 def rehearse(
-    backup: Annotated[str, typer.Argument(metavar="ID|latest", help="Which backup.")] = "latest",
+    backup: Annotated[str, typer.Argument(metavar="ID|latest", help="Backup ID.")] = "latest",
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     identity: Identity = None,
     origin: Origin = None,
     keys: ExportedKeys = None,
     on: Annotated[
-        str | None, typer.Option("--on", help="Do it on this host, behind all else there. Default: on this machine.")
+        str | None, typer.Option("--on", help="Run on this host, at low priority. Default: on this machine.")
     ] = None,
     schedule: Annotated[
         str | None,
-        typer.Option(help="Do it by itself on this machine: systemd's 'Sun 04:00', cron's '0 4 * * 0', or off."),
+        typer.Option(help="Schedule it on this machine: systemd ('Sun 04:00'), cron ('0 4 * * 0'), or off."),
     ] = None,
     json_: options.Json = False,
 ) -> None:
-    """Restores a backup in a scratch place, and reads it.
+    """Test a backup by restoring it to a scratch location.
 
-    On this machine or on a host. It notes beside the backup that it is proven.
+    Runs on this machine or on a host, reads the restored data, and marks the backup as proven.
     """
     from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
     from kbootstrap.workflows.rehearsal.rehearse import Order  # noqa: PLC0415 - heavy; not for --help
@@ -87,11 +87,11 @@ def rehearse(
 
 def runbook(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    output: Annotated[Path | None, typer.Option("--output", "-o", help="File; default: standard output.")] = None,
+    output: Annotated[Path | None, typer.Option("--output", "-o", help="File. Default: standard output.")] = None,
 ) -> None:
-    """Says what to do when this cluster is lost: print it.
+    """Generate a printable disaster recovery runbook.
 
-    It has the cluster's hosts, targets and keys, and the commands.
+    The runbook lists the cluster's hosts, backup targets and keys, and the recovery commands.
     """
     from kbootstrap.workflows.restore.runbook import runbook as workflow  # noqa: PLC0415
 
@@ -104,15 +104,15 @@ def runbook(
 
 
 def export_keys(
-    output: Annotated[Path, typer.Option("--output", "-o", help="Folder to write to, such as a mounted stick.")],
+    output: Annotated[Path, typer.Option("--output", "-o", help="Output directory, such as a mounted USB drive.")],
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     identity: Identity = None,
     json_: options.Json = False,
 ) -> None:
-    """Writes what must be kept off the cluster, and the runbook.
+    """Export the keys and runbook for off-site storage.
 
-    Its own keys, the inventory and the targets' secrets are in one file that is encrypted as backups are. Nothing
-    secret is printed. With --identity, tries that key on it.
+    Writes the cluster's keys, the inventory and the targets' secrets to one file, encrypted like a backup. No secrets
+    are printed. With --identity, checks that this key decrypts the file.
     """
     from kbootstrap.workflows.archives.export import export_keys as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.archives.export import exported_keys  # noqa: PLC0415
@@ -123,25 +123,25 @@ def export_keys(
     console = Output(stderr=json_)
     with watching(console, f"backup export-keys {cluster.name}") as emit:
         export = workflow(cluster, output, emit)
-    book = output / f"{cluster.name}-runbook.md"
-    options.write(book, text_of(cluster, inventory.absolute()))
+    runbook_file = output / f"{cluster.name}-runbook.md"
+    options.write(runbook_file, text_of(cluster, inventory.absolute()))
     tried = identity is not None and bool(exported_keys(export.file, required_identity(identity), cluster.name))
     if json_:
-        value = {"file": str(export.file), "sha256": export.sha256, "runbook": str(book), "holds": export.names}
+        value = {"file": str(export.file), "sha256": export.sha256, "runbook": str(runbook_file), "holds": export.names}
         typer.echo(json.dumps({**value, "tried": tried}))
         return
-    say = console.print
-    say(f"{escape(str(export.file))}: {counted(len(export.names), 'file')}, encrypted for {_recipients(cluster)}.")
-    say(f"  SHA-256 {export.sha256}")
-    say(f"{escape(str(book))}: what to do when the cluster is lost. Print it.")
+    echo = console.print
+    echo(f"{escape(str(export.file))}: {counted(len(export.names), 'file')}, encrypted for {_recipients(cluster)}.")
+    echo(f"  SHA-256 {export.sha256}")
+    echo(f"{escape(str(runbook_file))}: the disaster recovery runbook. Print it.")
     if tried:
-        say(f"[green]✓[/] {escape(str(identity))} opens it.")
-    say(
-        "Keep the file away from the cluster and from this machine, twice. Keep the age private key away from the file:"
-        " whoever has both is the cluster. Export again when keys, targets or recipients change."
+        echo(f"[green]✓[/] {escape(str(identity))} decrypts it.")
+    echo(
+        "Keep two copies of the file, off the cluster and off this machine. Store the age private key separately:"
+        " anyone with both controls the cluster. Export again when keys, targets or recipients change."
     )
 
 
 def _recipients(cluster: "Cluster") -> str:
     count = len(cluster.settings.backup.recipients)
-    return "the recipient of the inventory" if count == 1 else f"each of the {count} recipients of the inventory"
+    return "the recipient in the inventory" if count == 1 else f"each of the {count} recipients in the inventory"

@@ -13,7 +13,7 @@ from kbootstrap.cli.up import show_outcome
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, reboot, exits=CHANGING_HOSTS)
 
 
@@ -21,18 +21,18 @@ def reboot(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     limit: options.Limit = None,
     only_needed: Annotated[
-        bool, typer.Option("--only-needed", help="Only hosts with a new kernel, or with /run/reboot-required.")
+        bool, typer.Option("--only-needed", help="Reboot only hosts with a new kernel or /run/reboot-required.")
     ] = False,
     batch: options.Batch = None,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
     yes: options.Unasked = False,
     json_: options.Json = False,
 ) -> None:
-    """Reboots the hosts, one after another.
+    """Perform a rolling reboot of the hosts.
 
-    Clients go elsewhere first. After a failure, `status` says how to go on.
+    Each host is drained first. After a failure, `status` shows how to resume.
     """
     from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.upgrade.reboot import Reboots  # noqa: PLC0415

@@ -1,4 +1,4 @@
-"""`kbootstrap registry`: work on the cluster's own image registry."""
+"""`kbootstrap registry`: maintain the cluster's built-in image registry."""
 
 import json
 from datetime import UTC, datetime, timedelta
@@ -15,8 +15,8 @@ from kbootstrap.model.cluster import Cluster
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
-    group = typer.Typer(name="registry", help="The cluster's own image registry.", no_args_is_help=True)
+    """Register the commands."""
+    group = typer.Typer(name="registry", help="Maintain the built-in image registry.", no_args_is_help=True)
     add(group, clean, exits=(4, 6, 7))
     add(group, restore, exits=(4, 6))
     app.add_typer(group)
@@ -26,15 +26,13 @@ def clean(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     untagged: Annotated[
         int | None,
-        typer.Option(
-            "--untagged", metavar="DAYS", min=0, help="Delete images without a tag, too, if they are older than this."
-        ),
+        typer.Option("--untagged", metavar="DAYS", min=0, help="Also delete untagged images older than this."),
     ] = None,
     json_: options.Json = False,
 ) -> None:
-    """Frees the room of images that were deleted or replaced.
+    """Reclaim the space of deleted or replaced images.
 
-    Meanwhile, images can be pulled, but not pushed.
+    While this runs, images can be pulled but not pushed.
     """
     from kbootstrap.workflows.registry.clean import clean as workflow  # noqa: PLC0415 - heavy; not for --help
 
@@ -45,16 +43,16 @@ def clean(
     if json_:
         typer.echo(json.dumps({"freed_bytes": freed}))
     else:
-        console.print(f"{freed / 1e6:,.1f} MB are free again on each control-plane host.")
+        console.print(f"Freed {freed / 1e6:,.1f} MB on each control-plane host.")
 
 
 def restore(
-    target: Annotated[str, typer.Argument(metavar="TARGET", help="A target of `backup` in the inventory.")],
+    target: Annotated[str, typer.Argument(metavar="TARGET", help="Name of a `backup` target in the inventory.")],
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
 ) -> None:
-    """Brings images back from a target of the backups.
+    """Restore images from a backup target.
 
-    Images that are newer in the registry stay.
+    Newer images in the registry are kept.
     """
     from kbootstrap.workflows.registry.restore import restore as workflow  # noqa: PLC0415
 
@@ -62,12 +60,12 @@ def restore(
     console = Output()
     with timed(console, f"registry restore {cluster.name}") as (emit, _):
         workflow(cluster, target, emit)
-    console.print("The images are back; the other control-plane hosts get them now.")
+    console.print("Images restored; they are now replicating to the other control-plane hosts.")
 
 
 def _with_registry(cluster: Cluster) -> Cluster:
     if not cluster.settings.registry.on:
         raise InvalidInput(
-            "the inventory has no registry", hint="registry: {users: {NAME: {file: PATH}}}, and kbootstrap up"
+            "the inventory has no registry", hint="add registry: {users: {NAME: {file: PATH}}}, then run kbootstrap up"
         )
     return cluster

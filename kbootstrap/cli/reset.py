@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, reset, exits=(4, 5, 6, 7))
 
 
@@ -30,19 +30,19 @@ def reset(
         bool,
         typer.Option(
             "--keep-data",
-            help="Put data, keys and backups aside, in /var/backups/kbootstrap.",
+            help="Move data, keys and backups to /var/backups/kbootstrap.",
         ),
     ] = False,
     packages: Annotated[
-        bool, typer.Option("--packages", help="Remove the OS packages too that kbootstrap installed.")
+        bool, typer.Option("--packages", help="Also remove the OS packages that kbootstrap installed.")
     ] = False,
     yes: options.Yes = False,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
     json_: options.Json = False,
 ) -> None:
-    """Takes the cluster off its hosts, with all that is in it.
+    """Remove the cluster and all its data from the hosts.
 
-    It asks first, and says what it left.
+    Asks for confirmation first, and reports anything left behind.
     """
     from kbootstrap.engine.lock import new_owner  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.engine.selectors import limited  # noqa: PLC0415
@@ -72,19 +72,19 @@ def reset(
 def _confirm(ready: "Ready", *, keep_data: bool, whole: bool, console: Output) -> None:
     name = ready.cluster.name
     touched = [host for host in ready.connections if host not in ready.untouched]
-    console.print(f"This takes the cluster [bold]{escape(name)}[/] off {escape(', '.join(touched))}.")
+    console.print(f"This removes the cluster [bold]{escape(name)}[/] from {escape(', '.join(touched))}.")
     if not keep_data:
-        console.print("[bold red]All that is stored in it is lost[/], unless you give --keep-data.")
+        console.print("[bold red]All its data will be lost[/], unless you pass --keep-data.")
     if not whole:
-        console.print("What remains of the cluster still counts these hosts as nodes and etcd members.")
-    if typer.prompt(f"Type the cluster's name ({name}) to go on", default="", show_default=False) != name:
+        console.print("The rest of the cluster will still list these hosts as nodes and etcd members.")
+    if typer.prompt(f"Type the cluster's name ({name}) to continue", default="", show_default=False) != name:
         raise typer.Abort
 
 
 def _print_outcome(ready: "Ready", done: "Done", console: Output) -> None:
     if ready.untouched:
-        console.print(f"Nothing of kbootstrap's was on {', '.join(ready.untouched)}.", markup=False)
+        console.print(f"Nothing to remove on {', '.join(ready.untouched)}.", markup=False)
     console.print(f"{counted(done.changes, 'change')}.")
-    for rest, hosts in grouped(done.left, lambda host: done.left[host]).items():
-        if rest:
-            console.print(f"Left on {', '.join(hosts)}: {'; '.join(rest)}.", markup=False)
+    for leftovers, hosts in grouped(done.left, lambda host: done.left[host]).items():
+        if leftovers:
+            console.print(f"Left on {', '.join(hosts)}: {'; '.join(leftovers)}.", markup=False)

@@ -29,49 +29,49 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, with_fields(restore), exits=(*CHANGING_HOSTS, 9))
 
 
 def restore(
     supply: Supply,
-    backup: Annotated[str, typer.Argument(metavar="ID|latest", help="Which backup.")] = "latest",
+    backup: Annotated[str, typer.Argument(metavar="ID|latest", help="Backup ID.")] = "latest",
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     identity: Identity = None,
     origin: Origin = None,
     keys: ExportedKeys = None,
     without: Annotated[
         list[str] | None,
-        typer.Option("--without", metavar="HOST", help="A host that is given up; again for more."),
+        typer.Option("--without", metavar="HOST", help="Abandon this host and restore without it (repeatable)."),
     ] = None,
-    undo: Annotated[bool, typer.Option("--undo", help="Put the data back from before the last restore.")] = False,
-    verify: Annotated[bool, typer.Option("--verify/--no-verify", help="Verify the cluster at the end.")] = True,
+    undo: Annotated[bool, typer.Option("--undo", help="Roll back to the data from before the last restore.")] = False,
+    verify: Annotated[bool, typer.Option("--verify/--no-verify", help="Verify the cluster afterward.")] = True,
     yes: options.Yes = False,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
     json_: options.Json = False,
 ) -> int:
-    """Brings the cluster back to a backup.
+    """Restore the cluster from a backup.
 
-    The hosts may be its own or new ones. It checks everything first, and asks.
+    Works on the original hosts or on new ones. Runs all checks and asks for confirmation first.
     """
     cluster = supply.of(options.load(inventory, asks=not yes))
     screen = _Screen(Output(), json_=json_, verbose=verbose)
-    given_up = tuple(without or ())
+    abandoned = tuple(without or ())
     if undo:
         seconds = _undo(cluster, screen, ask=not yes)
     else:
-        seconds = _restore(cluster, _order(backup, identity, origin, given_up, keys), screen, ask=not yes)
+        seconds = _restore(cluster, _order(backup, identity, origin, abandoned, keys), screen, ask=not yes)
     screen.done(cluster.name, seconds)
     if not verify:
         return 0
     from kbootstrap.workflows.nodes.remaining import remaining  # noqa: PLC0415 - heavy; not for --help
 
-    return 0 if verified(remaining(cluster, given_up), json_=json_) else CheckFailed.exit_code
+    return 0 if verified(remaining(cluster, abandoned), json_=json_) else CheckFailed.exit_code
 
 
 @dataclass(slots=True)
 class _Screen:
-    """What is shown: progress while something is done, and between that questions."""
+    """Shows progress during each stage, and prompts between stages."""
 
     console: Output
     json_: bool
@@ -80,12 +80,12 @@ class _Screen:
     _sink: Sink = ignore
 
     def emit(self, event: Event) -> None:
-        """Takes an event in: a restore is prepared in one stretch of progress, and carried out in the next."""
+        """Forward an event to the current display. Preparing and running a restore each have their own."""
         self._sink(event)
 
     @contextmanager
     def progress(self) -> Iterator[None]:
-        """While open, events are shown."""
+        """Show events while the context is open."""
         with timed(self.console, "restore", json_lines=self.json_, verbose=self.verbose, timings=self.timings) as (
             sink,
             _,
@@ -95,22 +95,22 @@ class _Screen:
         self._sink = ignore
 
     def say(self, text: str) -> None:
-        """A line for people."""
+        """Print a line."""
         self.console.print(text)
 
     def confirm(self, name: str) -> None:
-        """Raises Abort unless the cluster's name is typed."""
-        question = f"Type the cluster's name ({name}) to go on"
+        """Prompt for the cluster's name. Raises Abort if it does not match."""
+        question = f"Type the cluster's name ({name}) to continue"
         if typer.prompt(question, default="", show_default=False, err=self.json_) != name:
             raise typer.Abort
 
     def done(self, name: str, seconds: float) -> None:
-        """What took how long."""
+        """Print the result and the timings."""
         if self.json_:
             typer.echo(json.dumps({"event": "Restored", "cluster": name, "seconds": round(seconds, 2)}))
             return
         Output(aside=True).print(self.timings.table())
-        self.say(f"Cluster [bold]{escape(name)}[/] is back after {seconds:.1f} s.")
+        self.say(f"Cluster [bold]{escape(name)}[/] restored in {seconds:.1f} s.")
 
 
 def _order(
@@ -122,7 +122,7 @@ def _order(
 
 
 def _restore(cluster: "Cluster", order: "Order", screen: _Screen, *, ask: bool) -> float:
-    """Seconds from the answer until the endpoint is ready."""
+    """Run the restore and return the seconds from confirmation until the endpoint is ready."""
     from kbootstrap.engine.lock import new_owner  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
     from kbootstrap.workflows.restore import restore as workflow  # noqa: PLC0415
@@ -147,26 +147,26 @@ def _restore(cluster: "Cluster", order: "Order", screen: _Screen, *, ask: bool) 
 def _show(ready: "Ready", order: "Order", screen: _Screen) -> None:
     manifest, lost = ready.archive.manifest, ready.loss
     screen.say(
-        f"[bold]{escape(manifest.id)}[/] from {escape(ready.where)}: made {manifest.made:%Y-%m-%d %H:%M:%S} UTC"
+        f"[bold]{escape(manifest.id)}[/] from {escape(ready.where)}: created {manifest.made:%Y-%m-%d %H:%M:%S} UTC"
         f" ({_age(lost.age_seconds)} ago) on {escape(manifest.host)}, revision {manifest.revision},"
         f" {manifest.db_bytes / 1e6:.1f} MB, etcd {manifest.etcd}, Kubernetes {manifest.kubernetes}."
     )
     if ready.resumed:
-        screen.say(f"A restore of it was begun at {ready.restoration.record.began}; this goes on with it.")
+        screen.say(f"Resuming the restore of this backup that started at {ready.restoration.record.began}.")
     elif ready.fresh:
-        screen.say("There are no data of etcd on the hosts: they become the cluster's with the keys of the backup.")
+        screen.say("The hosts have no etcd data: they will be set up with the keys from the backup.")
     elif lost.revisions is not None:
-        screen.say(f"[bold red]What was written since is lost: {lost.revisions} revisions[/] of etcd.")
+        screen.say(f"[bold red]All writes since the backup will be lost: {lost.revisions} revisions[/] of etcd.")
     else:
-        screen.say(f"[bold red]What was written since is lost[/]; how much cannot be told: {lost.why_unknown}.")
+        screen.say(f"[bold red]All writes since the backup will be lost[/]; the amount is unknown: {lost.why_unknown}.")
     for warning in ready.volumes:
         screen.say(f"[yellow]{escape(warning)}[/]")
     if not ready.fresh:
-        screen.say(f"The old data stay on the hosts, in {ready.restoration.record.aside}; --undo puts them back.")
+        screen.say(f"The old data stays on the hosts, in {ready.restoration.record.aside}; --undo restores it.")
     if order.without:
         screen.say(
-            f"Given up: {escape(', '.join(order.without))}. Wipe them before they come back to the network:"
-            " their etcd still has the old cluster."
+            f"Abandoned: {escape(', '.join(order.without))}. Wipe them before they rejoin the network:"
+            " their etcd still holds the old cluster."
         )
 
 
@@ -183,11 +183,9 @@ def _undo(cluster: "Cluster", screen: _Screen, *, ask: bool) -> float:
             ready = stack.enter_context(workflow.prepared_undo(cluster, new_owner("restore --undo"), screen.emit))
         record = ready.restoration.record
         if not screen.json_:
-            screen.say(
-                f"This puts back what was in etcd before the restore of {escape(record.backup)} ({record.began})."
-            )
+            screen.say(f"This rolls etcd back to before the restore of {escape(record.backup)} ({record.began}).")
             if ready.ended:
-                screen.say("[bold red]What was written since the restore is lost[/]; it stays beside the data.")
+                screen.say("[bold red]All writes since the restore will be lost[/]; a copy is kept next to the data.")
                 screen.say("Volumes that were created since then lose their claims, and deleted ones return empty.")
         if ask:
             screen.confirm(cluster.name)

@@ -32,16 +32,16 @@ _WORD = re.compile(r"([✓✗?] )?\S+")
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, status, exits=(7,))
 
 
 def status(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    wide: Annotated[bool, typer.Option("--wide", help="A line for each host, also where there are many.")] = False,
+    wide: Annotated[bool, typer.Option("--wide", help="Show a line per host, even in large clusters.")] = False,
     json_: options.Json = False,
 ) -> int:
-    """Shows how the cluster is, and what to do next."""
+    """Show cluster health and suggested next steps."""
     from kbootstrap.workflows.status.diagnosis import troubles  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
 
@@ -53,7 +53,7 @@ def status(
     if json_:
         value = {
             "healthy": not wrong,
-            "problems": [asdict(trouble) for trouble in wrong],
+            "problems": [asdict(problem) for problem in wrong],
             "status": asdict(found),
             "drills": [_drilled_value(result) for result in drilled],
             "recovery_point": _recovery_point(found),
@@ -72,15 +72,15 @@ def _newest_drills(cluster: str) -> "Sequence[DrillResult]":
     folder = drills_folder(cluster)
     if not folder.is_dir():
         return ()
-    from kbootstrap.drills.results.kept import latest  # noqa: PLC0415 - a tenth of a second, where there is nothing to read
+    from kbootstrap.drills.results.kept import latest  # noqa: PLC0415 - takes 0.1 s; only needed if there are results
 
     return latest(folder)
 
 
 def show_status(found: "Status", console: Output, drilled: "Sequence[DrillResult]" = (), *, wide: bool = False) -> None:
-    """Prints the screen; `drilled` are the newest drills that this machine knows of.
+    """Print the status. `drilled` holds the latest drill results stored on this machine.
 
-    Hosts that are many have a line each only if it is `wide`.
+    Large clusters get a line per host only if `wide` is set.
     """
     brief = many.are_many(found) and not wide
     console.print(f"[bold]{escape(found.cluster)}[/]  Kubernetes {escape(found.version)}")
@@ -104,7 +104,7 @@ def show_status(found: "Status", console: Output, drilled: "Sequence[DrillResult
 
 
 def _wrapped(text: Text, width: int) -> Iterator[Text]:
-    """Its lines on a terminal: names stay whole, and marks with them."""
+    """Wrap text to the width, without splitting a name or separating it from its status symbol."""
     began, breaks = 0, []
     for word in _WORD.finditer(text.plain):
         if began < word.start() and word.end() - began > width:
@@ -116,42 +116,42 @@ def _wrapped(text: Text, width: int) -> Iterator[Text]:
 
 
 def show_troubles(wrong: "list[Trouble]", console: Output) -> None:
-    """Prints what is wrong and what to do next."""
+    """Print the problems and their next steps."""
     if not wrong:
         console.print("[green]healthy[/]")
         return
     console.print("[bold red]problems:[/]")
-    for trouble in wrong:
-        line = f"  {BAD} [bold]{escape(trouble.where)}[/]: {escape(trouble.what)}"
+    for problem in wrong:
+        line = f"  {BAD} [bold]{escape(problem.where)}[/]: {escape(problem.what)}"
         console.print(line)
-        console.print(f"    [dim]next: {escape(trouble.next)}[/]")
+        console.print(f"    [dim]next: {escape(problem.next)}[/]")
 
 
 def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:
     endpoint = found.endpoint
-    asked = len(endpoint.answered) + len(endpoint.failed)
+    total = len(endpoint.answered) + len(endpoint.failed)
     if not found.hosts_read:
-        yield f"{UNKNOWN} {escape(endpoint.address)}: no host can be asked"
+        yield f"{UNKNOWN} {escape(endpoint.address)}: no host can be queried"
     elif endpoint.seconds is None:
-        yield f"{BAD} {escape(endpoint.address)} answers none of {asked} hosts"
+        yield f"{BAD} {escape(endpoint.address)} responds to none of {total} hosts"
     else:
-        all_of_them = f"{len(endpoint.answered)} of {asked} hosts"
+        ratio = f"{len(endpoint.answered)} of {total} hosts"
         mark = BAD if endpoint.failed else GOOD
-        yield f"{mark} {escape(endpoint.address)} answers {all_of_them} in {endpoint.seconds * 1000:.0f} ms"
+        yield f"{mark} {escape(endpoint.address)} responds to {ratio} in {endpoint.seconds * 1000:.0f} ms"
     if found.vip is not None:
         holders = ", ".join(found.vip_holders)
         mark = GOOD if len(found.vip_holders) == 1 else UNKNOWN if found.unreachable and not holders else BAD
-        yield f"{mark} VIP {escape(found.vip)} on {escape(holders) or 'none of the hosts that can be read'}"
-    for one in found.forwarding:
-        table = one.server
+        yield f"{mark} VIP {escape(found.vip)} on {escape(holders) or 'none of the reachable hosts'}"
+    for director in found.forwarding:
+        table = director.server
         servers = ", ".join(f"{server.address} ({server.weight})" for server in table.servers) if table else ""
         how = f"{table.scheduler}, {table.servers[0].method}" if table and table.servers else "no real server"
-        told = f"{one.host} forwards {one.address} ({how}) to {servers or 'nobody'}"
-        yield f"{GOOD if servers else BAD} {escape(told)}"
+        line = f"{director.host} forwards {director.address} ({how}) to {servers or 'no backend'}"
+        yield f"{GOOD if servers else BAD} {escape(line)}"
     for server in found.passed_over:
         proxies = named(server.hosts) if brief else ", ".join(server.hosts)
-        told = f"apiserver {server.server} is {server.state} for the proxies of {proxies}: {server.reason}"
-        yield f"{UNKNOWN} {escape(told)}"
+        line = f"apiserver {server.server} is {server.state} for the proxies of {proxies}: {server.reason}"
+        yield f"{UNKNOWN} {escape(line)}"
 
 
 def _etcd(found: "Status") -> Iterator[str]:
@@ -159,7 +159,7 @@ def _etcd(found: "Status") -> Iterator[str]:
     newest = max((member.raft_index for member in found.members.values() if member), default=0)
     for host, member in found.members.items():
         if member is None:
-            yield f"{_silent(found, host)} {escape(host):<{width}} unknown: {_why_silent(found, host)}"
+            yield f"{_down_mark(found, host)} {escape(host):<{width}} unknown: {_down_reason(found, host)}"
             continue
         role = "leader" if member.member == member.leader else "learner" if member.learner else "member"
         alarms = f"  [red]{escape('; '.join(member.alarms))}[/]" if member.alarms else ""
@@ -169,7 +169,7 @@ def _etcd(found: "Status") -> Iterator[str]:
 
 
 def _control_plane(found: "Status", *, brief: bool) -> Iterator[str]:
-    """Where it is `brief`, those that are well and do not lead are counted."""
+    """Yield a line per component. With `brief`, healthy non-leaders are only counted."""
     for unit in dict.fromkeys(part.unit for part in found.parts):
         parts = [part for part in found.parts if part.unit == unit]
         shown = [part for part in parts if not brief or part.leads or _mark(part) != GOOD]
@@ -178,7 +178,7 @@ def _control_plane(found: "Status", *, brief: bool) -> Iterator[str]:
 
 
 def _part(part: "Part") -> str:
-    return f"{_mark(part)} {escape(part.host)}{' (leads)' if part.leads else ''}"
+    return f"{_mark(part)} {escape(part.host)}{' (leader)' if part.leads else ''}"
 
 
 def _mark(part: "Part") -> str:
@@ -191,11 +191,11 @@ def _unreachable(found: "Status") -> Iterator[str]:
 
 def _nodes(found: "Status", *, brief: bool) -> Iterator[str]:
     if found.api is None:
-        yield f"{UNKNOWN} unknown: the API gave no list of them"
+        yield f"{UNKNOWN} unknown: the API returned no node list"
         return
     width = _width([*(node.name for node in found.api.nodes), *found.missing_nodes])
     ready = sum(node.ready == "True" for node in found.api.nodes)
-    more = " (--wide: a line for each)" if brief else ""
+    more = " (--wide lists each node)" if brief else ""
     yield f"{GOOD if ready == len(found.api.nodes) else BAD} {ready} of {len(found.api.nodes)} Ready{more}"
     if brief:
         yield from many.nodes(found, found.api.nodes)
@@ -238,11 +238,11 @@ def _certificates(found: "Status") -> Iterator[str]:
 
 def _backups(found: "Status") -> Iterator[str]:
     if found.backups is None:
-        yield "none are made: the inventory has no recipients for them"
+        yield "disabled: the inventory has no backup recipients"
         return
     point = found.backups.recovery_point
     if point is None:
-        yield f"{UNKNOWN if found.unreachable else BAD} no good one is known"
+        yield f"{UNKNOWN if found.unreachable else BAD} no valid backup is known"
     else:
         proven = "proven" if point.proven else "unproven"
         old = age((found.seen_at - point.made).total_seconds())
@@ -251,34 +251,35 @@ def _backups(found: "Status") -> Iterator[str]:
         yield f"{mark} last good {old} ago: {escape(point.id)} on {escape(', '.join(point.good))} ({proven}){late}"
     for host, last in found.backups.runs.items():
         if not last.ok:
-            yield f"{BAD} {escape(host):<10} the last one failed"
+            yield f"{BAD} {escape(host):<10} the last backup failed"
 
 
 def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
     for host, mark in found.drills.items():
         if found.lock is not None and found.lock.run == mark.run:
-            yield f"[yellow]under way[/]: {escape(mark.drill)} hurts {escape(host)} since {escape(mark.since)}"
+            yield f"[yellow]in progress[/]: {escape(mark.drill)} on {escape(host)} since {escape(mark.since)}"
             continue
-        healed = f"the host has undone it at {mark.undone}" if mark.undone else "what it did is not undone yet"
+        healed = f"the host reverted the fault at {mark.undone}" if mark.undone else "the fault is not reverted yet"
         yield f"{BAD} {escape(host):<10} {escape(mark.drill)} by {escape(mark.who)} was cut short: {escape(healed)}"
     elsewhere = [*_drilled_elsewhere(found, drilled)]
     yield from elsewhere
     if not drilled:
         if not elsewhere:
-            yield "none are known"
+            yield "none recorded"
         return
     old = age((found.seen_at - drilled[-1].began).total_seconds())
     failed = [result for result in drilled if result.verdict != "passed"]
     passed = len(drilled) - len(failed)
     yield f"{BAD if failed else GOOD} {passed} of {len(drilled)} passed, {old} ago: run {escape(drilled[0].run)}"
     for result in failed:
-        why = next(iter(result.problems), "").partition("\n")[0]
-        yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {why}' if why else '')}"
+        reason = next(iter(result.problems), "").partition("\n")[0]
+        yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {reason}' if why else '')}"
 
 
 def _drilled_elsewhere(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
-    """Drills that are newer than those which this machine has the results of, as the hosts have noted them. One that
-    has no end is told of by its mark.
+    """Yield the drills in the hosts' journals that are newer than the results on this machine.
+
+    Unfinished drills are skipped; they are reported from their marker files.
     """
     from kbootstrap.workflows.history import CUT_SHORT  # noqa: PLC0415 - heavy; not for --help
 
@@ -295,7 +296,7 @@ def _drilled_elsewhere(found: "Status", drilled: "Sequence[DrillResult]") -> Ite
 
 
 def _recovery_point(found: "Status") -> dict[str, object] | None:
-    """The backup that the screen names as the last good one."""
+    """Return the last good backup shown in the status, as a JSON value."""
     point = found.backups.recovery_point if found.backups else None
     if found.backups is None or point is None:
         return None
@@ -314,23 +315,23 @@ def _drilled_value(result: "DrillResult") -> dict[str, object]:
 
 def _last_run(found: "Status") -> Iterator[str]:
     if found.lock is not None:
-        yield f"[yellow]under way[/]: {escape(f'{found.lock.command} by {found.lock.who} since {found.lock.since}')}"
+        yield f"[yellow]in progress[/]: {escape(f'{found.lock.command} by {found.lock.who} since {found.lock.since}')}"
         return
     run = found.last_run
     if run is not None:
         yield escape(f"{run.command} by {run.who}, {run.at}: {run.outcome}, {counted(run.changes, 'change')}")
     else:
-        yield "none is noted" if found.hosts_read else f"{UNKNOWN} unknown: no host can be asked"
+        yield "none recorded" if found.hosts_read else f"{UNKNOWN} unknown: no host can be queried"
 
 
 def _width(names: Iterable[str]) -> int:
-    """So that what follows names is one below the other."""
+    """Return the column width that aligns the text after these names."""
     return max([10, *map(len, names)])
 
 
-def _silent(found: "Status", host: str) -> str:
+def _down_mark(found: "Status", host: str) -> str:
     return UNKNOWN if host in found.unreachable else BAD
 
 
-def _why_silent(found: "Status", host: str) -> str:
-    return "the host cannot be read" if host in found.unreachable else "the member does not answer"
+def _down_reason(found: "Status", host: str) -> str:
+    return "the host is unreachable" if host in found.unreachable else "the member does not respond"

@@ -1,4 +1,4 @@
-"""The options of commands that bring files to hosts: where these come from."""
+"""Options that select the artifact source, for commands that copy artifacts to hosts."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,24 +14,22 @@ if TYPE_CHECKING:
 
 Signer = Annotated[
     Path | None,
-    typer.Option("--signer", envvar="KBOOTSTRAP_SIGNER", help="Refuse bundles that no key in this .pub file signed."),
+    typer.Option("--signer", envvar="KBOOTSTRAP_SIGNER", help="Require a bundle signed by a key in this .pub file."),
 ]
 
 
 @dataclass(frozen=True, slots=True)
 class Supply:
-    """A bundle, and whose signature it must have."""
+    """A bundle and the keys trusted to sign it."""
 
     bundle: Annotated[
         Path | None,
-        typer.Option(
-            "--bundle", envvar="KBOOTSTRAP_BUNDLE", help="Take all files from this bundle, without a network."
-        ),
+        typer.Option("--bundle", envvar="KBOOTSTRAP_BUNDLE", help="Use only this bundle, with no downloads (air gap)."),
     ] = None
     signer: Signer = None
 
     def of(self, cluster: "Cluster") -> "Cluster":
-        """The cluster with its files from the bundle, if there is one. Raises InvalidInput, ArtifactError."""
+        """Return the cluster set to use the bundle, if one is given. Raises InvalidInput, ArtifactError."""
         if self.bundle is None:
             return cluster
         from kbootstrap.artifacts.bundles.signature import public_keys  # noqa: PLC0415 - heavy; not for --help

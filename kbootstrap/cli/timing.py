@@ -1,4 +1,4 @@
-"""Where the time of a run went: per phase, from its first start to its last end, and its slowest host."""
+"""Timings of a run: each phase's first start, last finish and slowest host."""
 
 import threading
 import time
@@ -24,14 +24,14 @@ class _Span:
 
 @dataclass(slots=True)
 class Timings:
-    """Collects events; `table` shows them."""
+    """Phase timings collected from events."""
 
     _origin: float = field(default_factory=time.monotonic)
     _spans: dict[str, _Span] = field(default_factory=dict)
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def note(self, event: Event) -> None:
-        """Takes an event in; called from many threads."""
+        """Record an event. Thread-safe."""
         now = time.monotonic() - self._origin
         with self._lock:
             match event:
@@ -46,7 +46,7 @@ class Timings:
                         span.slowest, span.seconds = event.host, event.seconds
 
     def table(self) -> Table:
-        """One line per phase, in the order in which they began."""
+        """Return a table with one row per phase, in start order."""
         table = Table(
             "phase",
             Column("from", drop=1, right=True),
@@ -76,7 +76,7 @@ def timed(
     verbose: bool = False,
     timings: Timings | None = None,
 ) -> Iterator[tuple[Sink, Timings]]:
-    """Shows what happens, as `watching` does, and notes where the time goes (in `timings`, to go on with them)."""
+    """Show progress like `watching`, and record timings. Pass `timings` to add to an earlier recording."""
     timings = timings or Timings()
     with watching(console, doing, json_lines=json_lines, verbose=verbose) as show:
 

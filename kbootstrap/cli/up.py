@@ -23,7 +23,7 @@ DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the commands."""
+    """Register the commands."""
     add(app, with_fields(plan), exits=(CHANGES_PENDING, 4, 5, 8))
     add(app, with_fields(up), exits=CHANGING_HOSTS)
 
@@ -31,21 +31,21 @@ def register(app: typer.Typer) -> None:
 def plan(
     supply: Supply,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    out: Annotated[Path | None, typer.Option("--out", help="Save the plan, for `up --plan`.")] = None,
+    out: Annotated[Path | None, typer.Option("--out", help="Save the plan to this file, for `up --plan`.")] = None,
     limit: options.Limit = None,
-    diffs: Annotated[bool, typer.Option("--diff/--no-diff", help="Show what differs.")] = True,
+    diffs: Annotated[bool, typer.Option("--diff/--no-diff", help="Show a diff for each change.")] = True,
     json_: options.Json = False,
 ) -> int:
-    """Shows what `up` would change, host by host."""
+    """Show what `up` would change on each host (dry run)."""
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.converge.playbooks import builtin  # noqa: PLC0415
 
     cluster = supply.of(options.load(inventory))
     with watching(Output(stderr=True), f"plan {cluster.name}") as emit:
         found = workflow.plan(cluster, workflow.Goal(builtin("up"), limit=tuple(limit or ())), emit)
-    kept = workflow.saved(cluster, found)
+    saved = workflow.saved(cluster, found)
     if out is not None:
-        options.write(out, kept.to_json() + "\n")
+        options.write(out, saved.to_json() + "\n")
     if json_:
         typer.echo(json.dumps(plan_value(found)))
     else:
@@ -57,19 +57,19 @@ def up(
     supply: Supply,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     saved_plan: Annotated[
-        Path | None, typer.Option("--plan", help="Do exactly what this saved plan says, or refuse.")
+        Path | None, typer.Option("--plan", help="Apply exactly this saved plan, or refuse if it is stale.")
     ] = None,
     limit: options.Limit = None,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
     allow_data_loss: options.AllowDataLoss = False,
     yes: options.NoPrompt = False,
     json_: options.Json = False,
 ) -> None:
-    """Makes the hosts what the inventory says.
+    """Apply the inventory to the hosts.
 
-    They may have nothing yet, be half-installed, or have drifted.
+    Installs a new cluster, resumes a partial installation, or corrects drift.
     """
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.converge.playbooks import builtin  # noqa: PLC0415
@@ -93,7 +93,7 @@ def up(
 
 
 def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, *, json_: bool) -> None:
-    """Prints what a run did and where its time went."""
+    """Print the result and timings of a run."""
     if json_:
         finished = {"event": "Finished", "changes": done.changes, "seconds": round(seconds, 2)}
         typer.echo(json.dumps({**finished, "losses": done.losses, "withheld": done.withheld}))
@@ -103,18 +103,18 @@ def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, 
         console.print(f"{counted(done.changes, 'change')} in {seconds:.1f} s.")
     else:
         console.print(f"{'Nothing changed' if done.withheld else 'Nothing to change'} ({seconds:.1f} s).")
-    show_losses("Done, as confirmed:", done.losses, console)
-    show_losses("Not done, because it loses data; `kbootstrap up --allow-data-loss` confirms:", done.withheld, console)
+    show_losses("Applied, as confirmed:", done.losses, console)
+    show_losses("Skipped to avoid data loss; apply with `kbootstrap up --allow-data-loss`:", done.withheld, console)
 
 
 def amount(plan: Plan) -> str:
-    """How much it changes, in words."""
+    """Summarize a plan's size, e.g. "3 changes on 2 hosts"."""
     hosts = len({task.host for task in plan.tasks if task.changes})
     return f"{counted(plan.changes, 'change')} on {counted(hosts, 'host')}" if plan.changes else "Nothing to change"
 
 
 def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
-    """Prints a plan for people."""
+    """Print a plan in human-readable form."""
     for task in plan.tasks:
         if task.changes:
             console.print(f"[bold]{escape(task.host)}[/] [dim]{task.phase}[/]")
@@ -125,12 +125,12 @@ def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
     console.print(f"[bold]{amount(plan)}.[/]")
     if any(task.serving for task in plan.tasks if task.changes):
         restarts = [f"{escape(title)} on {', '.join(hosts)}" for title, hosts in plan.restarts.items()]
-        console.print(f"One host after another: {'; '.join(restarts)}." if restarts else "No running service restarts.")
-    show_losses("Loses data; done only when confirmed at the prompt or by --allow-data-loss:", plan.losses, console)
+        console.print(f"One host at a time: {'; '.join(restarts)}." if restarts else "No running service restarts.")
+    show_losses("Loses data; applied only if confirmed at the prompt or with --allow-data-loss:", plan.losses, console)
 
 
 def plan_value(plan: Plan) -> dict[str, object]:
-    """A plan for machines; diffs are masked as they are for people."""
+    """Return a plan as a JSON value. Diffs are masked as in the text output."""
     return {
         "changes": plan.changes,
         "fingerprint": plan.fingerprint,

@@ -32,48 +32,48 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, with_fields(upgrade), exits=(CHANGES_PENDING, *CHANGING_HOSTS))
 
 
 def upgrade(
     supply: Supply,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    to: Annotated[str | None, typer.Option("--to", help="Version to go to; default: the inventory's.")] = None,
-    back: Annotated[bool, typer.Option("--back", help="Go to the version before the present one.")] = False,
-    only_plan: Annotated[bool, typer.Option("--plan", help="Show what would be done, host by host.")] = False,
+    to: Annotated[str | None, typer.Option("--to", help="Target version. Default: the inventory's.")] = None,
+    back: Annotated[bool, typer.Option("--back", help="Roll back to the previous version.")] = False,
+    only_plan: Annotated[bool, typer.Option("--plan", help="Dry run: show what would change on each host.")] = False,
     batch: options.Batch = None,
     drain: Annotated[
-        bool, typer.Option("--drain/--no-drain", help="Take hosts out of the proxies, and pods off nodes, first.")
+        bool, typer.Option("--drain/--no-drain", help="Remove each host from the proxies and evict its pods first.")
     ] = True,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     accept_removed_apis: Annotated[
-        bool, typer.Option("--accept-removed-apis", help="Go on although removed API versions are in use.")
+        bool, typer.Option("--accept-removed-apis", help="Continue even if removed API versions are in use.")
     ] = False,
     probes: Annotated[
-        bool, typer.Option("--probes/--no-probes", help="Watch every moment what clients see of it.")
+        bool, typer.Option("--probes/--no-probes", help="Continuously measure the impact on clients.")
     ] = True,
     probe_rate: Annotated[
-        float | None, typer.Option("--probe-rate", min=1, max=1000, help="Maximum requests a second of each probe.")
+        float | None, typer.Option("--probe-rate", min=1, max=1000, help="Maximum requests per second per probe.")
     ] = None,
-    verify: Annotated[bool, typer.Option("--verify/--no-verify", help="Verify hosts and cluster at the end.")] = True,
+    verify: Annotated[bool, typer.Option("--verify/--no-verify", help="Verify hosts and cluster afterward.")] = True,
     report: Annotated[
-        Path | None, typer.Option("--report", help="Where to write the report (HTML, and JSON beside it).")
+        Path | None, typer.Option("--report", help="Write the HTML report to this file, and JSON next to it.")
     ] = None,
     keep_inventory: Annotated[
-        bool, typer.Option("--keep-inventory", help="Do not write the version into the inventory at the end.")
+        bool, typer.Option("--keep-inventory", help="Do not update the version in the inventory afterward.")
     ] = False,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every change.")] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
     wide: options.Wide = False,
     yes: options.Unasked = False,
     json_: options.Json = False,
 ) -> int:
-    """Changes the version of Kubernetes, a host at a time.
+    """Upgrade or roll back Kubernetes, one host at a time.
 
-    Run it again to go on after a failure.
+    After a failure, run it again to resume.
 
-    Exit code 7 when it is done, and clients have noticed or something is not as it should be.
+    Exits with 7 if the upgrade completed but clients were affected or verification failed.
     """
     from kbootstrap.engine.journal import state_folder  # noqa: PLC0415
     from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415
@@ -99,7 +99,7 @@ def upgrade(
             show_rollout(rollout, Output(), wide=wide)
         return CHANGES_PENDING if rollout.plan.changes else 0
     if report is not None:
-        options.write(report, "")  # what cannot be written is said before anything is touched
+        options.write(report, "")  # fail before changing anything if the report cannot be written
     started = time.monotonic()
     console = Output()
     with timed(console, f"upgrade {cluster.name}", json_lines=json_, verbose=verbose) as (emit, timings):
@@ -117,22 +117,22 @@ def upgrade(
         console.print(f"Cluster [bold]{escape(cluster.name)}[/] runs Kubernetes {target}.")
     if not keep_inventory:
         _write_version(inventory, target, console, json_=json_)
-    well = not verify or verified(replace(cluster, kubernetes=target), json_=json_)
-    return 0 if unnoticed and well else CheckFailed.exit_code
+    healthy = not verify or verified(replace(cluster, kubernetes=target), json_=json_)
+    return 0 if unnoticed and healthy else CheckFailed.exit_code
 
 
 def _report(cluster: "Cluster", done: "Upgraded", seen: "Observation") -> "Report":
     from kbootstrap.probes.report import Report  # noqa: PLC0415
 
-    way = done.rollout.route
+    route = done.rollout.route
     facts = (
         ("cluster", cluster.name),
-        ("Kubernetes", f"{way.origin} -> {way.target}"),
+        ("Kubernetes", f"{route.origin} -> {route.target}"),
         ("hosts", f"{counted(len(cluster.control_planes), 'control plane')}, {counted(len(cluster.nodes), 'node')}"),
         ("run", done.run),
         ("outcome", str(done.failure) if done.failure else "done"),
     )
-    return Report.of(f"Upgrade of {cluster.name} from {way.origin} to {way.target}", facts, seen)
+    return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, seen)
 
 
 def _order(to: str | None, back: bool) -> "Order":
@@ -140,7 +140,7 @@ def _order(to: str | None, back: bool) -> "Order":
     from kbootstrap.workflows.upgrade.upgrade import Order  # noqa: PLC0415
 
     if to is not None and back:
-        raise InvalidInput("say --to or --back, not both")
+        raise InvalidInput("specify --to or --back, not both")
     try:
         target = None if to is None else Version.parse(to)
     except ValueError as error:
@@ -149,22 +149,22 @@ def _order(to: str | None, back: bool) -> "Order":
 
 
 def _write_version(inventory: Path, target: "Version", console: Output, *, json_: bool) -> None:
-    """Into the inventory. One that cannot be changed is for the user to change: the cluster is what it should be."""
+    """Write the version to the inventory. A failure is only a warning, since the cluster is already upgraded."""
     from kbootstrap.model.edit import set_version  # noqa: PLC0415
 
     try:
         changed = set_version(inventory, target)
     except InvalidInput as error:
-        Output(stderr=True).print(f"warning: {error}; write kubernetes: {target} into it yourself", markup=False)
+        Output(stderr=True).print(f"warning: {error}; set kubernetes: {target} in it manually", markup=False)
         return
     if changed and not json_:
-        console.print(f"{escape(str(inventory))} now says kubernetes: {target}.")
+        console.print(f"Set kubernetes: {target} in {escape(str(inventory))}.")
 
 
 def show_rollout(rollout: "Rollout", console: Output, *, wide: bool = False) -> None:
-    """Prints what would be done, and which versions run side by side meanwhile."""
-    way = rollout.route
-    console.print(f"Kubernetes [bold]{way.origin} -> {way.target}[/]")
+    """Print the planned changes and the version skew during the rollout."""
+    route = rollout.route
+    console.print(f"Kubernetes [bold]{route.origin} -> {route.target}[/]")
     console.print(_changes_table(rollout, wide=wide))
     if rollout.stages:
         console.print(_skew_table(rollout, wide=wide))
@@ -172,7 +172,7 @@ def show_rollout(rollout: "Rollout", console: Output, *, wide: bool = False) -> 
 
 
 def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
-    """A row for each phase that changes something."""
+    """Build a table with a row for each phase that has changes."""
     table = Table(
         "phase",
         Column("changes", right=True),
@@ -195,10 +195,10 @@ def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
 
 
 def _skew_table(rollout: "Rollout", *, wide: bool = False) -> Table:
-    """The versions that are installed after each stage."""
+    """Build a table of the versions installed after each stage."""
     from kbootstrap.model.skew import APISERVER, PARTS  # noqa: PLC0415
 
-    # What follows the apiservers least closely is left out last.
+    # On a narrow terminal, the components that lag the API servers most are dropped last.
     parts = (Column(part, drop=0 if part == APISERVER else len(PARTS) - number) for number, part in enumerate(PARTS))
     table = Table("after", "hosts", *parts, wide=wide)
     for stage in rollout.stages:

@@ -1,4 +1,4 @@
-"""How long things usually take: as long as the last times on this machine, else as long as it says here."""
+"""Expected durations: the median of recent runs on this machine, or else a built-in estimate."""
 
 import json
 from collections.abc import Mapping
@@ -8,9 +8,9 @@ from pathlib import Path
 from statistics import median
 
 FETCHING = "artifacts fetch"
-"""What any command does, and how long it takes, when artifacts have to be built."""
+"""Key under which any command's duration is recorded when it has to build artifacts."""
 DOCUMENTED: Mapping[str, float] = {
-    # With two cores that do nothing else, and an empty Go cache.
+    # Two otherwise idle cores and an empty Go cache.
     "building kubernetes": 270,
     "building containerd": 80,
     "building coredns": 90,
@@ -21,7 +21,7 @@ DOCUMENTED: Mapping[str, float] = {
     "building runc": 15,
     "building cni-plugins": 10,
     FETCHING: 510,
-    # Five hosts, all of them on one machine with two cores, and artifacts in the cache.
+    # Five hosts on one two-core machine, with the artifacts cached.
     "lab up": 30,
     "up": 40,
     "upgrade": 300,
@@ -32,38 +32,38 @@ DOCUMENTED: Mapping[str, float] = {
     "verify": 20,
     "drill suite": 1200,
 }
-"""Seconds, by the words that a name begins with. docs/benchmarks.md has the measured ones."""
+"""Estimates in seconds, by name prefix. See docs/benchmarks.md for measurements."""
 NOTED_FROM = 2.0
-"""Seconds: nobody waits for what is over sooner."""
+"""Minimum duration worth recording, in seconds."""
 NOTHING_TO_DO = 0.1
-"""Of the usual time: an `up` that changes nothing says nothing of one that does."""
+"""Runs shorter than this fraction of the usual time are not recorded: a no-op `up` does not predict a real one."""
 KEPT = 5
 
 
 def usual(name: str) -> float | None:
-    """Seconds, if anything is known."""
-    if past := _noted(_file()).get(name):
+    """Return the expected duration in seconds, or None if unknown."""
+    if past := _recorded(_file()).get(name):
         return median(past)
     return next((seconds for known, seconds in DOCUMENTED.items() if f"{name} ".startswith(f"{known} ")), None)
 
 
 def note(name: str, seconds: float) -> None:
-    """Something has ended well. What cannot be kept is forgotten."""
+    """Record the duration of a successful operation. Write errors are ignored."""
     if seconds < max(NOTED_FROM, NOTHING_TO_DO * (usual(name) or 0)):
         return
     file = _file()
-    noted = {**_noted(file), name: [*_noted(file).get(name, [])[1 - KEPT :], round(seconds, 1)]}
+    recorded = {**_recorded(file), name: [*_recorded(file).get(name, [])[1 - KEPT :], round(seconds, 1)]}
     with suppress(OSError):
         file.parent.mkdir(parents=True, exist_ok=True)
         new = file.with_suffix(".new")
-        new.write_text(json.dumps(noted, indent=1), encoding="utf-8")
+        new.write_text(json.dumps(recorded, indent=1), encoding="utf-8")
         new.replace(file)
-    _noted.cache_clear()
+    _recorded.cache_clear()
 
 
 @cache
-def _noted(file: Path) -> Mapping[str, list[float]]:
-    """Asked for several times a second, while something is shown."""
+def _recorded(file: Path) -> Mapping[str, list[float]]:
+    """Read the recorded durations. Cached, because the progress display asks several times per second."""
     with suppress(OSError, ValueError, AttributeError, TypeError):
         found = json.loads(file.read_text(encoding="utf-8"))
         return {str(name): [float(one) for one in seconds] for name, seconds in found.items()}

@@ -19,22 +19,22 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    """Adds the command."""
+    """Register the command."""
     add(app, verify, exits=(4, 7))
 
 
 def verify(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     limit: options.Limit = None,
-    junit: Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML there.")] = None,
-    hosts_only: Annotated[bool, typer.Option("--hosts-only", help="Nothing with pods of our own.")] = False,
-    live_only: Annotated[bool, typer.Option("--live-only", help="Only what is done with pods of our own.")] = False,
-    minimum_days: Annotated[int, typer.Option(min=0, help="Certificates must still be valid for as many days.")] = 14,
-    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Name every test.")] = False,
+    junit: Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML to this file.")] = None,
+    hosts_only: Annotated[bool, typer.Option("--hosts-only", help="Skip the tests that start pods.")] = False,
+    live_only: Annotated[bool, typer.Option("--live-only", help="Run only the tests that start pods.")] = False,
+    minimum_days: Annotated[int, typer.Option(min=0, help="Minimum days of certificate validity remaining.")] = 14,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every test.")] = False,
     all_pairs: options.AllPairs = False,
     json_: options.Json = False,
 ) -> int:
-    """Proves that hosts and cluster are what the inventory says."""
+    """Verify that hosts and cluster match the inventory."""
     from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.verify.junit import junit as as_junit  # noqa: PLC0415
 
@@ -52,7 +52,7 @@ def verify(
 
 
 def verified(cluster: "Cluster", *, json_: bool) -> bool:
-    """Verifies hosts and cluster at the end of another command, and shows it; whether all is well."""
+    """Verify the hosts and the cluster after another command, print the report and return whether it passed."""
     from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
 
     verification.prepare()

@@ -1,8 +1,8 @@
-"""Values in the words of people."""
+"""Human-readable formatting of durations and counts."""
 
 
 def age(seconds: float) -> str:
-    """A time span in its largest units."""
+    """Format a duration as seconds, minutes, hours or days."""
     minutes = max(0, int(seconds)) // 60
     if minutes < 1:
         return f"{max(0, int(seconds))} s"
@@ -12,5 +12,5 @@ def age(seconds: float) -> str:
 
 
 def counted(number: int, noun: str) -> str:
-    """`1 host`, `2 hosts`."""
+    """Format a count with its noun: `1 host`, `2 hosts`."""
     return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

@@ -1,1 +1,1 @@
-"""Playbooks to plans, plans to changed hosts. Knows nothing of Kubernetes."""
+"""Turns playbooks into plans and applies them to hosts. Independent of Kubernetes."""

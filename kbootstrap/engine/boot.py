@@ -1,4 +1,4 @@
-"""Waiting for a host that boots anew."""
+"""Waiting for a host to reboot."""
 
 import time
 
@@ -10,20 +10,20 @@ from kbootstrap.transport.connection import Connection
 
 ASK_SECONDS = 10.0
 PAUSE_SECONDS = 0.5
-"""Between two questions: a host that goes down does not say so."""
+"""Polling interval. A host does not announce that it is going down."""
 
 
 def boot_id(connection: Connection) -> str:
-    """Which boot the host runs since."""
-    said = connection.run(f"cat {BOOT_ID}", timeout=ASK_SECONDS)
-    return said.require("the host does not say which boot it runs since").text
+    """Read the host's boot ID."""
+    result = connection.run(f"cat {BOOT_ID}", timeout=ASK_SECONDS)
+    return result.require("cannot read the host's boot ID").text
 
 
 def booted(connection: Connection, before: str, timeout: float) -> None:
-    """Waits until the host has booted since `before`, and connects to it anew. Raises CheckFailed."""
+    """Wait until the host's boot ID differs from `before`, reconnecting as needed. Raises CheckFailed."""
     deadline = time.monotonic() + timeout
 
-    def ask() -> str:
+    def poll() -> str:
         try:
             return boot_id(connection)
         except KbootstrapError:
@@ -36,12 +36,12 @@ def booted(connection: Connection, before: str, timeout: float) -> None:
         wait=wait_fixed(PAUSE_SECONDS),
     )
     try:
-        attempts(ask)
+        attempts(poll)
     except RetryError as error:
         last = error.last_attempt.exception()
         raise CheckFailed(
-            f"has not come back from its boot within {timeout:.0f} s",
+            f"did not come back from the reboot within {timeout:.0f} s",
             host=connection.name,
-            output=str(last) if last else "it answers, and still runs since the boot before",
-            hint="look at its console; once it answers, run the same command again",
+            output=str(last) if last else "the host responds, but has not rebooted",
+            hint="check its console; once it is reachable, run the same command again",
         ) from last

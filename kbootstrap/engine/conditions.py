@@ -12,7 +12,7 @@ POLL_SECONDS = 0.5
 
 
 def wait_for(condition: ClusterCondition, connections: Mapping[str, Connection], seconds: float) -> Failure | None:
-    """Returns None as soon as the condition holds and is stable, or the first failure after so many seconds."""
+    """Return None once the condition holds and is stable, or the first failure seen after `seconds`."""
     deadline = time.monotonic() + seconds
     names = [name for name in condition.facts if name in connections]
     held = False

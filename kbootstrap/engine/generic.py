@@ -1,4 +1,4 @@
-"""The steps that a user's own playbook may have: a closed set, each with a closed schema."""
+"""The step types allowed in user playbooks: a fixed set, each with a strict schema."""
 
 from pathlib import Path, PurePosixPath
 from typing import Annotated
@@ -11,13 +11,13 @@ Mode = Annotated[str, Field(pattern=r"^0?[0-7]{3,4}$", description="octal, e.g. 
 
 
 class _Placed(Section):
-    """Where a file goes on the host, and whose it is."""
+    """The path, ownership and mode of a file on the host."""
 
     path: PurePosixPath
     mode: Mode = "0644"
     owner: str = "root"
     group: str = "root"
-    secret: bool = Field(False, description="its content is masked in diffs")
+    secret: bool = Field(False, description="mask the content in diffs")
 
     @model_validator(mode="after")
     def _absolute(self) -> "_Placed":
@@ -27,7 +27,7 @@ class _Placed(Section):
 
 
 class FileStep(_Placed):
-    """A file with the given content, or that of a local file."""
+    """A file with inline content or the content of a local file."""
 
     content: str | None = None
     source: Path | None = Field(None, description="a local file, relative to the playbook")
@@ -35,24 +35,24 @@ class FileStep(_Placed):
     @model_validator(mode="after")
     def _one_content(self) -> "FileStep":
         if (self.content is None) == (self.source is None):
-            raise ValueError("give either `content` or `source`")
+            raise ValueError("specify either `content` or `source`")
         return self
 
 
 class TemplateStep(_Placed):
-    """A file rendered from a local Jinja2 template that knows `cluster` and `host`."""
+    """A file rendered from a local Jinja2 template, with the variables `cluster` and `host`."""
 
     source: Path
 
 
 class PackageStep(Section):
-    """Packages from the host's own sources."""
+    """Packages from the host's configured repositories."""
 
     names: tuple[str, ...]
 
 
 class UnitStep(Section):
-    """A systemd unit that is enabled and runs, restarted when one of `inputs` changes; or that is off."""
+    """A systemd unit: either enabled, running and restarted when one of `inputs` changes, or turned off."""
 
     name: Annotated[str, Field(pattern=r"^[\w@:.\\-]+\.(service|socket|timer|path|mount|target)$")]
     inputs: tuple[PurePosixPath, ...] = ()
@@ -60,11 +60,11 @@ class UnitStep(Section):
 
 
 class CommandStep(Section):
-    """A command that runs as root while its guard fails."""
+    """A command that runs as root if its `unless` command fails."""
 
     title: str
     run: str
-    unless: str = Field(description="shell that succeeds when nothing is to be done")
+    unless: str = Field(description="shell command that succeeds if there is nothing to do")
 
 
 class GenericStep(Section):
@@ -82,5 +82,5 @@ class GenericStep(Section):
         given = [name for name in type(self).model_fields if getattr(self, name) is not None]
         if len(given) != 1:
             kinds = ", ".join(type(self).model_fields)
-            raise ValueError(f"a step is exactly one of {kinds}; this one has {' and '.join(given) or 'none'}")
+            raise ValueError(f"a step needs exactly one of {kinds}; this one has {' and '.join(given) or 'none'}")
         return self

@@ -1,4 +1,4 @@
-"""What was done to a cluster, when and by whom: JSON lines, on the control machine and on every host."""
+"""The journal of what was done to a cluster, when and by whom: JSON lines on the control machine and every host."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from kbootstrap.transport.connection import Connection
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One line of history: a run that began (`outcome` "started") or ended ("ok", "failed", "interrupted")."""
+    """A journal entry: the start of a run (`outcome` "started") or its end ("ok", "failed", "interrupted")."""
 
     run: str
     at: str
@@ -32,7 +32,7 @@ class Entry:
 
 
 def parse_entries(text: str) -> list[Entry]:
-    """The entries of a journal; lines that are damaged (a disk that was full) are passed over."""
+    """Parse a journal, skipping corrupt lines (e.g. after a full disk)."""
     entries = []
     for line in text.splitlines():
         with suppress(ValueError, TypeError):
@@ -41,37 +41,37 @@ def parse_entries(text: str) -> list[Entry]:
 
 
 def state_folder(cluster: str) -> Path:
-    """Where the control machine keeps a cluster's journals. Nothing else is lost with them."""
+    """Return a cluster's state directory on the control machine. Deleting it loses only local history."""
     base = os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state"
     return Path(base) / "kbootstrap" / cluster
 
 
 def record(connections: Mapping[str, Connection], entry: Entry) -> None:
-    """Adds an entry to every host's journal. A host that cannot take it does not stop a run."""
+    """Append an entry to every host's journal. A failure on a host does not stop the run."""
     line = json.dumps(asdict(entry))
     folder = HOST_JOURNAL.rpartition("/")[0]
     command = f"mkdir -p {folder} && printf '%s\\n' {shlex.quote(line)} >>{HOST_JOURNAL}"
 
-    def note(connection: Connection) -> None:
+    def append_entry(connection: Connection) -> None:
         with suppress(KbootstrapError):
             connection.run(command, timeout=10)
 
-    with ThreadPoolExecutor(max(1, len(connections))) as pool:  # one each: who is slow holds up nobody
-        list(pool.map(note, connections.values()))
+    with ThreadPoolExecutor(max(1, len(connections))) as pool:  # one thread per host, so a slow host delays no other
+        list(pool.map(append_entry, connections.values()))
 
 
 def record_recovery(connection: Connection, entry: Entry) -> None:
-    """Adds an entry only where the last run did not end well: one that changes nothing says then that all is."""
+    """Append an entry only if the last run did not succeed, so that a run without changes records the recovery."""
     last = f"tail -n 1 {HOST_JOURNAL} 2>/dev/null"
-    unwell = """grep -Eq '"outcome": "(started|failed|interrupted)"'"""
+    unsuccessful = """grep -Eq '"outcome": "(started|failed|interrupted)"'"""
     line = shlex.quote(json.dumps(asdict(entry)))
     with suppress(KbootstrapError):
-        connection.run(f"! {last} | {unwell} || printf '%s\\n' {line} >>{HOST_JOURNAL}", timeout=10)
+        connection.run(f"! {last} | {unsuccessful} || printf '%s\\n' {line} >>{HOST_JOURNAL}", timeout=10)
 
 
 @contextmanager
 def recorded(folder: Path, run: str, emit: Sink) -> Iterator[Sink]:
-    """A sink that also writes every event but progress to a file of the run's own."""
+    """Yield a sink that also logs every event except progress to a file for this run."""
     try:
         folder.mkdir(parents=True, exist_ok=True)
         file = (folder / f"{run}.jsonl").open("a", encoding="utf-8", buffering=1)
@@ -84,7 +84,7 @@ def recorded(folder: Path, run: str, emit: Sink) -> Iterator[Sink]:
     def sink(event: Event) -> None:
         if not isinstance(event, Progress):
             line = {"event": type(event).__name__, "at": round(time.monotonic() - began, 3), **asdict(event)}
-            with suppress(OSError):  # a full disk here is no reason to leave hosts half changed
+            with suppress(OSError):  # a full local disk must not leave hosts half changed
                 file.write(json.dumps(line) + "\n")
         emit(event)
 
@@ -93,5 +93,5 @@ def recorded(folder: Path, run: str, emit: Sink) -> Iterator[Sink]:
 
 
 def now() -> str:
-    """The time for a journal: ISO 8601, UTC, to the second."""
+    """Return the current time for the journal: ISO 8601, UTC, to the second."""
     return datetime.now(UTC).isoformat(timespec="seconds")

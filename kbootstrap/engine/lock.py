@@ -1,7 +1,7 @@
-"""One run at a time: a lock on the hosts themselves, so that two people on two machines cannot both change them.
+"""The cluster lock. It is held on the hosts, so that users on different machines cannot run at the same time.
 
-It is an flock held by a process at the end of an SSH session. When the owner or its network dies, the session ends
-and the lock with it: there is nothing to clean up after a `kill -9`. A note beside it says who holds it.
+The lock is an flock held by a process in an SSH session. If the owner or its network dies, the session ends and the
+lock is released, so a `kill -9` leaves nothing to clean up. A file next to the lock identifies the owner.
 """
 
 import getpass
@@ -23,18 +23,18 @@ FLOCK = "/run/kbootstrap/lock"
 NOTE = "/run/kbootstrap/lock.json"
 
 RUN_TIME = "%Y%m%d-%H%M%S"
-"""How the name of a run begins."""
+"""Format of the timestamp that starts a run ID."""
 
 LETS_GO_SECONDS = 3
-"""In these a host notices that the one who held the lock is dead: another run begins right after a `kill -9`."""
+"""Time to wait for a host to notice that the lock's owner died, so that a run can start right after a `kill -9`."""
 
 LONGEST_RUN = timedelta(days=7)
-"""After this a lock ends by itself, whatever its owner does. A thousand hosts with pauses between them take days."""
+"""The lock expires after this time regardless of its owner. Rolling out to a thousand hosts with pauses takes days."""
 
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """Who holds a lock: `user@machine`, the run, what it does, since when (ISO 8601, UTC)."""
+    """The holder of a lock: `user@machine`, run ID, command and start time (ISO 8601, UTC)."""
 
     who: str
     run: str
@@ -42,24 +42,24 @@ class Owner:
     since: str
 
     def age(self, now: datetime) -> timedelta:
-        """How long it has been held."""
+        """Return how long the lock has been held."""
         return now - datetime.fromisoformat(self.since)
 
 
 def new_owner(command: str) -> Owner:
-    """This user on this machine, at the beginning of a run of `command`."""
+    """Create the Owner for a new run of `command` by the current user on this machine."""
     run = f"{datetime.now(UTC):{RUN_TIME}}-{secrets.token_hex(2)}"
     return Owner(f"{getpass.getuser()}@{socket.gethostname()}", run, command, now())
 
 
 def began(run: str) -> datetime:
-    """When a run began, to the second: its name tells."""
+    """Parse a run's start time, to the second, from its ID."""
     return datetime.strptime(run.rpartition("-")[0], RUN_TIME).replace(tzinfo=UTC)
 
 
 @contextmanager
 def locked(connections: Mapping[str, Connection], owner: Owner) -> Iterator[None]:
-    """Holds the lock on all hosts. Raises Locked with the other's name and age when any host has one already."""
+    """Hold the lock on all hosts. Raises Locked, with the owner and the lock's age, if any host is already locked."""
     command = _hold_command(owner)
     holds = [ExitStack() for _ in connections]
     most = max(1, len(connections))
@@ -78,10 +78,10 @@ def locked(connections: Mapping[str, Connection], owner: Owner) -> Iterator[None
 
 
 def _hold(connection: Connection, command: str, stack: ExitStack) -> None:
-    answer = stack.enter_context(connection.hold(command))
-    if answer.strip() == "held":
+    response = stack.enter_context(connection.hold(command))
+    if response.strip() == "held":
         return
-    raise _refused(connection.name, answer)
+    raise _lock_error(connection.name, response)
 
 
 def _hold_command(owner: Owner) -> str:
@@ -96,7 +96,7 @@ def _hold_command(owner: Owner) -> str:
 
 
 def parse_note(text: str) -> tuple[int, Owner] | None:
-    """The process and the owner in a lock's note; None when it cannot be understood."""
+    """Parse the PID and owner from a lock's owner file. Return None if it is malformed."""
     pid, _, note = text.strip().partition(" ")
     try:
         return int(pid), Owner(**json.loads(note))
@@ -104,19 +104,19 @@ def parse_note(text: str) -> tuple[int, Owner] | None:
         return None
 
 
-def _refused(host: str, answer: str) -> Exception:
-    head, _, rest = answer.strip().partition(" ")
+def _lock_error(host: str, response: str) -> Exception:
+    head, _, rest = response.strip().partition(" ")
     if head != "busy":
-        return CommandFailed("the lock could not be taken", host=host, output=answer or "no answer")
+        return CommandFailed("cannot acquire the lock", host=host, output=response or "no response")
     note = parse_note(rest)
     if note is None:
         return Locked("another run is about to change this cluster", host=host, hint="try again in a moment")
     owner = note[1]
     age = int(owner.age(datetime.now(UTC)).total_seconds())
     return Locked(
-        f"{owner.who} is running `{owner.command}` on this cluster, since {age} s (run {owner.run})",
+        f"{owner.who} is running `{owner.command}` on this cluster, started {age} s ago (run {owner.run})",
         host=host,
-        hint="wait for it to end; if it is stuck, `kbootstrap unlock` ends its hold",
+        hint="wait for it to finish; if it is stuck, `kbootstrap unlock` releases its lock",
     )
 
 
@@ -129,4 +129,4 @@ kill -TERM "$pid" 2>/dev/null || true
 rm -f {NOTE}
 echo "released: $note"
 """
-"""Shell that ends the holding process of a host's lock, whoever it belongs to."""
+"""Shell script that terminates the process holding a host's lock, regardless of its owner."""

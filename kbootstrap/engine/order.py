@@ -1,4 +1,4 @@
-"""Which task waits for which."""
+"""Dependencies between tasks."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -17,9 +17,9 @@ class Job(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Milestone:
-    """The end of several jobs of a phase.
+    """The completion of several jobs of a phase.
 
-    A thousand hosts that wait for a thousand others wait for one of these, which waits for the others.
+    It keeps the graph small: a thousand hosts depend on one milestone instead of on a thousand other hosts each.
     """
 
     phase: str
@@ -31,29 +31,29 @@ Waits = Mapping[Job | Milestone, Needed]
 
 
 def dependencies(plan: Plan) -> Waits:
-    """For every task, what must have ended before it begins.
+    """Return what must finish before each task starts.
 
-    What clients would feel goes phase by phase, also where phases do not wait for each other otherwise: never is one
-    host stopped for one thing while another one is for something else.
+    Disruptive tasks run one phase at a time, even if their phases are otherwise independent, so that two phases never
+    take different hosts out of service at once.
     """
-    found: dict[Job | Milestone, Needed] = {}
+    graph: dict[Job | Milestone, Needed] = {}
     ended: dict[str, Milestone] = {}
-    felt: Needed = set()
+    disruptions: Needed = set()
     for phase in plan.playbook.phases:
         here, everywhere = plan.playbook.waits(phase)
         before: Needed = {ended[name] for name in everywhere if name in ended}
         tasks = plan.tasks_of(phase.phase)
         for number, batch in enumerate(batches(phase, tasks)):
             for task in batch:
-                own: Needed = {job for name in here if (job := Job(name, task.host)) in found}
-                found[Job(phase.phase, task.host)] = before | own | (felt if task.disrupts else set())
-            # Who waits for a batch waits for those before it, too.
+                own: Needed = {job for name in here if (job := Job(name, task.host)) in graph}
+                graph[Job(phase.phase, task.host)] = before | own | (disruptions if task.disrupts else set())
+            # Waiting for a batch implies waiting for the earlier ones.
             ended[phase.phase] = Milestone(phase.phase, f"batch {number}")
-            found[ended[phase.phase]] = {Job(phase.phase, task.host) for task in batch}
+            graph[ended[phase.phase]] = {Job(phase.phase, task.host) for task in batch}
             before = {ended[phase.phase]}
         disrupted: Needed = {Job(phase.phase, task.host) for task in tasks if task.disrupts}
         if disrupted:
             restarts = Milestone(phase.phase, "restarts")
-            found[restarts] = disrupted | felt
-            felt = {restarts}
-    return found
+            graph[restarts] = disrupted | disruptions
+            disruptions = {restarts}
+    return graph

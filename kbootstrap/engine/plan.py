@@ -1,4 +1,4 @@
-"""A plan: every change that is due, by phase and host. Making one is pure."""
+"""Plans: all pending changes, by phase and host. Planning has no side effects."""
 
 import hashlib
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -26,24 +26,24 @@ class Task:
     host: str
     changes: tuple[Change, ...]
     serving: bool = False
-    """Whether a unit of this phase ran on the host, and clients were not refused, when the plan was made."""
+    """Whether a unit of this phase was running on the host and accepting clients at planning time."""
     group: str = ""
     """Only hosts of the same group change at the same time."""
 
     @property
     def disrupts(self) -> bool:
-        """Whether clients of this host would feel it."""
+        """Whether the task disrupts clients of this host."""
         return self.serving and any(change.disrupts for change in self.changes)
 
 
 @dataclass(frozen=True)
 class Plan:
-    """All that a playbook would change now. A host that a phase concerns has a task, empty or not."""
+    """All changes that a playbook would make now. Every host that a phase selects has a task, possibly empty."""
 
     playbook: Playbook
     tasks: tuple[Task, ...]
     withheld: tuple[str, ...] = ()
-    """The losses of changes that were taken out of the plan, because they were not confirmed."""
+    """The data losses of changes that were removed from the plan because they were not confirmed."""
 
     @property
     def changes(self) -> int:
@@ -51,12 +51,12 @@ class Plan:
 
     @property
     def losses(self) -> tuple[str, ...]:
-        """What the changes destroy that cannot be recreated."""
+        """The irreversible data losses that the changes cause."""
         return tuple(dict.fromkeys(loss for task in self.tasks for change in task.changes for loss in change.losses))
 
     @property
     def restarts(self) -> Mapping[str, tuple[str, ...]]:
-        """Changes that stop something that serves, by title, with their hosts: never two hosts at once."""
+        """The hosts of each change that interrupts a running service, by title. Never two hosts at once."""
         found: dict[str, list[str]] = {}
         for task in self.tasks:
             for change in task.changes if task.serving else ():
@@ -66,7 +66,7 @@ class Plan:
 
     @property
     def fingerprint(self) -> str:
-        """Equal for plans that lead to the same state by the same changes."""
+        """A digest that is equal for plans that reach the same state through the same changes."""
         digest = hashlib.sha256()
         for task in self.tasks:
             for change in task.changes:
@@ -80,19 +80,19 @@ class Plan:
         return frozenset(sha256 for task in self.tasks for change in task.changes for sha256 in change.deliveries)
 
     def phase(self, name: str) -> Phase:
-        """The playbook's phase of that name; raises StopIteration."""
+        """Return the playbook's phase with this name. Raises StopIteration."""
         return next(phase for phase in self.playbook.phases if phase.phase == name)
 
     def hosts(self, phase: Phase) -> tuple[str, ...]:
-        """The hosts that a phase concerns, in order."""
+        """Return the hosts that a phase selects, in order."""
         return tuple(task.host for task in self.tasks_of(phase.phase))
 
     def tasks_of(self, phase: str) -> Sequence[Task]:
-        """The tasks of the phase of that name."""
+        """Return the tasks of the named phase."""
         return self._by_phase.get(phase, ())
 
     def tasks_on(self, host: str) -> Sequence[Task]:
-        """All tasks of a host."""
+        """Return all tasks of a host."""
         return self._by_host.get(host, ())
 
     @cached_property
@@ -105,18 +105,18 @@ class Plan:
 
 
 def host_steps(playbook: Playbook, steps: Callable[[Phase], Sequence[Step] | None]) -> HostSteps:
-    """The steps of every phase that concerns a host; `steps` answers None for a phase that does not."""
+    """Collect a host's steps by phase. `steps` returns None for a phase that does not select the host."""
     found = ((phase.phase, steps(phase)) for phase in playbook.phases)
     return {name: wanted for name, wanted in found if wanted is not None}
 
 
 def needs(steps: HostSteps) -> list[Fact[Any]]:
-    """Everything that has to be read from a host before its changes can be told."""
+    """Return the facts that must be read from a host to compute its changes."""
     return [fact for phase in steps.values() for step in phase for fact in step.needs()]
 
 
 def follow_ups(steps: HostSteps, seen: Facts) -> list[Fact[Any]]:
-    """The facts that the steps still need, given those that were read."""
+    """Return the facts that the steps still need, given those already read."""
     inquiring = (step for phase in steps.values() for step in phase if isinstance(step, Inquiring))
     return [fact for step in inquiring for fact in step.follow_up(seen)]
 
@@ -127,13 +127,15 @@ def make_plan(
     seen: Mapping[str, Facts],
     groups: Mapping[str, str] = MappingProxyType({}),
 ) -> Plan:
-    """The changes that are due on every host, given what was read from it.
+    """Compute the pending changes on every host from its facts.
 
-    `groups` are hosts that, in phases with batches, change at the same time only as others of their group.
+    `groups` maps hosts to groups. In batched phases, a batch contains hosts of only one group.
     """
     by_host = {host: _changes(wanted, seen[host]) for host, wanted in steps.items()}
     tasks = (
-        _task(phase, host, changes[phase.phase], _runs(steps[host][phase.phase], seen[host]), groups.get(host, ""))
+        _task(
+            phase, host, changes[phase.phase], _is_serving(steps[host][phase.phase], seen[host]), groups.get(host, "")
+        )
         for phase in playbook.phases
         for host, changes in by_host.items()
         if phase.phase in changes
@@ -147,7 +149,7 @@ def _task(phase: Phase, host: str, changes: tuple[Change, ...], runs: bool, grou
 
 
 def _without_idle_preludes(playbook: Playbook, tasks: tuple[Task, ...]) -> tuple[Task, ...]:
-    """What goes ahead of other changes is not due when there are none."""
+    """Drop the changes of `ahead` phases if no other phase has changes."""
     ahead = {phase.phase for phase in playbook.phases if phase.ahead}
     if any(task.changes for task in tasks if task.phase not in ahead):
         return tasks
@@ -155,16 +157,19 @@ def _without_idle_preludes(playbook: Playbook, tasks: tuple[Task, ...]) -> tuple
 
 
 def without_losses(plan: Plan) -> Plan:
-    """The plan with each change that loses data replaced by its part that does not."""
+    """Return the plan with each data-losing change replaced by its lossless part."""
     tasks = (
-        replace(task, changes=tuple(filter(None, (one.otherwise if one.losses else one for one in task.changes))))
+        replace(
+            task,
+            changes=tuple(filter(None, (change.otherwise if change.losses else change for change in task.changes))),
+        )
         for task in plan.tasks
     )
     return Plan(plan.playbook, _without_idle_preludes(plan.playbook, tuple(tasks)), plan.losses)
 
 
 def reordered(plan: Plan, last: Mapping[str, Collection[str]]) -> Plan:
-    """The plan with the hosts in `last` (by phase) at the end of their phase."""
+    """Return the plan with the hosts in `last` (by phase) moved to the end of their phase."""
     order = [phase.phase for phase in plan.playbook.phases]
     return replace(
         plan,
@@ -174,7 +179,7 @@ def reordered(plan: Plan, last: Mapping[str, Collection[str]]) -> Plan:
     )
 
 
-def _runs(steps: Sequence[Step], seen: Facts) -> bool:
+def _is_serving(steps: Sequence[Step], seen: Facts) -> bool:
     return any(step.serves(seen) for step in steps if isinstance(step, Serving))
 
 

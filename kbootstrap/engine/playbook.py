@@ -1,4 +1,4 @@
-"""A playbook: an ordered list of phases on one page, each saying where it runs and what it waits for."""
+"""Playbooks: ordered lists of phases, each with its hosts and dependencies."""
 
 from typing import Annotated, Literal
 
@@ -11,14 +11,14 @@ Slug = Annotated[str, Field(pattern=r"^[a-z0-9]+(-[a-z0-9]+)*$")]
 
 
 class Phase(Section):
-    """One phase. On each host its components (or steps) are applied in order, then its checks must pass.
+    """A phase. On each host, its components (or steps) are applied in order, then its checks must pass.
 
-    It starts on a host as soon as that host has finished the phases in `after` and every host those in
-    `after_all`; a phase that names neither waits for everything above it.
+    The phase starts on a host once that host has finished the phases in `after` and all hosts have finished those in
+    `after_all`. A phase that sets neither waits for all earlier phases.
 
-    `rolling` phases go host by host (or `serial` at a time) while their service already runs, and everywhere at
-    once while it does not yet. Only a host that served has its work done inside the guards of `around`, and has to
-    pass the `gates` as well before the next one is touched.
+    A `rolling` phase changes one host (or `serial` hosts) at a time where its service is already running, and all
+    other hosts at once. Only serving hosts are changed inside the guards in `around`, and they must also pass the
+    `gates` before the next host is changed.
     """
 
     phase: Slug
@@ -26,29 +26,29 @@ class Phase(Section):
     components: tuple[str, ...] = ()
     steps: tuple[GenericStep, ...] = ()
     checks: tuple[str, ...] = ()
-    around: tuple[str, ...] = Field((), description="guards, taken on before a host that serves is touched")
-    gates: tuple[str, ...] = Field((), description="checks between hosts of a rolling phase that serve")
+    around: tuple[str, ...] = Field((), description="guards acquired before a serving host is changed")
+    gates: tuple[str, ...] = Field((), description="checks between the serving hosts of a rolling phase")
     after: tuple[Slug, ...] | None = None
     after_all: tuple[Slug, ...] | None = None
     rolling: bool = False
     serial: Batches | None = Field(
-        None, description="hosts at a time: a number or a percentage, or several for batches that grow"
+        None, description="hosts per batch: a number or a percentage, or a list for growing batches"
     )
     batched: bool = Field(
-        False, description="workers go in batches, as `upgrades` in the inventory says; control-plane hosts one by one"
+        False, description="batch workers as set by `upgrades` in the inventory; control-plane hosts go one at a time"
     )
     pause_seconds: Annotated[int, Field(ge=0)] = Field(
-        0, description="of a rolling phase: after a batch, before its checks are asked again and the next one begins"
+        0, description="rolling phases: pause after a batch, before its checks are repeated and the next batch starts"
     )
     newcomers: Literal["first", "last"] = Field(
-        "first", description="of a rolling phase: whether hosts go first where nothing of it runs, or last"
+        "first", description="rolling phases: whether hosts that do not run the service yet go first or last"
     )
-    last: str | None = Field(None, description="who of the hosts goes last, e.g. etcd-leader")
-    ahead: bool = Field(False, description="made only when a phase below has changes")
-    gentle: bool = Field(False, description="with what the host's services leave of its processors and disks")
-    max_failures: Annotated[int, Field(ge=0)] = Field(0, description="failed hosts before the phase stops")
-    always: bool = Field(False, description="run the checks also when nothing was changed")
-    when_changed: tuple[Slug, ...] = Field((), description="run the checks also when these phases change any host")
+    last: str | None = Field(None, description="the host to change last, e.g. etcd-leader")
+    ahead: bool = Field(False, description="apply only if a later phase has changes")
+    gentle: bool = Field(False, description="run at low CPU and I/O priority")
+    max_failures: Annotated[int, Field(ge=0)] = Field(0, description="failed hosts tolerated before the phase stops")
+    always: bool = Field(False, description="run the checks even if nothing changed")
+    when_changed: tuple[Slug, ...] = Field((), description="also run the checks if these phases change any host")
 
 
 class Playbook(Section):
@@ -59,14 +59,14 @@ class Playbook(Section):
     phases: tuple[Phase, ...]
 
     @model_validator(mode="after")
-    def _phases_fit(self) -> "Playbook":
+    def _validate_phases(self) -> "Playbook":
         seen: set[str] = set()
         for phase in self.phases:
             if phase.phase in seen:
-                raise ValueError(f"the phase {phase.phase!r} is there twice")
+                raise ValueError(f"the phase {phase.phase!r} is defined twice")
             for needed in (*(phase.after or ()), *(phase.after_all or ())):
                 if needed not in seen:
-                    raise ValueError(f"phase {phase.phase!r} waits for {needed!r}, which is not above it")
+                    raise ValueError(f"phase {phase.phase!r} waits for {needed!r}, which is not an earlier phase")
             seen.add(phase.phase)
         for phase in self.phases:
             if unknown := [name for name in phase.when_changed if name not in seen]:
@@ -74,7 +74,7 @@ class Playbook(Section):
         return self
 
     def waits(self, phase: Phase) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """The phases that `phase` waits for on its own host, and on all hosts."""
+        """Return the phases that `phase` waits for on the same host, and on all hosts."""
         if phase.after is None and phase.after_all is None:
             above = [other.phase for other in self.phases[: self.phases.index(phase)]]
             return (), tuple(above)

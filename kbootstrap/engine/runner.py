@@ -1,4 +1,4 @@
-"""Carries out a plan: tasks run as soon as what they wait for is done, hosts side by side."""
+"""Executes a plan: each task runs as soon as its dependencies finish, with hosts in parallel."""
 
 import secrets
 import threading
@@ -21,37 +21,37 @@ from kbootstrap.events import ChangeMade, Note, PhaseFinished, PhaseStarted, Sin
 from kbootstrap.transport.connection import Connection
 
 TASK_TIMEOUT = 900.0
-"""Seconds that all changes of one phase on one host may take, before the timeouts' scale."""
+"""Timeout in seconds for all changes of one phase on one host, before the timeout scale is applied."""
 
 BOOT_TIMEOUT = 600.0
-"""Seconds from asking for a boot until the host answers again: servers test their memory for minutes."""
+"""Timeout in seconds for a host to come back from a reboot. A server's memory test can take minutes."""
 
 ANSWER_SECONDS = 60.0
-"""Beyond its deadline, for a check's last try and its answer."""
+"""Grace period after a check's deadline, for its last attempt and the response."""
 
 MAX_PARALLEL = 64
 
 Deliver = Callable[[Connection, Sequence[str]], str]
-"""Makes artifacts (by digest) available to a host and returns the shell function `fetch` that gets them."""
+"""Makes artifacts (by digest) available to a host and returns the shell function `fetch` that downloads them."""
 
 Checks = Callable[[Task], Sequence[Check]]
-"""What has to be true of a phase on a host before anything that waits for it begins."""
+"""Returns the checks that a task must pass before its dependents start."""
 
 Guards = Callable[[Task], Sequence[AbstractContextManager[None]]]
-"""What is held while clients of a host would feel its changes: entered before them, left after the checks.
+"""Returns the guards held during a disruptive task: entered before the changes, exited after the checks.
 
-A guard sees the failure of what it surrounds and decides what then becomes of the host.
+A guard sees any failure inside it and decides what then happens to the host.
 """
 
 
 def unguarded(_task: Task) -> Sequence[AbstractContextManager[None]]:
-    """No guards."""
+    """Return no guards."""
     return ()
 
 
 @dataclass(slots=True)
 class Runner:
-    """Executes one plan. `stop` may be set from outside: running tasks end, no further ones begin."""
+    """Executes one plan. If `stop` is set, running tasks finish and no new ones start."""
 
     plan: Plan
     connections: Mapping[str, Connection]
@@ -69,7 +69,7 @@ class Runner:
         self._changing = frozenset(task.phase for task in self.plan.tasks if task.changes)
 
     def run(self) -> None:
-        """Runs everything. Raises HostsFailed (or the only failure) after what was under way has ended."""
+        """Run all tasks. Raises HostsFailed, or the only failure, after the running tasks have finished."""
         tasks = {Job(task.phase, task.host): task for task in self.plan.tasks}
         order = TopologicalSorter(dependencies(self.plan))
         order.prepare()
@@ -79,18 +79,18 @@ class Runner:
             while order.is_active():
                 while ready := order.get_ready():
                     for job in ready:
-                        if isinstance(job, Milestone) or self._stopped or self._is_out(job):
+                        if isinstance(job, Milestone) or self._stopped or self._host_has_failed(job):
                             order.done(job)
                             continue
                         future = pool.submit(self._run_task, tasks[job])
                         running[future] = job
                         future.add_done_callback(ended.put)
                 if running and (last := self._next(ended)):
-                    order.done(self._settle(running.pop(last), last))
+                    order.done(self._record_result(running.pop(last), last))
         self._raise()
 
     def _next(self, ended: "SimpleQueue[Future[None]]") -> Future[None] | None:
-        """The next task that ends; None when somebody interrupts."""
+        """Wait for the next task to finish. Return None if interrupted."""
         try:
             return ended.get()
         except KeyboardInterrupt:
@@ -98,15 +98,15 @@ class Runner:
             return None
 
     def _interrupt(self) -> None:
-        """The first time lets what is under way end; the second time cuts it short, which ends it on the hosts too."""
+        """Handle Ctrl-C: first let running tasks finish; the second time, abort them, also on the hosts."""
         if self.stop.is_set():
             for connection in self.connections.values():
                 connection.close()
         else:
-            self.emit(Note("stopping when what is under way has ended; interrupt again to cut it short"))
+            self.emit(Note("stopping after the running tasks finish; interrupt again to abort them"))
         self.stop.set()
 
-    def _settle(self, job: Job, future: Future[None]) -> Job:
+    def _record_result(self, job: Job, future: Future[None]) -> Job:
         error = future.exception()
         if isinstance(error, KbootstrapError):
             self._failures[job] = error
@@ -114,7 +114,7 @@ class Runner:
             raise error
         return job
 
-    def _is_out(self, job: Job) -> bool:
+    def _host_has_failed(self, job: Job) -> bool:
         """Whether an earlier phase has failed on this host."""
         return any(failed.host == job.host for failed in self._failures)
 
@@ -134,7 +134,7 @@ class Runner:
             raise HostsFailed(f"{len(failures)} hosts failed", failures)
 
     def _run_task(self, task: Task) -> None:
-        if not task.changes and not self._is_looked_at(task):
+        if not task.changes and not self._needs_checks(task):
             return
         started = time.monotonic()
         self.emit(PhaseStarted(task.phase, task.host))
@@ -144,82 +144,82 @@ class Runner:
                 for guard in self.guards(task) if task.disrupts else ():
                     held.enter_context(guard)
                 if any(change.reboots for change in task.changes):
-                    self._make_changes_and_boot(task)
+                    self._apply_changes_and_reboot(task)
                 elif task.changes:
-                    self._make_changes(task)
-                self._reach_checks(task)
+                    self._apply_changes(task)
+                self._wait_for_checks(task)
                 if task.disrupts and (pause := self.plan.phase(task.phase).pause_seconds):
                     self.stop.wait(pause)
-                    self._reach_checks(task)
+                    self._wait_for_checks(task)
         except KbootstrapError as failure:
             error = str(failure)
             raise
         finally:
             self.emit(PhaseFinished(task.phase, task.host, time.monotonic() - started, len(task.changes), error))
 
-    def _reach_checks(self, task: Task) -> None:
+    def _wait_for_checks(self, task: Task) -> None:
         for check in self.checks(task):
             reach(check, task.host, self.connections, self.scale)
 
-    def _is_looked_at(self, task: Task) -> bool:
-        """Whether the checks matter although nothing changes here: before others of a rolling phase change."""
+    def _needs_checks(self, task: Task) -> bool:
+        """Whether the checks run although this task has no changes, e.g. before a rolling phase changes other hosts."""
         phase = self.plan.phase(task.phase)
         is_due = phase.always or not self._changing.isdisjoint(phase.when_changed)
         return (is_due and bool(self.checks(task))) or (phase.rolling and task.serving and task.phase in self._changing)
 
-    def _make_changes(self, task: Task) -> None:
+    def _apply_changes(self, task: Task) -> None:
         connection = self.connections[task.host]
         digests = [sha256 for change in task.changes for sha256 in change.deliveries]
         fetch = self.deliver(connection, digests) if digests else ""
         gentle = self.plan.phase(task.phase).gentle
         script = task_script(task.changes, fetch, secrets.token_hex(8), gentle=gentle, scale=self.scale)
-        made: list[int] = []
+        applied: list[int] = []
 
         def on_line(line: str) -> None:
             number = finished(line, script.marker)
             if number is not None:
-                made.append(number)
+                applied.append(number)
                 self.emit(ChangeMade(task.phase, task.host, task.changes[number].title))
                 for loss in task.changes[number].losses:
-                    self.emit(Note(f"done, as confirmed: {loss}", task.host, "warning"))
+                    self.emit(Note(f"applied, as confirmed: {loss}", task.host, "warning"))
             elif note := told(line, script.marker):
                 self.emit(Note(note, task.host))
 
         try:
-            patience = TASK_TIMEOUT + sum(change.seconds for change in task.changes)
-            result = connection.run_script(script.text, timeout=patience * self.scale, on_line=on_line)
-        except KbootstrapError as error:  # the host is gone, or took too long
+            timeout = TASK_TIMEOUT + sum(change.seconds for change in task.changes)
+            result = connection.run_script(script.text, timeout=timeout * self.scale, on_line=on_line)
+        except KbootstrapError as error:  # the host is unreachable or timed out
             error.output = _without_markers(error.output or "", script.marker) or None
             raise
         if not result.ok:
-            change = task.changes[min(len(made), len(task.changes) - 1)]
+            change = task.changes[min(len(applied), len(task.changes) - 1)]
             raise CommandFailed(
                 f"could not {change.title}",
                 host=task.host,
                 output=_without_markers(result.text, script.marker) + "\n" + result.errors,
-                hint="run the same command again once the cause is gone: it continues from here",
+                hint="fix the cause, then run the same command again to resume",
             )
 
-    def _make_changes_and_boot(self, task: Task) -> None:
+    def _apply_changes_and_reboot(self, task: Task) -> None:
         connection = self.connections[task.host]
         before = boot_id(connection)
-        self._make_changes(task)
+        self._apply_changes(task)
         booted(connection, before, BOOT_TIMEOUT * self.scale)
 
 
 def reach(check: Check, host: str, connections: Mapping[str, Connection], scale: float) -> None:
-    """Waits for a check of a host, there or at who can answer for it. Raises CheckFailed."""
-    asked = next((name for name in check.asked if name in connections), host)
+    """Wait for a host's check to pass, running it on the host or on one of `check.asked`. Raises CheckFailed."""
+    target = next((name for name in check.asked if name in connections), host)
     deadline = check.deadline * scale
-    missed = f"{check.name} was not reached within {deadline:.0f} s"
+    message = f"{check.name} did not pass within {deadline:.0f} s"
     if check.condition is not None:
         if failure := wait_for(check.condition, connections, deadline):
-            raise CheckFailed(f"{missed}: {failure.message}", hint=failure.hint)
+            raise CheckFailed(f"{message}: {failure.message}", hint=failure.hint)
         return
-    result = connections[asked].run_script(check.script(scale), timeout=deadline + ANSWER_SECONDS)
+    result = connections[target].run_script(check.script(scale), timeout=deadline + ANSWER_SECONDS)
     if not result.ok:
         raise CheckFailed(
-            missed,
+            message,
             host=host,
             output=result.text or result.errors,
             hint=check.hint or None,

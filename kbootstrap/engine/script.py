@@ -1,4 +1,4 @@
-"""One shell script for all changes of a task, and what its output says about how far it came."""
+"""Builds one shell script for all changes of a task, and parses the progress from its output."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,25 +15,25 @@ export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=
 _TELL = """\
 tell() {{ printf '%s %s\\n' {marker} "$*"; }}
 """
-"""For changes: a line for the person who watches."""
+"""Shell function with which a change sends a line to the user."""
 
-_GENTLY = """\
+_LOW_PRIORITY = """\
 renice -n 19 -p $$ >/dev/null
 echo 19 2>/dev/null >/proc/self/autogroup || :
 ionice -c 3 -p $$ 2>/dev/null || :
 """
-"""Everything that follows runs only when nothing else wants to, as far as the kernel has what that takes.
+"""Runs the rest of the script at the lowest CPU and I/O priority, where the kernel supports it.
 
-Where it groups processes by session, niceness counts between the groups (sched(7)).
+With autogroup scheduling, niceness applies between sessions, so the group's is set too (see sched(7)).
 """
 
-_ARE_WHOLE = """\
+_VERIFY_CHECKSUMS = """\
 are_whole() {
   if command -v openssl >/dev/null; then program='openssl dgst -sha256 -r'; else program=sha256sum; fi
   [ "$(printf '%.0s%s\\0' "$@" | xargs -0 $program | cut -c1-64)" = "$(printf '%s%.0s\\n' "$@")" ]
 }
 """
-"""Whether files have their digests: DIGEST FILE...; OpenSSL is four times as fast where it is there."""
+"""Shell function that verifies checksums. Arguments: DIGEST FILE... Prefers OpenSSL, which is four times as fast."""
 
 _FETCH_HTTP = """\
 fetch() {{
@@ -49,14 +49,14 @@ fetch() {{
   return 1
 }}
 """
-"""The first file, mostly the only one, goes through a buffer: curl's own small writes take twice the processor time."""
+"""Downloads with curl. The first file, usually the only one, is buffered: curl's small writes double the CPU time."""
 
 _REQUEST = r"""
 exec 3<>"/dev/tcp/$1/$2" && printf "%s /sha256/%s HTTP/1.0\r\n\r\n" "$3" "$4" >&3 && read -r status <&3 || exit 1
 while read -r header && ((${#header} > 1)); do :; done <&3
 [[ $status == HTTP/* ]] && exec cat <&3
 """
-"""An HTTP client in bash, which every Debian has; it prints the body. Arguments: ADDRESS PORT METHOD DIGEST."""
+"""An HTTP client in bash, which Debian always has. Prints the body. Arguments: ADDRESS PORT METHOD DIGEST."""
 
 _FETCH_WITH_BASH = """\
 fetch() {{
@@ -82,37 +82,37 @@ fetch() {{
 """
 
 FETCH_TIMEOUT = 600
-"""Seconds one artifact may take: 100 MB over a line of 1.5 Mbit/s."""
+"""Timeout in seconds per artifact: enough for 100 MB at 1.5 Mbit/s."""
 
 
 def fetch_over_http(base: str, before: Sequence[str] = ()) -> str:
-    """A shell function `fetch DIGEST FILE...` that takes artifacts from a depot, which is asked up to three times.
+    """Return a shell function `fetch DIGEST FILE...` that downloads from an artifact server, with three attempts.
 
-    The addresses `before` are each asked once, first.
+    Each URL in `before` is tried once first.
     """
     bases = " ".join(map(quote, (*before, base, base, base)))
-    return _ARE_WHOLE + _FETCH_HTTP.format(curl=CURL, bases=bases, timeout=FETCH_TIMEOUT)
+    return _VERIFY_CHECKSUMS + _FETCH_HTTP.format(curl=CURL, bases=bases, timeout=FETCH_TIMEOUT)
 
 
 def depot_request(address: str, port: int, method: str, seconds: int) -> str:
-    """A command that sends one request to a depot without curl; the digest is appended as its last argument."""
+    """Return a command that sends one request to an artifact server without curl. The caller appends the digest."""
     return f"timeout {seconds} bash -c {quote(_REQUEST)} bash {quote(address)} {port} {method}"
 
 
 def fetch_without_curl(address: str, port: int) -> str:
-    """A shell function `fetch DIGEST FILE...` for a host that has no curl yet; it tries a depot up to three times."""
+    """Return a shell function `fetch DIGEST FILE...` for a host without curl. It makes up to three attempts."""
     get = depot_request(address, port, "GET", FETCH_TIMEOUT)
-    return _ARE_WHOLE + _FETCH_WITH_BASH.format(get=get, address=address, port=port)
+    return _VERIFY_CHECKSUMS + _FETCH_WITH_BASH.format(get=get, address=address, port=port)
 
 
 def fetch_from_folder(base: str) -> str:
-    """A shell function `fetch DIGEST FILE...` that takes artifacts from where they were pushed to."""
-    return _ARE_WHOLE + _FETCH_PUSHED.format(base=base)
+    """Return a shell function `fetch DIGEST FILE...` that takes pushed artifacts from the directory `base`."""
+    return _VERIFY_CHECKSUMS + _FETCH_PUSHED.format(base=base)
 
 
 @dataclass(frozen=True, slots=True)
 class TaskScript:
-    """The script of a task. `marker` begins the lines in which it reports."""
+    """The script of a task. Its progress lines start with `marker`."""
 
     text: str
     marker: str
@@ -121,23 +121,23 @@ class TaskScript:
 def task_script(
     changes: Sequence[Change], fetch: str, marker: str, *, gentle: bool = False, scale: float = 1.0
 ) -> TaskScript:
-    """Every change in a subshell of its own; the script stops at the first that fails.
+    """Build a script that runs each change in its own subshell and stops at the first failure.
 
-    `scale` is the factor for what changes have `scaled`.
+    `scale` multiplies the timeouts that the changes wrap in `scaled`.
     """
-    parts = [_PRELUDE, _TELL.format(marker=marker), at_scale(scale), _GENTLY if gentle else "", fetch]
+    parts = [_PRELUDE, _TELL.format(marker=marker), at_scale(scale), _LOW_PRIORITY if gentle else "", fetch]
     for number, change in enumerate(changes):
         parts.append(f"(\n{change.script}\n) </dev/null\nprintf '%s\\n' '{marker} {number}'\n")
     return TaskScript("".join(parts), marker)
 
 
 def finished(line: str, marker: str) -> int | None:
-    """The number of the change that a line of output reports as made."""
+    """Return the index of the change that an output line reports as applied, or None."""
     number = told(line, marker) or ""
     return int(number) if number.isdigit() else None
 
 
 def told(line: str, marker: str) -> str | None:
-    """What a line of output is meant to say to the person who watches."""
+    """Return the text after the marker in an output line, or None if the line has no marker."""
     head, _, text = line.rstrip().partition(" ")
     return text if head == marker else None

@@ -1,4 +1,4 @@
-"""Which hosts a phase concerns, by role or name."""
+"""Host selection by role or name."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -20,32 +20,34 @@ SELECTORS: Mapping[str, Callable[[Cluster, Host], bool]] = {
 
 def selected(wanted: tuple[str, ...] | str, cluster: Cluster, host: Host) -> bool:
     """Whether `host` is among the roles and names in `wanted`."""
-    words = (wanted,) if isinstance(wanted, str) else wanted
-    return any(SELECTORS[word](cluster, host) if word in SELECTORS else word == host.name for word in words)
+    selectors = (wanted,) if isinstance(wanted, str) else wanted
+    return any(
+        SELECTORS[selector](cluster, host) if selector in SELECTORS else selector == host.name for selector in selectors
+    )
 
 
 def unknown(wanted: tuple[str, ...] | str, cluster: Cluster) -> list[str]:
-    """The words that are neither a role nor a host of the cluster."""
-    words = (wanted,) if isinstance(wanted, str) else wanted
+    """Return the selectors that match neither a role nor a host of the cluster."""
+    selectors = (wanted,) if isinstance(wanted, str) else wanted
     names = {host.name for host in cluster.hosts}
-    return [word for word in words if word not in SELECTORS and word not in names]
+    return [selector for selector in selectors if selector not in SELECTORS and selector not in names]
 
 
 def limited(cluster: Cluster, limit: Sequence[str]) -> tuple[Host, ...]:
-    """The hosts that `--limit` (names and roles) selects, all when it is empty. Raises InvalidInput.
+    """Return the hosts that `--limit` selects by name or role, or all hosts if it is empty. Raises InvalidInput.
 
-    Those after a `!` are left out, as with Ansible.
+    A `!` prefix excludes hosts, as in Ansible.
     """
-    words = tuple(word for word in limit if not word.startswith("!")) or ("all",)
-    without = tuple(word[1:] for word in limit if word.startswith("!"))
-    missing = unknown((*words, *without), cluster)
+    selectors = tuple(selector for selector in limit if not selector.startswith("!")) or ("all",)
+    without = tuple(selector[1:] for selector in limit if selector.startswith("!"))
+    missing = unknown((*selectors, *without), cluster)
     if missing:
         raise InvalidInput(
-            f"--limit: no host and no role is called {', '.join(missing)}",
+            f"--limit: unknown host or role: {', '.join(missing)}",
             hint=f"hosts: {', '.join(host.name for host in cluster.hosts)}; roles: {', '.join(SELECTORS)}",
         )
-    wanted = (host for host in cluster.hosts if selected(words, cluster, host))
+    wanted = (host for host in cluster.hosts if selected(selectors, cluster, host))
     hosts = tuple(host for host in wanted if not selected(without, cluster, host))
     if without and not hosts:
-        raise InvalidInput(f"--limit: no host is left without {', '.join(without)}", hint="leave fewer hosts out")
+        raise InvalidInput(f"--limit: no host is left after excluding {', '.join(without)}", hint="exclude fewer hosts")
     return hosts

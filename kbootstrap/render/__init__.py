@@ -1,1 +1,1 @@
-"""Templates to text."""
+"""Template rendering."""

@@ -1,4 +1,4 @@
-"""Jinja2 templates, each with one typed context; a name that the context lacks is an error, not an empty string."""
+"""Jinja2 templates, each with one typed context. An undefined variable is an error, not an empty string."""
 
 import dataclasses
 import hashlib
@@ -26,10 +26,10 @@ def _environment(templates: Path) -> Environment:
         trim_blocks=True,
         lstrip_blocks=True,
         keep_trailing_newline=True,
-        # Reports are HTML, and names in them are escaped; all else is configuration.
+        # Escape only the HTML reports; all other templates are configuration files.
         autoescape=select_autoescape(enabled_extensions=("html.j2",), default_for_string=False, default=False),
     )
-    environment.filters["json"] = partial(json.dumps, ensure_ascii=False)  # YAML and TOML refuse surrogate pairs
+    environment.filters["json"] = partial(json.dumps, ensure_ascii=False)  # YAML and TOML reject surrogate pairs
     environment.filters["shell"] = lambda value: shlex.quote(str(value))
     environment.filters["base64"] = lambda content: b64encode(content).decode()
     environment.filters["sha256"] = lambda text: hashlib.sha256(text.encode()).hexdigest()
@@ -37,23 +37,23 @@ def _environment(templates: Path) -> Environment:
 
 
 def render(template: str, context: "DataclassInstance") -> bytes:
-    """The template (a path below templates/) filled with the fields of `context`."""
+    """Render a template (a path under templates/) with the fields of `context`."""
     fields: dict[str, Any] = {field.name: getattr(context, field.name) for field in dataclasses.fields(context)}
     return _environment(folder("templates")).get_template(template).render(fields).encode()
 
 
 def template_names(templates: Path) -> list[str]:
-    """Those that a folder has."""
+    """List the templates in a directory."""
     return _environment(templates).list_templates(extensions=["j2"])
 
 
 def render_in(templates: Path, name: str, /, **values: object) -> str:
-    """A template of that folder, filled with `values`."""
+    """Render a template from the directory `templates` with `values`."""
     return _environment(templates).get_template(name).render(values)
 
 
 def render_text(template: str, name: str, **values: object) -> bytes:
-    """A user's own template, filled with `values`. Raises InvalidInput with the place of what is wrong in it."""
+    """Render a user's template with `values`. Raises InvalidInput with the location of the error."""
     try:
         return _environment(folder("templates")).from_string(template).render(values).encode()
     except TemplateSyntaxError as error:

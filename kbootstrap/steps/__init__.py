@@ -1,1 +1,1 @@
-"""Desired state: each step can say what is different, and what to run to make it so."""
+"""Desired state: each step computes its diff and the script that applies it."""

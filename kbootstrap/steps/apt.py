@@ -1,7 +1,7 @@
-"""Shell that installs packages: past another package run, and past what one that died has left.
+"""Shell code that installs packages, coping with concurrent and interrupted package manager runs.
 
-apt waits for some locks of another package run, dpkg for none. Both name who has a lock, so what fails for that reason
-is said, and tried again.
+apt waits for only some locks, and dpkg for none. Both name the lock's holder, so a lock failure is reported and the
+command is retried.
 """
 
 from collections.abc import Iterable
@@ -10,11 +10,11 @@ from kbootstrap.facts.fact import scaled
 from kbootstrap.steps.step import quote
 
 LOCK_WAIT = 600
-"""Seconds for other package runs to end: the upgrades of a machine's first minutes take that long."""
-_TRY_AGAIN = 5
+"""Seconds to wait for other package manager runs. The upgrades after a machine's first boot can take this long."""
+_RETRY_SECONDS = 5
 
 _CONFIGURATION = ("--force-confdef", "--force-confold")
-"""Changed configuration files stay as they are; dpkg would ask, and there is nobody to answer."""
+"""Keep modified configuration files. Otherwise dpkg would prompt, and the run is not interactive."""
 
 PATIENTLY = f"""\
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1  # Ubuntu's apt would restart what serves
@@ -31,36 +31,36 @@ patiently() {{
     pid=$(printf '%s\\n' "$errors" | sed -n 's/.*\\(by process\\|with pid\\) \\([0-9]*\\).*/\\2/p' | head -n 1)
     if [ $waited -ge {scaled(LOCK_WAIT)} ]; then
       errors="$errors
-it has not ended within $((waited / 60)) min: see what it does with ps -fp ${{pid:-PID}}"
+it did not finish within $((waited / 60)) min: inspect it with ps -fp ${{pid:-PID}}"
       break
     fi
     if [ "${{pid:=unknown}}" != "$holder" ]; then
       holder=$pid
       who=$(ps -o comm= -p "$pid" 2>/dev/null) &&
         who="$who (pid $pid, running for $(ps -o etime= -p "$pid" | tr -d ' '))"
-      tell "another package run is under way: ${{who:-apt or dpkg}}; waits for it," \\
+      tell "another package manager is running: ${{who:-apt or dpkg}}; waiting for it," \\
         "$(( ({scaled(LOCK_WAIT)} - waited) / 60 )) min at most"
     fi
-    sleep {_TRY_AGAIN}
-    waited=$((waited + {_TRY_AGAIN}))
+    sleep {_RETRY_SECONDS}
+    waited=$((waited + {_RETRY_SECONDS}))
   done
   [ -z "$errors" ] || printf '%s\\n' "$errors" >&2
   return $code
 }}
 """
-"""A function that runs a command of apt's or dpkg's, and waits for other package runs as long as it must."""
+"""Shell function that runs an apt or dpkg command, waiting for other package manager runs if needed."""
 
 
 def install(names: Iterable[str], files: str = "", options: Iterable[str] = ()) -> str:
-    """Installs `files`, which are all that the packages of these names need, or without any from the host's sources.
+    """Return shell code that installs `names`, from `files` (with all dependencies) or the host's repositories.
 
-    What an earlier run has left half installed is finished. Nothing is removed. Another package that stays broken is no
-    obstacle when all of `names` are installed in the end.
+    Interrupted installations are completed, and nothing is removed. An unrelated broken package is tolerated if all of
+    `names` end up installed.
     """
     wanted = " ".join(map(quote, names))
     configuration = " ".join(_CONFIGURATION)
     settings = " ".join((*(f"-o DPkg::Options::={option}" for option in _CONFIGURATION), *options))
-    if files:  # apt does nothing as long as a package of somebody's lacks what it depends on
+    if files:  # apt refuses to work while any other package has unmet dependencies
         otherwise = f"patiently dpkg --install {configuration} {files}"
     else:
         otherwise = "{ patiently apt-get update -qq || true; install_packages; }"
@@ -78,5 +78,5 @@ patiently dpkg --configure -a {configuration} || true  # what a run that died ha
 install_packages || {otherwise} || {{
   code=$?
   are_installed || exit $code
-  tell "another package than those needed is broken: see dpkg --audit"
+  tell "an unrelated package is broken: see dpkg --audit"
 }}"""

@@ -1,4 +1,4 @@
-"""Some lines of a file that belongs to somebody else."""
+"""A managed block of lines in a file that kbootstrap does not own."""
 
 import re
 from collections.abc import Sequence
@@ -14,10 +14,10 @@ from kbootstrap.steps.step import Change, Paths, fingerprint, write_file
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Lines between two comments that name `marker`; the rest of the file, its owner and its mode stay.
+    """Lines between two `marker` comments. The rest of the file, its owner and its mode are preserved.
 
-    A missing file is made; a missing block goes to the end; empty `content` takes the block out. A symbolic link
-    stays, and the file that it leads to is edited.
+    A missing file is created, a missing block is appended, and empty `content` removes the block. If the path is a
+    symbolic link, its target is edited.
     """
 
     path: PurePosixPath

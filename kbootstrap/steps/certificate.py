@@ -20,11 +20,11 @@ KEY_MODE = 0o600
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """A certificate that says what `spec` says, signed by `authority` and good for a while, and its private key.
+    """A valid certificate that matches `spec` and is signed by the CA `authority`, and its private key.
 
-    It is issued anew, with a new key, when fewer than `renew_before_days` are left or anything in it is not as it
-    should be; wrong owners and modes are put right without that. The key is written first: a run that died before
-    the certificate followed leaves two that do not match, and the next run issues again.
+    It is reissued with a new key if fewer than `renew_before_days` remain or any field is wrong. Owner and mode are
+    fixed without reissuing. The key is written first: if a run dies before writing the certificate, the pair does not
+    match and the next run reissues it.
     """
 
     cert_path: PurePosixPath
@@ -35,11 +35,11 @@ class Certificate:
     renew_before_days: int
     now: datetime
     since: datetime | None = None
-    """What was issued earlier is issued anew."""
+    """Certificates issued before this time are reissued."""
     owner: str = "root"
     group: str = "root"
     chain: bool = False
-    """Whether the authority's certificate follows in the file, for servers whose clients do not have it."""
+    """Whether to append the CA certificate, for servers whose clients do not have it."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.cert_path), PathState(self.key_path))
@@ -48,8 +48,8 @@ class Certificate:
         certificate, key = seen[PathState(self.cert_path)], seen[PathState(self.key_path)]
         reasons = self._reasons(certificate, key)
         if not reasons:
-            return self._permissions_set(certificate, key)
-        return self._issued(reasons, revives=self.spec.server and has_expired(certificate.content, self.now))
+            return self._fix_permissions(certificate, key)
+        return self._issue(reasons, revives=self.spec.server and has_expired(certificate.content, self.now))
 
     def _reasons(self, certificate: PathStat, key: PathStat) -> tuple[str, ...]:
         found = defects(
@@ -62,10 +62,10 @@ class Certificate:
             self.since,
         )
         if not found and self.chain and not certificate.content.endswith(self.authority.certificate):
-            return ("the authority's certificate does not follow it",)
+            return ("the CA certificate is not appended to it",)
         return found
 
-    def _issued(self, reasons: tuple[str, ...], *, revives: bool) -> Change:
+    def _issue(self, reasons: tuple[str, ...], *, revives: bool) -> Change:
         certificate, key = issue(self.authority, self.spec, self.now, self.days)
         content = certificate + self.authority.certificate if self.chain else certificate
         return Change(
@@ -82,8 +82,8 @@ class Certificate:
             revives=revives,
         )
 
-    def _permissions_set(self, certificate: PathStat, key: PathStat) -> Change | None:
-        """No `paths`: what the files say has not changed, so nothing needs to restart."""
+    def _fix_permissions(self, certificate: PathStat, key: PathStat) -> Change | None:
+        """Fix owner and mode. The change has no `paths`: the content is unchanged, so nothing needs a restart."""
         files = ((self.cert_path, certificate, CERTIFICATE_MODE), (self.key_path, key, KEY_MODE))
         wrong = [
             (path, stat, mode)
@@ -119,13 +119,13 @@ class Certificate:
 
 
 def issue_text(reasons: Sequence[str], certificate: bytes) -> str:
-    """Why a certificate is issued, and what it will say."""
-    said = inspect(certificate)
-    names = [str(name) for name in (*said.spec.names, *said.spec.addresses)]
+    """Describe why a certificate is issued and what it will contain."""
+    details = inspect(certificate)
+    names = [str(name) for name in (*details.spec.names, *details.spec.addresses)]
     lines = [
         *reasons,
-        f"for {purpose(said.spec)}",
+        f"for {purpose(details.spec)}",
         *([f"names: {' '.join(names)}"] if names else []),
-        f"valid until {said.not_after:%Y-%m-%d}",
+        f"valid until {details.not_after:%Y-%m-%d}",
     ]
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""A command that runs while its guard fails."""
+"""A command that runs if its guard fails."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ from kbootstrap.steps.step import Change, Paths, fingerprint
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """`script` runs when the `unless` shell fails, or when one of `inputs` changes in the same plan."""
+    """A `script` that runs if the `unless` command fails, or if one of `inputs` changes in the same plan."""
 
     title: str
     script: str

@@ -1,4 +1,4 @@
-"""Artifacts on a host: fetched, checked against their digest, put in place atomically, kept beside older ones."""
+"""Artifacts on a host: fetched, verified against their digest, installed atomically and kept next to older ones."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""A fault of a running host that no file shows, and the steps that repair it."""
+"""Runtime faults of a host that are not visible in its files, and the steps that repair them."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -11,7 +11,7 @@ from kbootstrap.steps.unit import Unit
 
 @dataclass(frozen=True, slots=True)
 class Repair:
-    """A script that runs `before` the step of a unit, once the files of that unit are in order."""
+    """A script that runs before the step of the unit named in `before`, once that unit's files are up to date."""
 
     title: str
     script: str
@@ -31,17 +31,17 @@ class Fault:
 
 
 def with_repairs(steps: Sequence[Step], faults: Sequence[Fault]) -> Iterator[Step]:
-    """The steps of a phase, with the repairs and restarts that belong to its units."""
+    """Yield the steps of a phase, with the repairs and restarts for its units added."""
     for step in steps:
         if not isinstance(step, Unit):
             yield step
             continue
-        yield from (_Due(one.what, one.repair) for one in faults if one.repair and one.repair.before == step.name)
-        yield replace(step, faults=(*step.faults, *(one.what for one in faults if step.name in one.restarts)))
+        yield from (_RepairStep(f.what, f.repair) for f in faults if f.repair and f.repair.before == step.name)
+        yield replace(step, faults=(*step.faults, *(fault.what for fault in faults if step.name in fault.restarts)))
 
 
 @dataclass(frozen=True, slots=True)
-class _Due:
+class _RepairStep:
     reason: str
     repair: Repair
 

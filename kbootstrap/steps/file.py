@@ -1,4 +1,4 @@
-"""Files, folders, links, and things that must not be there."""
+"""Files, directories, links, and paths that must be absent."""
 
 import difflib
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from kbootstrap.steps.step import MASKED, REPLACED, Change, Paths, fingerprint, 
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A file's content, owner and mode. Missing parent folders are made for root alone (see Directory)."""
+    """A file's content, owner and mode. Missing parent directories are created for root only (see Directory)."""
 
     path: PurePosixPath
     content: bytes
@@ -22,7 +22,7 @@ class File:
     group: str = "root"
     secret: bool = False
     summary: str = ""
-    """What a plan shows when a secret file is updated."""
+    """The text that a plan shows instead of a diff when a secret file is updated."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.path),)
@@ -36,15 +36,15 @@ class File:
             title=f"{'update' if now.exists else 'write'} {self.path}",
             script=_clear(now, self.path) + write_file(self.path, self.content, self.mode, self.owner, self.group),
             fingerprint=fingerprint("file", self.path, MASKED if self.secret else self.content, *self._permissions()),
-            diff=self._shown(now, same=same),
-            # Permissions alone are no reason to restart who has read the file.
+            diff=self._diff_text(now, same=same),
+            # A permission change alone does not require restarting the file's readers.
             paths=frozenset() if same else frozenset({self.path}),
         )
 
     def _permissions(self) -> tuple[int, str, str]:
         return (self.mode, self.owner, self.group)
 
-    def _shown(self, now: PathStat, *, same: bool) -> str:
+    def _diff_text(self, now: PathStat, *, same: bool) -> str:
         lines = []
         if now.exists and _permissions(now) != self._permissions():
             lines.append(f"{_permission_text(*_permissions(now))} -> {_permission_text(*self._permissions())}")
@@ -58,7 +58,7 @@ class File:
 
 
 def unified_diff(old: bytes, new: bytes, path: PurePosixPath) -> str:
-    """What differs between two versions of a text file."""
+    """Return the unified diff between two versions of a text file."""
     try:
         before, after = old.decode().splitlines(), new.decode().splitlines()
     except UnicodeDecodeError:
@@ -75,7 +75,7 @@ def _permission_text(mode: int, owner: str, group: str) -> str:
 
 
 def _clear(now: PathStat, path: PurePosixPath) -> str:
-    """A folder in a file's place goes only when it is empty: its content may be somebody's."""
+    """Return shell code that removes a directory at the path, but only if empty: it may hold user data."""
     return f"rmdir {quote(path)}\n" if now.kind == "directory" else ""
 
 
@@ -98,7 +98,7 @@ class Directory:
             return None
         path = quote(self.path)
         return Change(
-            title=f"{'set' if now.kind == 'directory' else 'make'} folder {self.path}",
+            title=f"{'update' if now.kind == 'directory' else 'create'} directory {self.path}",
             script=f"mkdir -p {path}\nchown {self.owner}:{self.group} {path}\nchmod {self.mode:04o} {path}",
             fingerprint=fingerprint("directory", self.path, *wanted),
             diff=_permission_text(*wanted),
@@ -133,7 +133,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Absent:
-    """A file, or an empty folder, that must not be there. The earlier versions of a file with keys go with it."""
+    """A file or empty directory that must not exist. Saved copies of a file with key material are removed too."""
 
     path: PurePosixPath
 

@@ -22,9 +22,9 @@ MODE = 0o600
 
 @dataclass(frozen=True, slots=True)
 class Kubeconfig:
-    """A kubeconfig that embeds the authority, a client certificate that says what `spec` says, and its key.
+    """A kubeconfig that embeds the CA certificate, a client certificate that matches `spec`, and its key.
 
-    The certificate and key that it has are kept while they are good, so that a change of server is only that.
+    The existing certificate and key are kept while valid, so changing the server does not reissue them.
     """
 
     path: PurePosixPath
@@ -37,7 +37,7 @@ class Kubeconfig:
     renew_before_days: int
     now: datetime
     since: datetime | None = None
-    """What was issued earlier is issued anew."""
+    """Certificates issued before this time are reissued."""
     owner: str = "root"
     group: str = "root"
     mode: int = MODE
@@ -47,29 +47,29 @@ class Kubeconfig:
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         stat = seen[PathState(self.path)]
-        has = embedded(stat.content)
+        current = embedded(stat.content)
         reasons = defects(
             self.spec,
-            has.certificate,
-            has.key,
+            current.certificate,
+            current.key,
             self.authority,
             self.now,
             timedelta(days=self.renew_before_days),
             self.since,
         )
         if reasons:
-            return self._issued(reasons)
-        kept = File(
+            return self._issue(reasons)
+        rewrite = File(
             self.path,
-            self._text(has.certificate, has.key),
+            self._text(current.certificate, current.key),
             self.mode,
             self.owner,
             self.group,
             secret=True,
         ).diff(seen, touched)
-        return None if kept is None else self._rewritten(kept, has)
+        return None if rewrite is None else self._rewritten(rewrite, current)
 
-    def _issued(self, reasons: tuple[str, ...]) -> Change:
+    def _issue(self, reasons: tuple[str, ...]) -> Change:
         certificate, key = issue(self.authority, self.spec, self.now, self.days)
         return Change(
             title=f"issue kubeconfig {self.path}",
@@ -79,13 +79,13 @@ class Kubeconfig:
             paths=frozenset({self.path}),
         )
 
-    def _rewritten(self, change: Change, has: Credentials) -> Change:
-        """`change` with what is different instead of a mask."""
+    def _rewritten(self, change: Change, current: Credentials) -> Change:
+        """Return `change` with a summary of the differences added to its masked diff."""
         lines = []
-        if has.server != self.server_url:
-            lines.append(f"server: {has.server} -> {self.server_url}")
-        if has.authority != self.authority.certificate:
-            lines.append("the authority's certificate is another one")
+        if current.server != self.server_url:
+            lines.append(f"server: {current.server} -> {self.server_url}")
+        if current.authority != self.authority.certificate:
+            lines.append("the CA certificate has changed")
         return Change(
             title=change.title,
             script=change.script,

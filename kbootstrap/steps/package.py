@@ -1,4 +1,4 @@
-"""Operating-system packages, from the host's own sources or from the depot."""
+"""OS packages, from the host's repositories or from the artifact server."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,28 +12,28 @@ from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 
 FOLDER = "/var/cache/kbootstrap/packages"
 INSTALLED = "/var/log/kbootstrap/packages"
-"""On the host: the names of all packages that this step has installed, a line for each. Beside the journal, which
-stays when everything else is taken off."""
+"""File on the host that lists the packages this step installed, one per line. It is next to the journal, which
+survives a reset."""
 
 _NO_SOURCES = ("-o Dir::Etc::SourceList=/dev/null", "-o Dir::Etc::SourceParts=/dev/null")
 _UNSAFE = "-o DPkg::Options::=--force-unsafe-io"
-"""One sync at the end, instead of one after every file."""
+"""Sync once at the end instead of after every file."""
 
 
 @dataclass(frozen=True, slots=True)
 class Packages:
-    """Packages that must be installed; `debs` come from the depot in place of the host's own sources.
+    """Packages that must be installed. If `debs` is set, they come from the artifact server, not the repositories.
 
-    `services` are units that a package brings, by its name. Debian starts and enables a service as soon as its
-    package is installed; where it is this step that installs it, these stay off. One that was there before is left
-    as it is: it is somebody's.
+    `services` maps package names to their units. Debian starts and enables a service when its package is installed;
+    if this step installs the package, the unit stays off. Units of packages that were already installed are left
+    alone, since they may be in use.
     """
 
     names: tuple[str, ...]
     debs: tuple[Artifact, ...] | None = None
     services: Mapping[str, str] = field(default_factory=dict)
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Of apt, which takes `http_proxy` and the like from there where the host's own configuration has no proxy."""
+    """Environment for apt, which uses `http_proxy` and similar variables if the host configures no proxy."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (InstalledPackages(),)
@@ -43,11 +43,13 @@ class Packages:
         missing = tuple(name for name in self.names if name not in installed)
         if not missing:
             return None
-        coming = dict.fromkeys((*missing, *(deb.ref.name for deb in self.debs or () if deb.ref.name not in installed)))
+        to_install = dict.fromkeys(
+            (*missing, *(deb.ref.name for deb in self.debs or () if deb.ref.name not in installed))
+        )
         return Change(
             title=f"install {' '.join(missing)}",
             script=_exported(self.environment)
-            + _noted(coming)
+            + _record_packages(to_install)
             + self._without_services(
                 missing, install(missing) if self.debs is None else self._from_depot(missing, self.debs)
             ),
@@ -56,7 +58,7 @@ class Packages:
         )
 
     def _without_services(self, missing: Sequence[str], installation: str) -> str:
-        """systemd forgets a mask of this kind with the next boot, so a host that loses power keeps none."""
+        """Mask the units during installation. Runtime masks end at the next boot, so a power loss leaves none."""
         units = " ".join(quote(unit) for name, unit in self.services.items() if name in missing)
         if not units:
             return installation
@@ -81,9 +83,9 @@ def _exported(environment: Mapping[str, str]) -> str:
 
 
 def switch_off(units: str) -> str:
-    """Shell that leaves units of packages as if their administrator had disabled them.
+    """Return shell code that leaves the units of packages stopped and disabled, as an administrator would.
 
-    Offline, as update-rc.d would make systemd read all units again, twice for each init script.
+    It disables them offline, because update-rc.d would otherwise reload systemd twice per init script.
     """
     return (
         f"systemctl unmask --no-reload --runtime --quiet {units}; systemctl unmask --no-reload --quiet {units}; "
@@ -92,6 +94,6 @@ def switch_off(units: str) -> str:
     )
 
 
-def _noted(names: Iterable[str]) -> str:
-    """Before they are there: a run that dies half-way must not forget them."""
+def _record_packages(names: Iterable[str]) -> str:
+    """Return shell code that records the packages. It runs first, so that an interrupted run does not lose them."""
     return f"mkdir -p {INSTALLED.rpartition('/')[0]}\nprintf '%s\\n' {' '.join(map(quote, names))} >>{INSTALLED}\n"

@@ -1,4 +1,4 @@
-"""A boot."""
+"""A reboot."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.steps.step import Change, Paths, Serving, fingerprint
 
 DELAY_SECONDS = 1
-"""So that the session which asks for it ends in order."""
+"""Delay that lets the requesting SSH session close cleanly."""
 
 _PUNCTUAL = "AccuracySec=100ms"
 """By default a timer may be a minute late (man systemd.timer)."""
@@ -17,13 +17,13 @@ _PUNCTUAL = "AccuracySec=100ms"
 
 @dataclass(frozen=True, slots=True)
 class Reboot(Serving):
-    """The host is booted anew when a run has marked it, or its packages ask for it."""
+    """Reboots the host if a run has marked it for reboot or its packages require one."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (RebootDue(),)
 
     def serves(self, seen: Facts) -> bool:
-        """A host that answers is felt when it goes."""
+        """Return True: rebooting a reachable host is always disruptive."""
         return True
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
@@ -31,10 +31,10 @@ class Reboot(Serving):
         if not (due.run or due.required):
             return None
         return Change(
-            title="boot the host anew",
+            title="reboot the host",
             script=f"systemd-run --quiet --on-active={DELAY_SECONDS} --timer-property={_PUNCTUAL} systemctl reboot",
             fingerprint=fingerprint("reboot"),
-            diff=f"run {due.run} wants it" if due.run else "its packages ask for it",
+            diff=f"requested by run {due.run}" if due.run else "required by its packages",
             disrupts=True,
             reboots=True,
         )

@@ -1,8 +1,8 @@
-"""A step and a change.
+"""Steps and changes.
 
-A step is pure: it names the facts it needs and, given them, yields the change that is due, or None. A change is
-a value too: a title, a diff for people, and a shell script for the host. So a plan is made without touching
-anything, one round trip makes many changes, and tests need no host.
+A step is pure: it declares the facts it needs and, given them, returns the pending change or None. A change is also a
+value: a title, a human-readable diff and a shell script for the host. As a result, planning has no side effects, one
+round trip applies many changes, and tests need no host.
 """
 
 import base64
@@ -24,17 +24,17 @@ Paths = AbstractSet[PurePosixPath]
 MASKED = "(secret, not shown)"
 
 REPLACED = ".replaced"
-"""The directory, beside a file with key material, that holds its earlier versions."""
+"""The directory, next to a file with key material, that holds its earlier versions."""
 _KEY_MATERIAL = re.compile(rb"PRIVATE KEY-----|client-key-data|EncryptionConfig")
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One thing that will be done to a host.
+    """One change to a host.
 
-    `script` is POSIX shell, run as root with `set -eu`, and may be run again after it died half-way. It may hold
-    secrets: it is sent through stdin and never shown. `fingerprint` stands for the state the change leads to, without
-    the content of secrets: equal for equal plans, also where a key is made anew each time a plan is.
+    `script` is POSIX shell, runs as root with `set -eu`, and must be safe to rerun after an interruption. It may
+    contain secrets: it is sent over stdin and never shown. `fingerprint` identifies the resulting state, excluding
+    secret content, so equal plans have equal fingerprints even if each generates a new key.
     """
 
     title: str
@@ -45,44 +45,44 @@ class Change:
     deliveries: tuple[str, ...] = ()
     """SHA-256 digests of the artifacts that the script fetches."""
     disrupts: bool = False
-    """Whether something that serves is stopped meanwhile."""
+    """Whether the change interrupts a running service."""
     revives: bool = False
-    """Whether clients are refused until it is made, whatever runs."""
+    """Whether clients are refused until the change is applied, even if the service is running."""
     reboots: bool = False
-    """Whether the script makes the host boot anew, soon after it has ended."""
+    """Whether the host reboots shortly after the script ends."""
     seconds: int = 0
-    """That it may wait for others, beyond what changes usually take."""
+    """Extra time, beyond the usual timeout, that the script may spend waiting."""
     losses: tuple[str, ...] = ()
-    """What it destroys that cannot be recreated, each as a phrase: "delete Namespace shop with everything in it".
+    """The irreversible data losses, each as a phrase: "delete Namespace shop with everything in it".
 
-    Such a change is made only if the user confirms it.
+    A change with losses is applied only if the user confirms it.
     """
     otherwise: "Change | None" = None
-    """What is done instead if its losses are not confirmed: the part of it that loses nothing."""
+    """The lossless part of the change, applied instead if the losses are not confirmed."""
     required: bool = False
-    """Whether the rest of the plan depends on its losses: if they are not confirmed, the run is refused."""
+    """Whether the rest of the plan depends on the losses. If so, the run is refused unless they are confirmed."""
 
 
 class Step(Protocol):
     """A piece of desired state on one host."""
 
     def needs(self) -> Sequence[Fact[Any]]:
-        """What must be read to decide."""
+        """Return the facts that `diff` needs."""
         ...
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        """The change that is due. `touched` are the paths that earlier changes of the same plan write."""
+        """Return the pending change, or None. `touched` holds the paths written by earlier changes of the plan."""
         ...
 
 
 class Serving(ABC):
-    """A step that knows whether clients of the host would feel it."""
+    """A step that knows whether changing it would affect the host's clients."""
 
     __slots__ = ()
 
     @abstractmethod
     def serves(self, seen: Facts) -> bool:
-        """Whether what it is about runs already."""
+        """Whether the service that the step manages is already running."""
 
 
 class Inquiring(ABC):
@@ -92,11 +92,11 @@ class Inquiring(ABC):
 
     @abstractmethod
     def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        """The facts that `diff` needs beyond `seen`. Called again when they have been read, until there are none."""
+        """Return the facts that `diff` needs beyond `seen`. Called again once they are read, until none remain."""
 
 
 def fingerprint(*parts: object) -> str:
-    """A digest that stands for a desired state."""
+    """Return a digest that identifies a desired state."""
     digest = hashlib.sha256()
     for part in parts:
         data = part if isinstance(part, bytes) else str(part).encode()
@@ -105,12 +105,12 @@ def fingerprint(*parts: object) -> str:
 
 
 def quote(value: object) -> str:
-    """`value` as one word of a shell command."""
+    """Quote `value` as one shell word."""
     return shlex.quote(str(value))
 
 
 def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group: str) -> str:
-    """Shell that puts a file in place atomically: never half written, never readable too widely.
+    """Return shell code that writes a file atomically, without ever exposing it with wider permissions.
 
     A file with key material is never overwritten without a copy.
     """
@@ -127,12 +127,12 @@ def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group
 
 
 def has_key_material(path: PurePosixPath, content: bytes) -> bool:
-    """Whether a file has keys or is part of the PKI. Judged by the new content, since the old one may be damaged."""
+    """Whether a file holds keys or is part of the PKI. Based on the new content, since the old may be corrupt."""
     return path.is_relative_to(PKI) or _KEY_MATERIAL.search(content) is not None
 
 
 def _keep_copy(path: PurePosixPath, new: str) -> str:
-    """Shell that copies what is at `path` to REPLACED, for root only, unless it is empty or the same as `new`."""
+    """Return shell code that copies `path` to REPLACED, for root only, unless it is empty or identical to `new`."""
     file, directory = quote(path), quote(path.parent / REPLACED)
     return (
         f"if [ -s {file} ] && ! cmp -s {file} {new}; then\n"

@@ -1,4 +1,4 @@
-"""systemd units, restarted when what they were started with is no longer what they should run with."""
+"""systemd units, restarted when their input files have changed since they were started."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -11,25 +11,25 @@ from kbootstrap.facts.units import STAMPS, UnitState, UnitStatus, inputs_digest
 from kbootstrap.steps.step import Change, Paths, Serving, fingerprint, quote
 
 STARTS_AT_BOOT = ("enabled", "alias", "static", "indirect", "generated")
-"""What systemd says of a unit that is enabled, or that has no say in it: others pull it in."""
+"""The systemd states of a unit that is enabled, or that other units pull in."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unit(Serving):
-    """A unit that is enabled, runs, and was last started with the present content of its `inputs`.
+    """A unit that is enabled, running, and was last started with the current content of its `inputs`.
 
-    The inputs (unit file, configuration, certificates, the `current` link of its binary) are digested just before
-    each start, and the digest is kept as the unit's stamp. A run that died between writing a file and restarting
-    therefore still restarts the next time; a run that changes nothing restarts nothing.
+    The inputs (unit file, configuration, certificates, the `current` link of its binary) are hashed just before each
+    start, and the digest is stored as the unit's stamp. If a run dies between writing a file and restarting, the next
+    run therefore still restarts the unit. A run that changes nothing restarts nothing.
     """
 
     name: str
     inputs: tuple[PurePosixPath, ...] = ()
     on_change: Literal["restart", "reload"] = "restart"
     wait: bool = True
-    """Whether starting waits for the unit's own report that it is up."""
+    """Whether starting waits until the unit reports that it is ready."""
     faults: tuple[str, ...] = ()
-    """What is wrong with the state that the running unit has set up; a restart repairs it."""
+    """Faults in the runtime state that the unit set up. A restart repairs them."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (self._state(),)
@@ -38,14 +38,14 @@ class Unit(Serving):
         return UnitState(self.name, self.inputs)
 
     def serves(self, seen: Facts) -> bool:
-        """Whether the unit runs already, so that restarting it would be felt."""
+        """Whether the unit is running, so that a restart would affect clients."""
         return seen[self._state()].active == "active"
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         now = seen[self._state()]
         outdated = self._outdated(now, touched)
         reasons = [
-            *(() if now.running else (f"is {now.active or 'not there'}",)),
+            *(() if now.running else (f"is {now.active or 'missing'}",)),
             *(() if now.enabled in STARTS_AT_BOOT else ("does not start at boot",)),
             *outdated,
         ]
@@ -61,26 +61,26 @@ class Unit(Serving):
         )
 
     def _outdated(self, now: UnitStatus, touched: Paths) -> Sequence[str]:
-        """Why what runs is not what should."""
+        """Return the reasons why the running unit is out of date."""
         changed = sorted(str(path) for path in self.inputs if path in touched)
         if changed:
             return (f"changed: {' '.join(changed)}",)
         if now.running and now.stamp != now.inputs:
-            return ("was started with other files than there are now",)
+            return ("its files have changed since it was started",)
         return self.faults if now.running else ()
 
-    def _loaded(self, now: UnitStatus) -> str:
-        """Shell after which systemd has the unit as it is on the disk, and starts it at boot.
+    def _load_and_enable(self, now: UnitStatus) -> str:
+        """Return shell code that makes systemd load the unit from disk and enables it.
 
-        To read all units again takes a tenth of a second and more. A new one is read when it is asked for (from systemd
-        246 on), but not one that runs without its file. It is enabled without systemd, which would take all units for
-        outdated then (from 255 on).
+        A daemon-reload takes 0.1 s or more. Since systemd 246, a new unit is loaded on demand, unless it is running
+        without its file. The unit is enabled offline, because systemd 255 and later would otherwise mark all units as
+        needing a reload.
         """
         name = quote(self.name)
         if now.active == "inactive" and not (now.loaded or now.enabled):
             outdated = f"systemctl show --property=NeedDaemonReload --value {name}"
             return f'systemctl --root=/ enable --quiet {name}\n[ "$({outdated})" = no ] || systemctl daemon-reload'
-        # Enabling makes systemd read all units again, so that only what is enabled already needs it to be said.
+        # Enabling triggers a daemon-reload, so only an already enabled unit needs an explicit one.
         return "systemctl daemon-reload" if now.enabled in STARTS_AT_BOOT else f"systemctl enable --quiet {name}"
 
     def _script(self, now: UnitStatus, action: str) -> str:
@@ -90,9 +90,9 @@ class Unit(Serving):
             (
                 f"mkdir -p {quote(STAMPS)}",
                 f"stamp=$({inputs_digest(self.inputs)})",
-                self._loaded(now),
+                self._load_and_enable(now),
                 f"systemctl reset-failed {name} 2>/dev/null || true",
-                # Restarted also where it did not run: meanwhile systemd may have started it with the old files.
+                # Restart even if it was stopped: systemd may have started it with the old files in the meantime.
                 f"if ! systemctl {block}{'reload' if action == 'reload' else 'restart'} {name}; then",
                 f"  systemctl status --no-pager --lines=0 {name} >&2 || true",
                 f"  journalctl --no-pager --output=cat --lines=20 --unit={name} >&2 || true",
@@ -125,9 +125,10 @@ class UnitAbsent:
 
 @dataclass(frozen=True, slots=True)
 class Retired:
-    """A unit of kbootstrap's that is neither wanted nor left behind, with what goes with it: files and folders.
+    """An obsolete kbootstrap unit that must be removed, along with its files and directories.
 
-    Its `file` says whose it is: somebody else's of that name stays. It goes last, so that a run that died is continued.
+    A unit of the same name whose `file` does not mention kbootstrap is left alone. The unit file is removed last, so
+    that an interrupted run can resume.
     """
 
     file: PurePosixPath
@@ -143,7 +144,7 @@ class Retired:
         return Change(
             title=f"remove {name}",
             script=f"systemctl disable --now --quiet {quote(name)}\nrm -rf {files}\n"
-            # One that had to be killed would be listed as failed until the next boot.
+            # A unit that had to be killed would be listed as failed until the next boot.
             f"rm -f {quote(self.file)}\nsystemctl daemon-reload\n"
             f"systemctl reset-failed {quote(name)} 2>/dev/null || true",
             fingerprint=fingerprint("retired", self.file, *self.others),
