@@ -1,1 +1,1 @@
-"""Failover drills: one fault at a time, on purpose, with the outage measured and always undone."""
+"""Failover drills: inject one fault at a time, measure the outage, and always undo the fault."""

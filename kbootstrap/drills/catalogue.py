@@ -1,8 +1,8 @@
-"""All drills, in the order of a suite: what costs least comes first.
+"""All drills, in suite order: the least disruptive first.
 
-To add a drill, write a `Drill` (model/drill.py) into a file of `faults/`, as in faults/endpoint.py, and name it here.
-Its undo must be safe to run twice, beside itself, and without a strike before it. What must come about besides good
-answers, such as a new leader, is an `Await` with the name of its rule. `make test-drills` runs all drills.
+To add a drill, define a `Drill` (model/drill.py) in a file in `faults/`, as in faults/endpoint.py, and list it here.
+Its undo must be safe to run twice, concurrently, and without a preceding fault. A condition other than successful
+requests, such as a new leader, is an `Await` with the name of its rule. `make test-drills` runs all drills.
 """
 
 from kbootstrap.drills.faults import (
@@ -50,9 +50,9 @@ DRILLS: tuple[Drill, ...] = (
 
 
 def named(names: list[str]) -> tuple[Drill, ...]:
-    """The drills of these names, in their order. Raises InvalidInput."""
+    """Return the drills with these names, in the given order. Raises InvalidInput."""
     known = {drill.name: drill for drill in DRILLS}
     unknown = [name for name in names if name not in known]
     if unknown:
-        raise InvalidInput(f"there is no drill {', '.join(unknown)}", hint=f"there are: {', '.join(known)}")
+        raise InvalidInput(f"there is no drill {', '.join(unknown)}", hint=f"available drills: {', '.join(known)}")
     return tuple(known[name] for name in names)

@@ -1,4 +1,4 @@
-"""Drills by themselves: a systemd timer on an operations host, or a CronJob of another Kubernetes."""
+"""Scheduled drills: a systemd timer on an operations host, or a CronJob in another Kubernetes cluster."""
 
 import re
 import shlex
@@ -18,16 +18,16 @@ from kbootstrap.workflows.hosts.passwords import sudo_passwords
 from kbootstrap.workflows.timers import Job, LocalSystemd, RemoteSystemd, Systemd, event, passed_on
 
 _SERVICE = ("KillMode=mixed", "KillSignal=SIGINT", "TimeoutStopSec=15min")
-"""Who stops it asks for what Ctrl-C does, and waits until everything is undone."""
+"""Stopping the service acts like Ctrl-C and waits until the fault is undone."""
 
 _LOGIN = re.compile(r"(?:(?P<user>[^@\s]+)@)?(?P<host>[^@:\s]+)(?::(?P<port>\d{1,5}))?")
 
-INSTALLED_HINT = "kbootstrap, the inventory and the SSH keys that it names have to be there"
+INSTALLED_HINT = "install kbootstrap, the inventory and the SSH keys that it references on that host"
 
 
 @dataclass(frozen=True, slots=True)
 class Suite:
-    """What is to run: the program, the inventory where the machine that drills has it, and further options."""
+    """A suite to run: the executable, the inventory path on the machine that runs it, and additional options."""
 
     cluster: str
     program: tuple[str, ...]
@@ -52,12 +52,12 @@ class _CronJob:
 
 
 def unit(cluster: str) -> str:
-    """The units' name, without suffix."""
+    """Return the name of the systemd units, without suffix."""
     return f"kbootstrap-drill-{cluster}"
 
 
 def job(suite: Suite, calendar: str, on_failure: tuple[str, ...] = ()) -> Job:
-    """The suite as a timer's job. One that was missed is not made up for: it would come in working hours."""
+    """Build the timer job for a suite. A missed run is skipped, because it would fall into working hours."""
     return Job(
         unit=unit(suite.cluster),
         title=f"Failover drills of {suite.cluster}",
@@ -70,7 +70,7 @@ def job(suite: Suite, calendar: str, on_failure: tuple[str, ...] = ()) -> Job:
 
 
 def cronjob(suite: Suite, schedule: str, image: str) -> str:
-    """The suite as a CronJob, for a Kubernetes that is not the one which is hurt."""
+    """Render a suite as a CronJob, for a cluster other than the one under test."""
     folder, state = "/etc/kbootstrap", "/var/lib/kbootstrap"
     there = replace(suite, program=("kbootstrap",), inventory=PurePath(folder, "inventory.yml"))
     context = _CronJob(unit(suite.cluster), suite.cluster, schedule, image, there.command, folder, state)
@@ -78,16 +78,16 @@ def cronjob(suite: Suite, schedule: str, image: str) -> str:
 
 
 def here(cluster: str, inventory: PurePath, options: tuple[str, ...]) -> Suite:
-    """A suite that this machine runs, as it runs this program now."""
+    """Build a suite that runs on this machine, with the current interpreter and environment."""
     return Suite(cluster, (sys.executable, "-m", "kbootstrap.cli.main"), inventory, options, passed_on())
 
 
 def suite_of(cluster: str, inventory: PurePath, options: tuple[str, ...], systemd: Systemd) -> Suite:
-    """A suite that systemd's machine runs. Raises CommandFailed when a host could not: it reads the inventory once."""
+    """Build a suite for the machine of `systemd`. Raises CommandFailed if a remote host cannot load the inventory."""
     if not isinstance(systemd, RemoteSystemd):
         return here(cluster, inventory, options)
     connection = systemd.connection
-    found = connection.run("command -v kbootstrap").require("there is no kbootstrap on the host", hint=INSTALLED_HINT)
+    found = connection.run("command -v kbootstrap").require("kbootstrap is not installed there", hint=INSTALLED_HINT)
     connection.run(shlex.join([found.text, "validate", "--inventory", str(inventory)])).require(
         "the inventory cannot be used on the host", hint=INSTALLED_HINT
     )
@@ -96,9 +96,9 @@ def suite_of(cluster: str, inventory: PurePath, options: tuple[str, ...], system
 
 @contextmanager
 def operations_host(cluster: Cluster, login: str | None) -> Iterator[Systemd]:
-    """The systemd of this machine, or of `[user@]host[:port]`, which is logged in to as the cluster's hosts are.
+    """Yield the systemd of this machine, or of `[user@]host[:port]` using the SSH settings of the cluster's hosts.
 
-    Raises InvalidInput for a host of the cluster: a drill would hurt the machine that has to undo it.
+    Raises InvalidInput for a host of the cluster: a drill could disrupt the machine that has to undo it.
     """
     if login is None:
         yield LocalSystemd()
@@ -115,15 +115,15 @@ def operations_host(cluster: Cluster, login: str | None) -> Iterator[Systemd]:
 
 
 def host_of(cluster: Cluster, login: str) -> Host:
-    """How to log in to a host that is not in the inventory: as to its first one, but for what is said."""
+    """Build a host outside the inventory, with the SSH settings of the first host unless `login` overrides them."""
     match = _LOGIN.fullmatch(login)
     if match is None:
         raise InvalidInput(f"--host: {login!r} is not [user@]host[:port]")
     name = match["host"]
     if name in {part for host in cluster.hosts for part in (host.name, str(host.address), host.ssh_address)}:
         raise InvalidInput(
-            f"--host: {name} is a host of the cluster: a drill would hurt the machine that has to undo it",
-            hint="take one that is not, such as the one where you work",
+            f"--host: {name} is a host of the cluster: a drill could disrupt the machine that has to undo it",
+            hint="use a host outside the cluster, such as your workstation",
         )
     ssh = cluster.hosts[0].ssh
     user = match["user"] or ssh.user

@@ -1,4 +1,4 @@
-"""The root file systems that all hosts of a kind share, built once from this machine's own package sources."""
+"""Base root file systems, shared by all hosts of a kind and built once from this machine's package sources."""
 
 import fcntl
 import hashlib
@@ -16,7 +16,7 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.lab.command import run
 
 PACKAGES = ("systemd", "systemd-sysv", "iproute2", "nftables", "procps", "kmod", "openssh-server", "sudo")
-"""What a bare host has: Debian packages of priority `important`, sshd, and sudo for the logins other than root."""
+"""The packages of a bare host: those of Debian priority `important`, sshd, and sudo for non-root logins."""
 
 _EXCLUDED = ("/usr/share/doc/*", "/usr/share/man/*", "/usr/share/locale/*")
 _BUILD_SECONDS = 1800
@@ -24,21 +24,22 @@ _BUILD_SECONDS = 1800
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """What is special about the base root of a kind of host. Scripts get the root as their first argument."""
+    """The customization of the base root for a kind of host. Scripts receive the root as their first argument."""
 
     name: str
     packages: tuple[str, ...] = ()
     before_install: str = ""
-    """Script to run when only the essential packages are there."""
+    """Script to run when only the essential packages are installed."""
     after_install: str = ""
-    """Script to run when all are."""
+    """Script to run when all packages are installed."""
     depends_on: str = ""
-    """What else of this machine the root depends on."""
+    """Any other property of this machine that the root depends on."""
 
 
 def ensure(cache: Path, recipe: Recipe, emit: Sink, release: str | None = None) -> Path:
-    """The base root for a Debian release (default: this machine's) below `cache`; built if it is not there: in 20 s,
-    with a kernel in 60 s.
+    """Return the base root in `cache` for a Debian release (default: this machine's), building it if needed.
+
+    A build takes 20 s, or 60 s with a kernel.
     """
     suite = release or _own_release()
     digest = hashlib.sha256(repr((suite, platform.machine(), PACKAGES, _EXCLUDED, _common(), recipe)).encode())
@@ -60,7 +61,7 @@ def _common() -> str:
 def _build(base: Path, suite: str, recipe: Recipe, emit: Sink) -> None:
     lock = os.open(base.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # inherited below: held until a build whose parent was killed has ended
+        fcntl.flock(lock, fcntl.LOCK_EX)  # inherited below, so an orphaned build holds it until it ends
         if base.exists():
             return
         emit(Note(f"building the base root of {recipe.name} hosts (Debian {suite}), once"))
@@ -68,7 +69,7 @@ def _build(base: Path, suite: str, recipe: Recipe, emit: Sink) -> None:
         shutil.rmtree(unfinished, ignore_errors=True)
         run(
             [
-                # In a mount namespace: nothing stays mounted, whatever happens.
+                # Use a mount namespace, so that nothing stays mounted after a failure.
                 *("unshare", "--mount", "--propagation", "private", "--"),
                 *("mmdebstrap", "--quiet", "--mode=root", "--variant=minbase"),
                 f"--include={','.join((*PACKAGES, *recipe.packages))}",
@@ -87,9 +88,9 @@ def _build(base: Path, suite: str, recipe: Recipe, emit: Sink) -> None:
 
 
 def _sources(suite: str) -> str:
-    """The machine's configured sources, as lines of a sources.list: those for a release.
+    """Return this machine's package sources for a release, in sources.list format.
 
-    One that it has none for is looked for where its own comes from.
+    If it has none for that release, use the repositories of its own release.
     """
     lines = run(
         [
@@ -100,16 +101,16 @@ def _sources(suite: str) -> str:
             "Identifier: Packages",
         ]
     ).splitlines()
-    found = _of(suite, lines) or [
-        re.sub(rf" {_own_release()}\b", f" {suite}", line) for line in _of(_own_release(), lines)
+    found = _sources_for(suite, lines) or [
+        re.sub(rf" {_own_release()}\b", f" {suite}", line) for line in _sources_for(_own_release(), lines)
     ]
     if not found:
         raise LabError(
             f"no package source for {suite or 'this system'} is configured",
-            hint="the lab's hosts are made from the machine's own package sources: Debian or Ubuntu with apt",
+            hint="lab hosts are built from this machine's package sources, which requires Debian or Ubuntu with apt",
         )
     return "\n".join(dict.fromkeys(found)) + "\n"
 
 
-def _of(suite: str, lines: Iterable[str]) -> list[str]:
+def _sources_for(suite: str, lines: Iterable[str]) -> list[str]:
     return [line for line in lines if line.split()[2] in (suite, f"{suite}-updates", f"{suite}-security")]

@@ -1,7 +1,7 @@
-"""A cgroup per host in every hierarchy of this machine: its processes' home, and what finds them again.
+"""One cgroup per host in every hierarchy of this machine, to contain and find the host's processes.
 
-A process belongs to a host if, and only if, it is in the host's cgroup. That outlives the program that
-started it, and cannot be mistaken like a process number, which the kernel gives to somebody else later.
+A process belongs to a host if and only if it is in the host's cgroup. Membership outlives the command that started
+the process and, unlike a PID, is never reused for another process.
 """
 
 import os
@@ -15,18 +15,18 @@ from pathlib import Path
 from kbootstrap.errors import LabError
 
 _PREFIX = "kbootstrap-lab-"
-_CHILDREN = ("supervisor", "machine")  # machine is boot.sh's to remake
+_CHILDREN = ("supervisor", "machine")  # boot.sh recreates machine
 _WEIGHTS = (("cpu.shares", 1024, 262_144), ("cpu.weight", 100, 10_000))
-"""Of v1 and v2: the file, what a group has by default, and the most (the kernel's cgroup documentation)."""
+"""The CPU weight file for v1 and v2, with its default and maximum (see the kernel's cgroup documentation)."""
 PERIOD_MS = 20
-"""Milliseconds in which a host may use up its processor time: short, as it stands still for the rest of them."""
+"""The CPU quota period. It is short, because a host that has used its quota is throttled for the rest of it."""
 _POLL_SECONDS = 0.02
 _REMOVE_SECONDS = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Hierarchy:
-    """One cgroup hierarchy: where it is mounted, and below which folder the labs' cgroups go."""
+    """A cgroup hierarchy: its mount point, and the parent directory of the labs' cgroups."""
 
     mount: Path
     parent: Path
@@ -34,10 +34,10 @@ class Hierarchy:
 
 
 def hierarchies(mountinfo: str, membership: str) -> list[Hierarchy]:
-    """The hierarchies that /proc/self/mountinfo and /proc/self/cgroup tell of.
+    """Parse the hierarchies from /proc/self/mountinfo and /proc/self/cgroup.
 
-    With cgroup v1 a lab goes below the cgroup of the caller, whose limits it shares. With v2 it goes below
-    the root: no controller could be had below a cgroup that has processes of its own.
+    With cgroup v1, a lab goes below the caller's cgroup and shares its limits. With v2, it goes below the root,
+    because controllers cannot be enabled below a cgroup that contains processes.
     """
     paths = dict(_memberships(membership))
     found: dict[frozenset[str], Hierarchy] = {}
@@ -62,12 +62,12 @@ def _memberships(text: str) -> Iterator[tuple[frozenset[str], str]]:
 
 
 def machine_hierarchies() -> list[Hierarchy]:
-    """This machine's hierarchies."""
+    """Return this machine's hierarchies."""
     return hierarchies(Path("/proc/self/mountinfo").read_text(), Path("/proc/self/cgroup").read_text())
 
 
 def groups(lab: str, host: str = "") -> list[Path]:
-    """The cgroups of a lab, or of one of its hosts, wherever in its hierarchy an earlier caller has put them."""
+    """Find the cgroups of a lab or one of its hosts, wherever in each hierarchy they were created."""
     found = (group / host for hierarchy in machine_hierarchies() for group in _named(hierarchy.mount, _PREFIX + lab))
     return [group for group in found if group.exists()]
 
@@ -80,9 +80,9 @@ def _named(top: Path, name: str) -> Iterator[Path]:
 
 
 def create(lab: str, host: str, weight: int, *, limited: bool) -> list[Path]:
-    """Make the cgroups of a host that is off, one in every hierarchy, afresh; `weight` is 1 for most.
+    """Recreate the cgroups of a powered-off host, one in every hierarchy. `weight` is usually 1.
 
-    One that is `limited` gets no more than `fair_processors`.
+    A `limited` host gets at most `fair_processors` CPUs.
     """
     remove(lab, host, timeout=_REMOVE_SECONDS)
     groups = [_create(hierarchy, lab, host, weight) for hierarchy in machine_hierarchies()]
@@ -103,31 +103,30 @@ def _create(hierarchy: Hierarchy, lab: str, host: str, weight: int) -> Path:
             _delegate(parent)
     for child in _CHILDREN:
         (own / child).mkdir()
-    _weigh(own, weight)
-    # Together as many times as there are hosts: what else this machine does, such as asking them, is one more.
-    _weigh(group, sum(child.is_dir() for child in group.iterdir()))
+    _set_weight(own, weight)
+    # Weight the lab by its number of hosts, so that other work on this machine, such as probing, counts as one more.
+    _set_weight(group, sum(child.is_dir() for child in group.iterdir()))
     return own
 
 
 def _inherit_cpuset(group: Path) -> None:
-    """A v1 cpuset without CPUs and memory nodes takes no process; clone_children makes its children copy them."""
+    """Copy the parent's CPUs and memory nodes, without which a v1 cpuset accepts no process. Children inherit them."""
     for name in ("cpuset.cpus", "cpuset.mems"):
         (group / name).write_text((group.parent / name).read_text())
     (group / "cgroup.clone_children").write_text("1")
 
 
-def _weigh(group: Path, weight: int) -> None:
-    """That many times as much processor time as other groups beside it when all want some."""
-    for name, one, most in _WEIGHTS:
+def _set_weight(group: Path, weight: int) -> None:
+    """Set a group's CPU weight to `weight` times the default."""
+    for name, default, maximum in _WEIGHTS:
         if (group / name).exists():
-            (group / name).write_text(str(min(weight * one, most)))
+            (group / name).write_text(str(min(weight * default, maximum)))
 
 
 def fair_processors() -> int:
-    """Half of this machine's processors: what a host is busy with must not look like an outage of the others.
+    """Return half of this machine's CPUs, so that load on one host does not look like an outage of the others.
 
-    An apiserver without its etcd asks for its watches a thousand times a second, and took one and a half of two
-    processors for 15 s.
+    An apiserver without its etcd retries its watches a thousand times a second, and used 1.5 of 2 CPUs for 15 s.
     """
     return max(len(os.sched_getaffinity(0)) // 2, 1)
 
@@ -150,22 +149,22 @@ def _delegate(group: Path) -> None:
 
 
 def processes(lab: str, host: str = "") -> set[int]:
-    """The processes of a lab, or of one of its hosts."""
+    """Return the PIDs of a lab or one of its hosts."""
     return {pid for group in groups(lab, host) for folder, _, _ in os.walk(group) for pid in _listed(Path(folder))}
 
 
 def _listed(group: Path) -> Iterator[int]:
-    with suppress(OSError):  # gone since it was seen, or (v2) threaded
+    with suppress(OSError):  # removed meanwhile, or (v2) threaded
         yield from map(int, (group / "cgroup.procs").read_text().split())
 
 
 def kill(lab: str, host: str = "", *, timeout: float) -> None:
-    """SIGKILL to every process of a lab or a host until there is none; `LabError` after `timeout` seconds."""
+    """Send SIGKILL until a lab or host has no processes left. Raises `LabError` after `timeout` seconds."""
     place = f"/{_PREFIX}{lab}/{host}/" if host else f"/{_PREFIX}{lab}/"
     deadline = time.monotonic() + timeout
     while pids := processes(lab, host):
         if time.monotonic() > deadline:
-            raise LabError(f"processes {sorted(pids)} survive SIGKILL", hint="look at their state in `ps`")
+            raise LabError(f"processes {sorted(pids)} survive SIGKILL", hint="check their state with `ps`")
         for pid in pids:
             _kill(pid, place)
         for group in groups(lab, host):
@@ -174,7 +173,7 @@ def kill(lab: str, host: str = "", *, timeout: float) -> None:
 
 
 def _thaw(group: Path) -> None:
-    """With cgroup v1 a frozen process dies only once it is thawed, and runc freezes a container while it updates it."""
+    """Thaw a group. With cgroup v1, frozen processes cannot die, and runc freezes a container while updating it."""
     if (group / "freezer.state").exists():
         for directory, _, _ in os.walk(group):
             with suppress(OSError):  # removed meanwhile
@@ -182,18 +181,18 @@ def _thaw(group: Path) -> None:
 
 
 def _kill(pid: int, place: str) -> None:
-    """Kill `pid` if its cgroup still is below `place`: pinned, then looked at, then hit."""
+    """Kill `pid` if its cgroup is still below `place`. A pidfd, opened before the check, guards against PID reuse."""
     with suppress(ProcessLookupError, FileNotFoundError):
-        pin = os.pidfd_open(pid)
+        pidfd = os.pidfd_open(pid)
         try:
             if place in Path(f"/proc/{pid}/cgroup").read_text():
-                signal.pidfd_send_signal(pin, signal.SIGKILL)
+                signal.pidfd_send_signal(pidfd, signal.SIGKILL)
         finally:
-            os.close(pin)
+            os.close(pidfd)
 
 
 def remove(lab: str, host: str = "", *, timeout: float) -> None:
-    """Remove the cgroups, without processes, of a lab or a host; `LabError` after `timeout` seconds."""
+    """Remove the empty cgroups of a lab or a host. Raises `LabError` after `timeout` seconds."""
     deadline = time.monotonic() + timeout
     while left := groups(lab, host):
         if time.monotonic() > deadline:

@@ -1,4 +1,4 @@
-"""The one way in which the lab runs programs of this machine."""
+"""Run local commands for the lab."""
 
 import shutil
 import subprocess
@@ -13,14 +13,14 @@ PACKAGES: Mapping[str, str] = {
     "systemd-nspawn": "systemd-container",
     "unshare": "util-linux",
 }
-"""The programs the lab needs, and the Debian packages they are in."""
+"""The binaries that the lab needs, and the Debian packages that provide them."""
 
 VM_PACKAGES: Mapping[str, str] = {"mke2fs": "e2fsprogs", "qemu-system-x86_64": "qemu-system-x86"}
-"""Those that it needs for virtual machines."""
+"""The additional binaries and packages that virtual machines need."""
 
 
 def require_programs(*, vms: bool) -> None:
-    """`LabError` with the command that installs what is missing."""
+    """Raise `LabError`, with the installation command, if a required binary is missing."""
     needed = {**PACKAGES, **(VM_PACKAGES if vms else {})}
     missing = sorted({package for program, package in needed.items() if shutil.which(program) is None})
     if missing:
@@ -35,7 +35,7 @@ def run(
     keep_fds: Sequence[int] = (),
     check: bool = True,
 ) -> str:
-    """Standard output of a program; `LabError` when it failed, or took more than `timeout` seconds."""
+    """Run a command and return its stdout. Raises `LabError` if it fails or exceeds `timeout` seconds."""
     try:
         done = subprocess.run(
             argv, input=stdin, capture_output=True, text=True, timeout=timeout, check=False, pass_fds=keep_fds
@@ -43,10 +43,10 @@ def run(
     except FileNotFoundError as error:
         raise LabError(f"{argv[0]} is not installed") from error
     except subprocess.TimeoutExpired as error:
-        raise LabError(f"no end after {timeout:g} s", command=" ".join(argv)) from error
+        raise LabError(f"timed out after {timeout:g} s", command=" ".join(argv)) from error
     if check and done.returncode != 0:
         raise LabError(
-            f"{argv[0]} ended with {done.returncode}",
+            f"{argv[0]} exited with {done.returncode}",
             command=" ".join(argv),
             output=(done.stderr or done.stdout).strip(),
         )

@@ -1,4 +1,4 @@
-"""The files that make a host different from its base root."""
+"""The host-specific files that are added to a base root."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ _ETC = PurePosixPath("etc")
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """A file that makes a host different from the base."""
+    """A host-specific file."""
 
     path: PurePosixPath
     text: str
@@ -20,7 +20,7 @@ class Content:
 
 
 def contents(spec: LabSpec, name: str, machine_id: str, opened_by: str) -> Iterator[Content]:
-    """The files of host `name` (all but its host key); `opened_by` is the public key that opens it."""
+    """Yield the files of host `name`, except its host key. `opened_by` is the authorized public key."""
     own, *aliases = _names(spec, name)
     yield Content(_ETC / "hostname", f"{own}\n")
     yield Content(_ETC / "hosts", f"127.0.0.1 localhost\n127.0.1.1 {' '.join((*aliases, own))}\n::1 localhost\n")
@@ -42,7 +42,7 @@ def contents(spec: LabSpec, name: str, machine_id: str, opened_by: str) -> Itera
 
 
 def _ufw(spec: LabSpec, name: str) -> Iterator[Content]:
-    """Switched on as a person does it: what they log in by is let through first."""
+    """Enable ufw as an administrator would: allow SSH first."""
     if spec.hosts[name].ufw:
         yield Content(
             _ETC / "systemd/system/ufw.service.d/lab.conf",
@@ -51,7 +51,7 @@ def _ufw(spec: LabSpec, name: str) -> Iterator[Content]:
 
 
 def units(spec: LabSpec, name: str) -> Iterator[tuple[str, str]]:
-    """What systemd starts on host `name` alone, each with the target that wants it."""
+    """Yield the units to enable only on host `name`, each with the target that wants it."""
     if spec.hosts[name].jump:
         yield "nftables.service", "sysinit.target"
     if spec.resolver(name):
@@ -59,7 +59,7 @@ def units(spec: LabSpec, name: str) -> Iterator[tuple[str, str]]:
 
 
 def _names(spec: LabSpec, name: str) -> tuple[str, ...]:
-    """What the host calls itself, and its other names: a provider of clouds does not know how an inventory calls it."""
+    """Return the hostname and its aliases. On cloud hosts they differ from the name in the inventory."""
     match spec.like(name):
         case "cloud":
             own = f"ip-{str(spec.hosts[name].address).replace('.', '-')}"
@@ -70,11 +70,11 @@ def _names(spec: LabSpec, name: str) -> tuple[str, ...]:
 
 
 def _resolver(spec: LabSpec, name: str) -> Iterator[Content]:
-    """Nobody answers at the server's address, but refuses at once. Without any server CoreDNS takes the file for
-    broken."""
+    """Yield the DNS configuration. The server address refuses queries immediately; without any server, CoreDNS would
+    reject the file."""
     server = spec.control_machine
     match spec.resolver(name):
-        case "systemd-resolved":  # its package has made resolv.conf
+        case "systemd-resolved":  # its package creates resolv.conf
             yield Content(_ETC / "systemd/resolved.conf.d/lab.conf", f"[Resolve]\nDNS={server}\n")
         case "dnsmasq":
             yield Content(_ETC / "resolv.conf", "nameserver 127.0.0.1\n")

@@ -1,6 +1,6 @@
-"""Disks in memory, for hosts that are not to wait for each other's writes: what is written outlasts a power cut.
+"""In-memory disks, so that hosts do not wait for each other's writes. Their data survives a host's power failure.
 
-They are mounted beside the hosts: what a host mounts itself is gone with it.
+They are mounted outside the hosts, because a host's own mounts disappear with it.
 """
 
 from pathlib import Path
@@ -8,19 +8,19 @@ from pathlib import Path
 from kbootstrap.lab.command import run
 
 _SIZE = "1G"
-"""What a disk can hold; it takes as much memory as is written to it. An etcd of a lab has some 200 MB."""
+"""The capacity of a disk, which uses only as much memory as is written. A lab's etcd holds about 200 MB."""
 
 
 def attach(folder: Path) -> None:
-    """Have a disk at this empty folder, if there is none yet."""
+    """Mount a disk on this empty directory, unless one is mounted."""
     if not folder.is_mount():
         run(["mount", "-t", "tmpfs", "-o", f"size={_SIZE},mode=0755", "kbootstrap-lab", str(folder)])
 
 
 def detach(below: Path) -> None:
-    """Take away the disks below a folder, with what is on them."""
+    """Erase and unmount the disks below a directory."""
     for folder in _mounted(below):
-        # Hosts of other labs still have it among their mounts, and so would keep what is on it in memory.
+        # Hosts of other labs still have it mounted, which would keep its data in memory.
         run(["find", str(folder), "-xdev", "-mindepth", "1", "-delete"])
         run(["umount", str(folder)])
 

@@ -1,4 +1,4 @@
-"""One host: what is its own on this machine's disk, and its power switch. How it boots is its kind's to say."""
+"""The base class of lab hosts: their files on this machine and their power control. Subclasses define how to boot."""
 
 import os
 import shutil
@@ -19,10 +19,10 @@ _KILL_SECONDS = 20
 
 @dataclass(frozen=True, slots=True)
 class Boot:
-    """A script that runs a host until it is off, in the folder of a Python package, and its own environment.
+    """The script that runs a host until it is powered off, the Python package that contains it, and its environment.
 
-    The host gets `weight` times as much processor time as others of its lab when all want some; one that is not
-    `limited` from outside limits itself.
+    `weight` is the host's CPU share relative to the other hosts of its lab under contention. A host that is not
+    `limited` from outside applies its own CPU limit.
     """
 
     package: str
@@ -34,7 +34,7 @@ class Boot:
 
 @dataclass(frozen=True, slots=True)
 class Host(ABC):
-    """A host of a lab; `folder` is its own on this machine's disk."""
+    """A lab host. `folder` is its directory on this machine."""
 
     lab: LabSpec
     name: str
@@ -42,37 +42,37 @@ class Host(ABC):
 
     @abstractmethod
     def boot(self) -> Boot:
-        """How it is run."""
+        """Return the settings for booting the host."""
 
     @abstractmethod
     def make_disk(self) -> None:
-        """Make what `boot` needs, when the files that make the host itself are in `upper`."""
+        """Create what `boot` needs, once the host-specific files are in `upper`."""
 
     @property
     def console(self) -> Path:
-        """What the host has printed while booting."""
+        """The log file of the host's console."""
         return self.folder / "console.log"
 
     @property
     def upper(self) -> Path:
-        """The files that make it different from the base."""
+        """The directory of the files that differ from the base root."""
         return self.folder / "upper"
 
     @property
     def address(self) -> str:
-        """With the length of the prefix."""
+        """The host's address with its prefix length."""
         return f"{self.lab.hosts[self.name].address}/{self.lab.subnet.prefixlen}"
 
     def is_on(self) -> bool:
-        """Whether any process of it lives."""
+        """Whether any of the host's processes is running."""
         return bool(cgroups.processes(self.lab.name, self.name))
 
     def host_key(self) -> str:
-        """The public key its sshd shows."""
+        """Return the host's public SSH key, generating it if needed."""
         return keys.ensure_key(self.upper / "etc/ssh/ssh_host_ed25519_key")
 
     def prepare(self, opened_by: str) -> None:
-        """Lay out its disk, if that was not done yet: the base, and what makes it itself."""
+        """Create the host's disk from the base root and its own files, unless it exists."""
         if self.folder.exists():
             return
         unfinished = replace(self, folder=self.folder.with_name(f".{self.name}.new"))
@@ -87,18 +87,18 @@ class Host(ABC):
         unfinished.folder.rename(self.folder)
 
     def add(self, content: Content) -> None:
-        """Put a file on the disk that is being laid out."""
+        """Add a file to the disk that is being prepared."""
         (self.upper / content.path).parent.mkdir(parents=True, exist_ok=True)
         keys.write(self.upper / content.path, content.text.encode(), content.mode)
 
     def enable(self, unit: str, target: str) -> None:
-        """Have systemd start `unit` on the disk that is being laid out."""
+        """Enable a systemd unit on the disk that is being prepared."""
         wants = self.upper / "etc/systemd/system" / f"{target}.wants"
         wants.mkdir(parents=True, exist_ok=True)
         (wants / unit).symlink_to(f"/lib/systemd/system/{unit}")
 
     def power_on(self, lock: int) -> None:
-        """Boot, if it is off; does not wait. `lock` is the lab's."""
+        """Boot the host if it is off, without waiting. `lock` is the descriptor of the lab's lock."""
         if self.is_on():
             return
         boot = self.boot()
@@ -125,6 +125,6 @@ class Host(ABC):
             )
 
     def power_off(self) -> None:
-        """Cut the power: off the network first, then every process is killed."""
+        """Simulate a power failure: disconnect the network, then kill every process."""
         network.unplug(self.lab.name, self.name)
         cgroups.kill(self.lab.name, self.name, timeout=_KILL_SECONDS)

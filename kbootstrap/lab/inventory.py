@@ -1,4 +1,4 @@
-"""The inventory with which kbootstrap makes a cluster of a lab."""
+"""Generate the inventory for installing a cluster on a lab."""
 
 from kbootstrap.errors import LabError
 from kbootstrap.lab.keys import SSH_PORT, user_folder
@@ -8,17 +8,17 @@ from kbootstrap.model.cluster import Role
 _KUBERNETES = "1.36.4"
 
 _SETTINGS = """\
-# What hosts that share a machine's kernel need, and others do not.
+# Settings that only hosts sharing one machine's kernel need.
 containerd: {restrict_oom_score_adj: true}           # they may lack CAP_SYS_RESOURCE
 kubelet:
   config:
     failCgroupV1: false                              # the machine may still have cgroup v1
-    # How full the machine's disk is, is not these hosts' affair: no eviction, no removal of images for it.
+    # Do not evict pods or remove images because of the disk usage of the shared machine.
     evictionHard: {memory.available: 100Mi, nodefs.available: 1Gi, imagefs.available: 1Gi}
     imageGCHighThresholdPercent: 99
     imageGCLowThresholdPercent: 98
 kube_proxy: {config: {conntrack: {maxPerCore: 0}}}   # its sysctls belong to the machine
-# They share its processors, too, and it has memory: less work for Go's garbage collector.
+# The hosts also share CPUs, and memory is plentiful: run Go's garbage collector less often.
 etcd: {environment: {GOGC: "400"}}
 kube_apiserver: {environment: {GOGC: "400"}}
 systemd: {limit_nofile: 16384}                       # below the machine's hard limit
@@ -26,14 +26,14 @@ artifacts: {source: auto}
 """
 
 
-_VIRTUAL = "host: {max_clock_skew_seconds: 5}                    # virtual machines begin with whole seconds\n"
-_EMULATED = "timeouts: {scale: 4}                                 # and these have their instructions translated\n"
+_VIRTUAL = "host: {max_clock_skew_seconds: 5}                    # VM clocks start at whole seconds\n"
+_EMULATED = "timeouts: {scale: 4}                                 # the VMs are emulated\n"
 
 
 def inventory(spec: LabSpec, *, emulated: bool = False) -> str:
-    """The inventory, as a YAML file, of the lab's hosts that have a role. `LabError` if none has.
+    """Return the YAML inventory of the lab's hosts that have a role. Raises `LabError` if none has.
 
-    `emulated` says that the processor cannot run the virtual machines among them itself.
+    `emulated` is true if the virtual machines run without KVM.
     """
     hosts = {name: host for name, host in spec.hosts.items() if host.roles}
     if not hosts:
@@ -66,7 +66,7 @@ def inventory(spec: LabSpec, *, emulated: bool = False) -> str:
 
 
 def _mode(spec: LabSpec) -> str:
-    """Load balancers hold the VIP where there are any."""
+    """Return the endpoint mode. Load balancers hold the VIP if there are any."""
     return "external" if any(Role.LOAD_BALANCER in host.roles for host in spec.hosts.values()) else "vip"
 
 
@@ -78,11 +78,11 @@ def _host(spec: LabSpec, host: HostSpec) -> str:
         "port": host.ssh_port,
         "jump": _jump(spec, host.jump) if host.jump else None,
     }
-    said = ", ".join(f"{key}: {value}" for key, value in ssh.items() if value is not None)
-    return f"{entry}, ssh: {{{said}}}" if said else entry
+    options = ", ".join(f"{key}: {value}" for key, value in ssh.items() if value is not None)
+    return f"{entry}, ssh: {{{options}}}" if options else entry
 
 
 def _jump(spec: LabSpec, name: str) -> str:
-    """The jump host's name if it is in the inventory, otherwise how to log in to it."""
+    """Return the jump host's name if it is in the inventory, otherwise its user@address:port."""
     host = spec.hosts[name]
     return name if host.roles else f"{spec.login(name)}@{host.address}:{spec.ssh_port(name)}"

@@ -1,4 +1,4 @@
-"""The keys of a lab: one that opens all hosts, and host keys known before the hosts boot."""
+"""The SSH keys of a lab: one client key for all hosts, and host keys that are generated before the hosts boot."""
 
 import os
 from collections.abc import Mapping
@@ -13,16 +13,16 @@ from kbootstrap.lab.spec import LabSpec
 SSH_PORT = 22
 
 CACHE = ".cache/kbootstrap/lab"
-"""Where the labs keep what is the user's, below the home folder; the base root there outlives them."""
+"""The per-user lab cache, relative to the home directory. Base roots in it outlive the labs."""
 
 
 def user_folder(lab: str) -> str:
-    """Where the lab's keys are, below the home folder of the user who made it."""
+    """Return the directory of a lab's keys, relative to the home directory of the user who created it."""
     return f"{CACHE}/{lab}"
 
 
 def ensure_key(path: Path) -> str:
-    """The public half of the key at `path`, as OpenSSH writes it; makes the pair if it is not there."""
+    """Return the public key for the key at `path` in OpenSSH format, generating the pair if needed."""
     public = path.with_suffix(".pub")
     if not public.exists():  # written last
         key = Ed25519PrivateKey.generate()
@@ -33,7 +33,7 @@ def ensure_key(path: Path) -> str:
 
 
 def write(path: Path, content: bytes, mode: int = 0o644) -> None:
-    """Write a file that is never seen half-written, nor with more rights than `mode`."""
+    """Write a file atomically, never with wider permissions than `mode`."""
     unfinished = path.with_name(f".{path.name}.new")
     unfinished.unlink(missing_ok=True)
     with os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
@@ -43,7 +43,7 @@ def write(path: Path, content: bytes, mode: int = 0o644) -> None:
 
 
 def known_hosts(spec: LabSpec, host_keys: Mapping[str, str]) -> str:
-    """A known_hosts file with every host's public key."""
+    """Render a known_hosts file with every host's public key."""
     return "".join(
         f"{_known_as(host.address, spec.ssh_port(name))} {host_keys[name]}\n" for name, host in spec.hosts.items()
     )
@@ -54,7 +54,7 @@ def _known_as(address: IPv4Address, port: int) -> str:
 
 
 def ssh_config(spec: LabSpec, identity_file: Path, known_hosts_file: Path) -> str:
-    """A configuration with which `ssh -F` knows every host by name."""
+    """Render a configuration for `ssh -F` with an entry for every host."""
     blocks = [
         f"Host *\n  IdentityFile {identity_file}\n  IdentitiesOnly yes\n"
         f"  UserKnownHostsFile {known_hosts_file}\n  GlobalKnownHostsFile none\n  StrictHostKeyChecking yes\n"

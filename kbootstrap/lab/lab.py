@@ -1,6 +1,6 @@
-"""A lab: made, looked at, switched and taken away again. Everything else goes over SSH.
+"""Create, inspect, power and remove a lab. Everything else is done over SSH.
 
-Everything a lab puts on this machine is called after it, and is found by that name: a state file may be lost.
+Every resource on this machine is named after its lab and is found by that name, because the state file may be lost.
 """
 
 import os
@@ -30,19 +30,19 @@ _LOCK_SECONDS = 300
 _KILL_SECONDS = 30
 _BOOT_SECONDS = 60
 _BOOT_SECONDS_PER_HOST = 2  # fifty hosts boot in 20 s on two cores (measured)
-_BOOT_SECONDS_PER_VM = 60  # emulated ones are slow, and slower on a machine with other work
+_BOOT_SECONDS_PER_VM = 60  # emulated VMs are slow, especially on a busy machine
 _PROBE_SECONDS = 3
-_LOOK_SECONDS = 2
+_POLL_SECONDS = 2
 _VM_SECONDS = 10
-"""For a look at hosts some of which are virtual machines: an emulated sshd that has work takes seconds to greet."""
+"""SSH check timeout if any host is a virtual machine: a busy emulated sshd takes seconds to send its banner."""
 _PARALLEL = 16
-_LAST_WORDS = 20
-"""Lines of a console shown when a host does not come up."""
+_CONSOLE_LINES = 20
+"""The number of console lines to show when a host fails to boot."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostStatus:
-    """How a host is."""
+    """The status of a lab host."""
 
     name: str
     address: str
@@ -54,7 +54,7 @@ class HostStatus:
 
 
 class _FirstState(BaseModel):
-    """What the first version remembered."""
+    """The state file format of the first version."""
 
     spec: LabSpec
     base: str | None = None
@@ -62,9 +62,7 @@ class _FirstState(BaseModel):
 
 
 class _State(BaseModel):
-    """What is remembered of a lab: how it was described, the base root that each host has grown on, and what runs the
-    instructions of its virtual machines.
-    """
+    """The stored state of a lab: its spec, each host's base root, and the accelerator of its virtual machines."""
 
     spec: LabSpec
     roots: dict[str, Path]
@@ -73,7 +71,7 @@ class _State(BaseModel):
     @model_validator(mode="before")
     @classmethod
     def _of_first_version(cls, state: dict[str, object]) -> dict[str, object]:
-        """It knew one root for all containers, and one for all virtual machines."""
+        """Migrate the first format, which had one root for all containers and one for all virtual machines."""
         if "roots" in state:
             return state
         first = _FirstState.model_validate(state)
@@ -92,42 +90,42 @@ class Lab:
 
     @property
     def identity_file(self) -> Path:
-        """The private key that opens every host."""
+        """The private SSH key for all hosts."""
         return self.user_folder / "id_ed25519"
 
     @property
     def known_hosts(self) -> Path:
-        """Every host's key."""
+        """The known_hosts file with every host's key."""
         return self.user_folder / "known_hosts"
 
     @property
     def ssh_config(self) -> Path:
-        """For `ssh -F`: knows every host by name."""
+        """The configuration file for `ssh -F`, with an entry for every host."""
         return self.user_folder / "ssh_config"
 
     @property
     def spec(self) -> LabSpec:
-        """What the lab was made from; `LabError` if there is no such lab."""
+        """The spec from which the lab was created. Raises `LabError` if the lab does not exist."""
         return self._state().spec
 
     @classmethod
     def up(cls, spec: LabSpec, emit: Sink = ignore) -> "Lab":
-        """Make the lab, or what is missing of it; returns when every host's sshd answers.
+        """Create the lab or its missing parts, and wait until every host's sshd responds.
 
-        Hosts can be added to a lab that is there; anything else about it cannot be changed: `LabError`.
+        Hosts can be added to an existing lab. Any other change raises `LabError`.
         """
         _require_root()
         require_programs(vms=any(host.vm for host in spec.hosts.values()))
         lab = cls(spec.name)
         with lab._locked() as lock:
             if not lab._state_file.exists():
-                lab._remove()  # what a `down` that was cut short has left
+                lab._remove()  # leftovers of an interrupted `down`
             network.require_free(spec)
-            state = lab._remember(spec, emit)
+            state = lab._save_state(spec, emit)
             hosts = [lab._host(state, name) for name in spec.hosts]
             if network.create(spec):
-                each(Host.power_off, hosts)  # a host from before has lost its link
-            lab._lay_out(spec, hosts)
+                each(Host.power_off, hosts)  # running hosts have lost their link
+            lab._prepare_hosts(spec, hosts)
             off = [host for host in hosts if not host.is_on()]
             if off:
                 emit(Note(f"booting {len(off)} of {len(hosts)} hosts"))
@@ -136,7 +134,7 @@ class Lab:
         return lab
 
     def down(self, emit: Sink = ignore) -> None:
-        """Take away everything of this lab, also of one that was half made or half removed."""
+        """Remove the lab completely, even if it was only partly created or partly removed."""
         _require_root()
         with self._locked():
             if self.traces():
@@ -144,18 +142,20 @@ class Lab:
             self._remove()
             left = self.traces()
             if left:
-                raise LabError(f"not everything of lab {self.name} could be removed", output="\n".join(left))
+                raise LabError(f"lab {self.name} could not be removed completely", output="\n".join(left))
 
     def traces(self) -> list[str]:
-        """Everything of this lab that is on this machine, by its name (without its lock)."""
+        """List the lab's resources on this machine, except its lock."""
         folders = [folder for folder in (self.folder, self.user_folder) if folder.exists()]
         return [*map(str, cgroups.groups(self.name)), *network.traces(self.name), *map(str, folders)]
 
     def status(self) -> list[HostStatus]:
-        """How each host is, right now. `LabError` if there is no such lab."""
+        """Return the current status of each host. Raises `LabError` if the lab does not exist."""
         state = self._state()
         on = {name for name in state.spec.hosts if self._host(state, name).is_on()}
-        answering = reach.answering(self._doors(state.spec, on), timeout=_patience(state.spec, on, _PROBE_SECONDS))
+        answering = reach.answering(
+            self._ssh_endpoints(state.spec, on), timeout=_ssh_timeout(state.spec, on, _PROBE_SECONDS)
+        )
         return [
             HostStatus(
                 name=name,
@@ -170,53 +170,53 @@ class Lab:
         ]
 
     def emulates(self) -> bool:
-        """Whether it has virtual machines whose instructions the processor does not run itself."""
+        """Whether the lab has virtual machines that are emulated, without KVM."""
         return self._state().accelerator not in (None, KVM)
 
     def power_off(self, host: str) -> None:
-        """Cut a host's power; nothing happens if it is off."""
+        """Power a host off. Does nothing if it is already off."""
         target = self._host(self._state(), host)
         with self._locked():
             target.power_off()
 
     def power_on(self, host: str) -> None:
-        """Boot a host that is off; does not wait (see `wait_ssh`). Nothing happens if it is on."""
+        """Boot a host without waiting (see `wait_ssh`). Does nothing if it is already on."""
         target = self._host(self._state(), host)
         with self._locked() as lock:
             target.power_on(lock)
 
     def reinstall(self, host: str) -> None:
-        """Have a bare machine in a host's place: it boots from a new disk, with a new host key."""
+        """Replace a host with a bare one that boots from a new disk, with a new host key."""
         state = self._state()
         target = self._host(state, host)
         with self._locked() as lock:
             target.power_off()
             machine.remove(target.folder)
-            self._lay_out(state.spec, [self._host(state, name) for name in state.spec.hosts])
+            self._prepare_hosts(state.spec, [self._host(state, name) for name in state.spec.hosts])
             target.power_on(lock)
 
     def wait_ssh(self, hosts: Iterable[str] | None = None, timeout: float | None = None) -> None:
-        """Return when the sshd of these hosts (default: all) answers; `LabError` after `timeout` seconds."""
+        """Wait until sshd responds on these hosts (default: all). Raises `LabError` after `timeout` seconds."""
         state = self._state()
         names = set(state.spec.hosts if hosts is None else hosts)
         vms = sum(state.spec.hosts[name].vm is not None for name in names)
-        patience = timeout or _BOOT_SECONDS + _BOOT_SECONDS_PER_HOST * len(names) + _BOOT_SECONDS_PER_VM * vms
-        deadline = time.monotonic() + patience
+        boot_timeout = timeout or _BOOT_SECONDS + _BOOT_SECONDS_PER_HOST * len(names) + _BOOT_SECONDS_PER_VM * vms
+        deadline = time.monotonic() + boot_timeout
         while names:
-            look = _patience(state.spec, names, _LOOK_SECONDS)
-            names -= reach.answering(self._doors(state.spec, names), timeout=look)
+            check_timeout = _ssh_timeout(state.spec, names, _POLL_SECONDS)
+            names -= reach.answering(self._ssh_endpoints(state.spec, names), timeout=check_timeout)
             off = sorted(name for name in names if not self._host(state, name).is_on())
-            silent = off or (sorted(names) if time.monotonic() > deadline else [])
-            if silent:
+            failed = off or (sorted(names) if time.monotonic() > deadline else [])
+            if failed:
                 raise LabError(
-                    f"{', '.join(silent)} {'went off' if off else f'no SSH after {patience:g} s'}",
-                    output=_last_words(self._host(state, silent[0]).console),
-                    hint=f"`kbootstrap lab status --name {self.name}` shows which hosts run",
+                    f"{', '.join(failed)} {'powered off' if off else f'no SSH after {boot_timeout:g} s'}",
+                    output=_console_tail(self._host(state, failed[0]).console),
+                    hint=f"`kbootstrap lab status --name {self.name}` shows which hosts are running",
                 )
 
     @contextmanager
     def _locked(self) -> Iterator[int]:
-        """Nobody else changes this lab meanwhile. The lock file goes with the lab."""
+        """Lock the lab against concurrent changes. The lock file is removed with the lab."""
         path = machine.LOCKS / f"kbootstrap-lab-{self.name}"
         with locked(path, timeout=_LOCK_SECONDS) as lock:
             try:
@@ -226,7 +226,7 @@ class Lab:
                     path.unlink()
 
     def _remove(self) -> None:
-        """The state goes first: a lab that has none is no lab, and whoever comes next goes on with removing it."""
+        """Remove the lab, state file first: the next command then resumes an interrupted removal."""
         self._state_file.unlink(missing_ok=True)
         cgroups.kill(self.name, timeout=_KILL_SECONDS)
         network.remove(self.name)
@@ -242,22 +242,22 @@ class Lab:
         try:
             return _State.model_validate_json(self._state_file.read_text())
         except FileNotFoundError as error:
-            raise LabError(f"there is no lab {self.name}", hint="`kbootstrap lab up` makes one") from error
+            raise LabError(f"there is no lab {self.name}", hint="create one with `kbootstrap lab up`") from error
         except ValidationError as error:
             raise LabError(
-                f"lab {self.name} was made by another version of kbootstrap",
-                hint=f"use that one, or `kbootstrap lab down --name {self.name}`",
+                f"lab {self.name} was created by another version of kbootstrap",
+                hint=f"use that version, or run `kbootstrap lab down --name {self.name}`",
             ) from error
 
-    def _remember(self, spec: LabSpec, emit: Sink) -> _State:
-        """The lab's state with `spec`, which may only add hosts to what it was."""
+    def _save_state(self, spec: LabSpec, emit: Sink) -> _State:
+        """Save and return the state for `spec`, which may only add hosts to an existing lab."""
         earlier = None
         if self._state_file.exists():
             earlier = self._state()
             if earlier.spec == spec:
                 return earlier
             _refuse_changes(earlier.spec, spec)
-        state = _grown(spec, earlier, emit)
+        state = _build_state(spec, earlier, emit)
         machine.claim(self.folder)
         keys.write(self._state_file, state.model_dump_json().encode())
         return state
@@ -270,8 +270,8 @@ class Lab:
             return container.Container(state.spec, name, folder, root)
         return virtual_machine.VirtualMachine(state.spec, name, folder, root, state.accelerator or KVM, hardware)
 
-    def _lay_out(self, spec: LabSpec, hosts: Sequence[Host]) -> None:
-        """Disks for the hosts, and for the user what opens them."""
+    def _prepare_hosts(self, spec: LabSpec, hosts: Sequence[Host]) -> None:
+        """Prepare the hosts' disks and the user's SSH files."""
         private = self.folder / "id_ed25519"
         public = keys.ensure_key(private)
         each(lambda host: host.prepare(public), hosts)
@@ -280,7 +280,7 @@ class Lab:
         keys.write(self.known_hosts, keys.known_hosts(spec, {host.name: host.host_key() for host in hosts}).encode())
         keys.write(self.ssh_config, keys.ssh_config(spec, self.identity_file, self.known_hosts).encode())
 
-    def _doors(self, spec: LabSpec, hosts: Iterable[str]) -> list[reach.Door]:
+    def _ssh_endpoints(self, spec: LabSpec, hosts: Iterable[str]) -> list[reach.Door]:
         return [
             reach.Door(
                 host=name,
@@ -294,14 +294,14 @@ class Lab:
 
 
 def each(action: Callable[[Host], None], hosts: Iterable[Host]) -> None:
-    """Do `action` to all hosts at once; the first error is raised when all are done."""
+    """Run `action` on all hosts in parallel. The first error is raised after all have finished."""
     with ThreadPoolExecutor(_PARALLEL) as pool:
         for _ in pool.map(action, hosts):
             pass
 
 
-def _patience(spec: LabSpec, names: Iterable[str], seconds: float) -> float:
-    """For a look at these hosts, of which containers need no more than `seconds`."""
+def _ssh_timeout(spec: LabSpec, names: Iterable[str], seconds: float) -> float:
+    """Return the SSH check timeout for these hosts: `seconds` if all are containers."""
     return _VM_SECONDS if any(spec.hosts[name].vm is not None for name in names) else seconds
 
 
@@ -310,22 +310,22 @@ def _require_root() -> None:
         raise LabError("a lab needs root", hint="run the command with sudo, or as root")
 
 
-def _grown(spec: LabSpec, earlier: _State | None, emit: Sink) -> _State:
-    """A state for `spec` in which hosts that were there grow on what they did."""
+def _build_state(spec: LabSpec, earlier: _State | None, emit: Sink) -> _State:
+    """Build the state for `spec`. Existing hosts keep their base roots."""
     cache = Path.home() / keys.CACHE
     roots = dict(earlier.roots) if earlier else {}
     wanted = {name: _root(spec, name) for name in spec.hosts if name not in roots}
     built = {root: base.ensure(cache, root[0], emit, root[1]) for root in dict.fromkeys(wanted.values())}
     roots |= {name: built[root] for name, root in wanted.items()}
-    runs = earlier.accelerator if earlier else None
+    selected = earlier.accelerator if earlier else None
     vms = [name for name, host in spec.hosts.items() if host.vm is not None]
-    if runs is None and vms:
-        runs = accelerator(virtual_machine.kernel(roots[vms[0]]))
-    return _State(spec=spec, roots=roots, accelerator=runs)
+    if selected is None and vms:
+        selected = accelerator(virtual_machine.kernel(roots[vms[0]]))
+    return _State(spec=spec, roots=roots, accelerator=selected)
 
 
 def _root(spec: LabSpec, name: str) -> tuple[base.Recipe, str | None]:
-    """What host `name` grows on: the recipe of its base root, and the release."""
+    """Return the base root recipe and the release of host `name`."""
     bare = container.recipe() if spec.hosts[name].vm is None else virtual_machine.recipe()
     bare = replace(bare, packages=(*bare.packages, *spec.options.packages))
     return recipes.recipe(bare, spec.like(name)), spec.release(name)
@@ -335,14 +335,14 @@ def _refuse_changes(old: LabSpec, new: LabSpec) -> None:
     changed = [name for name, host in old.hosts.items() if new.hosts.get(name) != host]
     if changed or old.model_copy(update={"hosts": new.hosts}) != new:
         raise LabError(
-            f"lab {old.name} is there already and is a different one"
-            + (f": {', '.join(changed)} would change or go" if changed else ""),
-            hint=f"`kbootstrap lab down --name {old.name}` first, or take another name",
+            f"lab {old.name} already exists with a different specification"
+            + (f": {', '.join(changed)} would be changed or removed" if changed else ""),
+            hint=f"run `kbootstrap lab down --name {old.name}` first, or choose another name",
         )
 
 
-def _last_words(console: Path) -> str:
+def _console_tail(console: Path) -> str:
     try:
-        return "\n".join(console.read_text(errors="replace").splitlines()[-_LAST_WORDS:])
+        return "\n".join(console.read_text(errors="replace").splitlines()[-_CONSOLE_LINES:])
     except FileNotFoundError:
         return ""

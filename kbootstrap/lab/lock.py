@@ -1,4 +1,4 @@
-"""One at a time: a lock that ends with its last holder, however that one ends."""
+"""An exclusive file lock that is released when its last holder exits, even by a crash."""
 
 import fcntl
 import os
@@ -14,10 +14,10 @@ _POLL_SECONDS = 0.05
 
 @contextmanager
 def locked(path: Path, *, timeout: float) -> Iterator[int]:
-    """Hold the lock file `path`; gives its file descriptor: a child that inherits it holds the lock as well.
+    """Hold the lock file `path` and yield its descriptor. A child that inherits the descriptor also holds the lock.
 
-    The file stays, so that a child which still holds it is waited for; only a holder may remove it.
-    `LabError` after `timeout` seconds of waiting.
+    The file is kept, so that others wait for a child that still holds it; only a holder may remove it.
+    Raises `LabError` after waiting for `timeout` seconds.
     """
     fd = _acquire(path, time.monotonic() + timeout)
     try:
@@ -35,13 +35,13 @@ def _acquire(path: Path, deadline: float) -> int:
             os.close(fd)
             if time.monotonic() > deadline:
                 raise LabError(
-                    f"somebody else holds {path}", hint="another lab command is at work: wait for it"
+                    f"another process holds {path}", hint="wait for the other lab command to finish"
                 ) from None
             time.sleep(_POLL_SECONDS)
             continue
         if _same_file(path, fd):
             return fd
-        os.close(fd)  # its holder removed it before letting go: what we hold is nobody's lock any more
+        os.close(fd)  # the previous holder removed the file before unlocking, so this lock is stale
 
 
 def _same_file(path: Path, fd: int) -> bool:

@@ -1,7 +1,7 @@
-"""What the hosts share with this machine: kernel settings that have no namespace.
+"""Kernel settings without a namespace, which lab hosts share with this machine.
 
-Many hosts need more of some than the defaults give, and what runs on the hosts (a kubelet, sysctl.d) sets others.
-The first lab notes what they were, the last one puts that back.
+Running many hosts needs higher values for some, and software on the hosts (a kubelet, sysctl.d) changes others.
+The first lab saves the original values, and removing the last lab restores them.
 """
 
 import json
@@ -18,14 +18,14 @@ STATE = Path("/var/lib/kbootstrap-lab")
 LOCKS = Path("/run/lock")
 
 _SYSCTLS = Path("/proc/sys")
-_NOTED = STATE / "sysctls.json"
+_SAVED_SYSCTLS = STATE / "sysctls.json"
 _LOCK = LOCKS / "kbootstrap-lab"
 _LOCK_SECONDS = 150
 _REMOVE_SECONDS = 120
 
-# Fifty hosts that all know each other, with a handful of inotify users on each. What hosts send each other waits in a
-# queue for each processor: with the default of 1000 packets it overflowed, and a lost packet costs its sender 0.2 s
-# (TCP's shortest retransmission time), a lost SYN a second.
+# Sized for fifty hosts that all talk to each other, each with a few inotify users. Traffic between hosts waits in a
+# per-CPU queue, which overflowed at the default of 1000 packets. A lost packet costs its sender 0.2 s (TCP's minimum
+# retransmission timeout), and a lost SYN costs a second.
 _AT_LEAST: Mapping[str, int] = {
     "fs/inotify/max_user_instances": 16_384,
     "fs/inotify/max_user_watches": 1_048_576,
@@ -48,12 +48,12 @@ _TOUCHED_BY_HOSTS = (
 
 
 def claim(folder: Path) -> None:
-    """Make a lab's `folder` in STATE, and the machine fit for labs."""
+    """Create a lab's `folder` in STATE, and raise the sysctls that labs need."""
     with _locked():
         STATE.mkdir(exist_ok=True)
-        if not _NOTED.exists():
-            noted = {name: _read(name) for name in (*_AT_LEAST, *_TOUCHED_BY_HOSTS)}
-            write(_NOTED, json.dumps(noted).encode())
+        if not _SAVED_SYSCTLS.exists():
+            original = {name: _read(name) for name in (*_AT_LEAST, *_TOUCHED_BY_HOSTS)}
+            write(_SAVED_SYSCTLS, json.dumps(original).encode())
         for name, least in _AT_LEAST.items():
             if int(_read(name)) < least:
                 _set(name, str(least))
@@ -61,20 +61,20 @@ def claim(folder: Path) -> None:
 
 
 def release(folder: Path) -> None:
-    """Remove a lab's `folder`; with the last one, everything that labs have changed on the machine."""
+    """Remove a lab's `folder`. If it was the last lab, restore the machine's settings."""
     with _locked():
         remove(folder)
-        if _NOTED.exists() and not any(path.is_dir() for path in STATE.iterdir()):
-            for name, value in json.loads(_NOTED.read_text()).items():
+        if _SAVED_SYSCTLS.exists() and not any(path.is_dir() for path in STATE.iterdir()):
+            for name, value in json.loads(_SAVED_SYSCTLS.read_text()).items():
                 if _read(name) != value:
                     _set(name, value)
-            _NOTED.unlink()
-        with suppress(OSError):  # not there, or another lab's folder is in it
+            _SAVED_SYSCTLS.unlink()
+        with suppress(OSError):  # missing, or it contains another lab
             STATE.rmdir()
 
 
 def remove(folder: Path) -> None:
-    """Take away a folder of hosts that are off, with the disks in it."""
+    """Remove a directory of powered-off hosts, including its disks."""
     disks.detach(folder)
     run(["rm", "-rf", "--one-file-system", str(folder)], timeout=_REMOVE_SECONDS)
 

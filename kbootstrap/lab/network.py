@@ -1,7 +1,7 @@
-"""The network of a lab: a bridge in a network namespace of its own, where this machine's firewall has no part.
+"""The network of a lab: a bridge in its own network namespace, unaffected by this machine's firewall.
 
-A veth pair leads from it to this machine, which has an address in the lab there, and one to each container; a virtual
-machine has a tap. Both are called like the host. Containers may have a second interface, in a network of its own.
+One veth pair connects the bridge to this machine, which has an address in the lab. Each container has a veth pair and
+each virtual machine a tap, named after the host. Containers may have a second interface in a separate network.
 """
 
 import json
@@ -16,31 +16,31 @@ from kbootstrap.lab.spec import LabSpec
 
 BRIDGE = "_bridge"
 SECOND_BRIDGE = "_bridge2"
-"""The network of the hosts' second interfaces; this machine has no part in it."""
-_UPLINK = "_uplink"  # no host can be called like these
+"""The bridge for the hosts' second interfaces. This machine is not connected to it."""
+_UPLINK = "_uplink"  # the underscore avoids collisions with host names
 
 _PLAIN_SWITCH = "for call in /proc/sys/net/bridge/bridge-nf-call-*; do [ ! -e $call ] || echo 0 >$call; done"
-"""No switch looks into packets, which is work for every one of them (it is on as soon as a host has br_netfilter)."""
+"""Disable bridge netfilter, which costs time for every packet and is enabled as soon as a host loads br_netfilter."""
 
 
 def switch(lab: str) -> str:
-    """The name of the network namespace with the lab's bridge, and of this machine's interface to it."""
+    """Return the name of the bridge's network namespace, which is also the name of this machine's interface to it."""
     return f"kbl-{lab}"
 
 
 def link_address(lab: str, host: str) -> str:
-    """A MAC address (locally administered) that a host keeps for life, like a network card."""
+    """Return a stable, locally administered MAC address for a host."""
     digest = zlib.crc32(f"{lab}/{host}".encode())
     return "02:4b:" + digest.to_bytes(4, "big").hex(":")
 
 
 def second_port(lab: str, host: str) -> str:
-    """The name of the port of a host's second interface. Their own names can be as long as names of interfaces."""
+    """Return the port name for a host's second interface. It is hashed, because host names may use the full length."""
     return f"_{zlib.crc32(f'{lab}/{host}/2'.encode()):08x}"
 
 
 def create(spec: LabSpec) -> bool:
-    """Make the lab's network unless it is there; a half-made one is made anew. True if it was made."""
+    """Create the lab's network unless it exists, recreating an incomplete one. Return whether it was created."""
     name = switch(spec.name)
     address = f"{spec.control_machine}/{spec.subnet.prefixlen}"
     if any(link["ifname"] == name and _has(link, address) for link in _interfaces()):
@@ -48,7 +48,7 @@ def create(spec: LabSpec) -> bool:
     remove(spec.name)
     run(["ip", "netns", "add", name])
     run(["ip", "netns", "exec", name, "sh", "-c", _PLAIN_SWITCH])
-    # A fixed MAC address: otherwise the bridge takes that of one of its ports, which come and go.
+    # Fix the MAC address: otherwise the bridge uses that of one of its ports, which come and go.
     run(
         ["ip", "-netns", name, "-batch", "-"],
         stdin=f"link add {BRIDGE} address {link_address(spec.name, BRIDGE)} type bridge forward_delay 0\n"
@@ -77,31 +77,31 @@ def _interfaces() -> list[dict[str, Any]]:
 
 
 def require_free(spec: LabSpec) -> None:
-    """`LabError` if something else on this machine has addresses in the lab's subnet."""
+    """Raise `LabError` if another interface on this machine has an address in the lab's subnet."""
     for link in _interfaces():
         for entry in link["addr_info"]:
             taken = IPv4Network(f"{entry['local']}/{entry['prefixlen']}", strict=False)
             if link["ifname"] != switch(spec.name) and taken.overlaps(spec.subnet):
                 raise LabError(
                     f"{spec.subnet} is in use on {link['ifname']}",
-                    hint="another lab? give this one a --subnet of its own, or take that one down",
+                    hint="choose another --subnet, or take down the lab that uses this one",
                 )
 
 
 def unplug(lab: str, host: str) -> None:
-    """Take the host's ports away, at once."""
+    """Delete the host's ports immediately."""
     for port in (host, second_port(lab, host)):
         run(["ip", "-netns", switch(lab), "link", "del", port], check=False)
 
 
 def remove(lab: str) -> None:
-    """Remove the lab's network, or what there is of it."""
+    """Remove the lab's network, even if it is incomplete."""
     run(["ip", "link", "del", switch(lab)], check=False)
     run(["ip", "netns", "del", switch(lab)], check=False)
 
 
 def traces(lab: str) -> list[str]:
-    """What there is of the lab's network."""
+    """List the existing parts of the lab's network."""
     found = []
     if Path("/sys/class/net", switch(lab)).exists():
         found.append(f"interface {switch(lab)}")

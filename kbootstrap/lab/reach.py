@@ -1,4 +1,4 @@
-"""Does a host's sshd answer?"""
+"""Check whether the sshd of lab hosts responds."""
 
 import asyncio
 from collections.abc import Iterable
@@ -8,13 +8,13 @@ from pathlib import Path
 
 _POLL_SECONDS = 0.1
 _CONNECT_SECONDS = 1
-"""Then asked again: a lost SYN is repeated by the kernel at ever longer intervals while the host is long up."""
+"""Timeout before reconnecting: the kernel retransmits a lost SYN at growing intervals, long after the host is up."""
 _BANNER = b"SSH-"
 
 
 @dataclass(frozen=True, slots=True)
 class Door:
-    """Where a host's sshd listens; `jump` is the host to go through, as `ssh_config` knows it."""
+    """The address of a host's sshd. `jump` is the jump host, by its name in `ssh_config`."""
 
     host: str
     address: str
@@ -24,7 +24,7 @@ class Door:
 
 
 def answering(doors: Iterable[Door], *, timeout: float) -> set[str]:
-    """The hosts whose sshd has greeted within `timeout` seconds; returns as soon as all have."""
+    """Return the hosts whose sshd sends its banner within `timeout` seconds. Returns as soon as all have."""
     return asyncio.run(_answering(list(doors), timeout))
 
 
@@ -36,20 +36,20 @@ async def _answering(doors: list[Door], timeout: float) -> set[str]:
 async def _within(door: Door, timeout: float) -> bool:
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout):
-            while not await _greets(door):
+            while not await _has_banner(door):
                 await asyncio.sleep(_POLL_SECONDS)
             return True
     return False
 
 
-async def _greets(door: Door) -> bool:
-    greets = _greets_through(door, door.jump) if door.jump else _greets_directly(door)
+async def _has_banner(door: Door) -> bool:
+    check = _has_banner_through(door, door.jump) if door.jump else _has_banner_directly(door)
     with suppress(OSError):
-        return await greets
+        return await check
     return False
 
 
-async def _greets_directly(door: Door) -> bool:
+async def _has_banner_directly(door: Door) -> bool:
     async with asyncio.timeout(_CONNECT_SECONDS):
         reader, writer = await asyncio.open_connection(door.address, door.port)
     try:
@@ -58,7 +58,7 @@ async def _greets_directly(door: Door) -> bool:
         writer.close()
 
 
-async def _greets_through(door: Door, jump: str) -> bool:
+async def _has_banner_through(door: Door, jump: str) -> bool:
     process = await asyncio.create_subprocess_exec(
         *("ssh", "-F", str(door.ssh_config), "-o", "BatchMode=yes", "-o", "ConnectTimeout=5"),
         *("-W", f"{door.address}:{door.port}", jump),

@@ -1,4 +1,4 @@
-"""What a lab is: a name, a subnet and its hosts. Read from a YAML file or made from counts."""
+"""The specification of a lab: a name, a subnet and hosts. Read from a YAML file or generated from host counts."""
 
 import re
 from collections import Counter
@@ -15,34 +15,34 @@ from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.cluster import Role
 
 RANGE = IPv4Network("198.18.0.0/15")
-"""RFC 2544's range for tests: collides with nobody's LAN."""
+"""The RFC 2544 benchmarking CIDR, which does not collide with real LANs."""
 
 _HALF = RANGE.num_addresses // 2
 
 DEFAULT_SUBNET = IPv4Network("198.18.0.0/24")
 CONTROL_MACHINE = 1
-"""Offset in the subnet of this machine's own address."""
+"""Offset of this machine's address in the subnet."""
 VIP = 100
-"""Offset in the subnet kept free for the API's virtual address."""
+"""Offset in the subnet that is reserved for the API's virtual IP."""
 
 Login = Literal["root", "admin", "deploy"]
-"""Who may log in by key: `root`; `admin`, who has sudo without a password; `deploy`, whose password is the same."""
+"""The SSH user: `root`, `admin` (passwordless sudo), or `deploy` (whose password is its name)."""
 
 Like = Literal["clean", "cloud", "installer", "used"]
-"""Where a host seems to come from: from nowhere, from a cloud, from Debian's installer, from other use."""
+"""The kind of host to imitate: a clean one, a cloud image, a Debian installer setup, or a previously used host."""
 
 Resolver = Literal["systemd-resolved", "dnsmasq"]
-"""What answers on a cloud's host when it asks itself for names."""
+"""The local DNS resolver of a cloud-like host."""
 
 Release = Annotated[str, Field(pattern=r"^[a-z]+$")]
-"""The code name of one of Debian's releases."""
+"""The code name of a Debian release."""
 
 Package = Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9+.-]+$")]
 """The name of a Debian package."""
 
 Interface = Literal["eth0", "eth1"]
 
-# Interface names have 15 characters: a port is called like its host, the uplink "kbl-" and the lab.
+# Interface names are limited to 15 characters: a port is named after its host, and the uplink is "kbl-" plus the lab.
 LabName = Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]{0,10}$")]
 HostName = Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]{0,14}$")]
 Port = Annotated[int, Field(ge=1, le=65535)]
@@ -53,28 +53,28 @@ class _Frozen(BaseModel):
 
 
 class Options(_Frozen):
-    """What holds for every host that says nothing else."""
+    """Defaults for all hosts, unless a host overrides them."""
 
     login: Login = "root"
     ssh_port: Port = 22
     like: Like = "clean"
     release: Release | None = None
-    """By its code name, as `trixie`; this machine's own if there is none."""
+    """The Debian code name, such as `trixie`. Defaults to this machine's release."""
     interfaces: Literal[1, 2] = 1
     default_route: Interface = "eth0"
     packages: tuple[Package, ...] = ()
-    """Debian packages that all hosts have from the start."""
+    """Debian packages to preinstall on all hosts."""
 
 
 class Hardware(_Frozen):
-    """What a virtual machine has; `memory` in MiB. 512 are enough for a load balancer, not for Kubernetes."""
+    """The resources of a virtual machine. `memory` is in MiB; 512 is enough for a load balancer, not for Kubernetes."""
 
     memory: Annotated[int, Field(ge=256)] = 512
     cpus: Annotated[int, Field(ge=1)] = 1
 
 
 class HostSpec(_Frozen):
-    """One host: a container, or with `vm` a virtual machine with a kernel of its own.
+    """A host: a container or, with `vm`, a virtual machine with its own kernel.
 
     `jump` names the only other host from which its sshd can be reached.
     """
@@ -94,7 +94,7 @@ class HostSpec(_Frozen):
 
 
 class LabSpec(_Frozen):
-    """A lab. Its name makes the names of everything it puts on this machine."""
+    """A lab. The names of all its resources on this machine are derived from `name`."""
 
     name: LabName = "lab"
     subnet: IPv4Network = DEFAULT_SUBNET
@@ -108,43 +108,43 @@ class LabSpec(_Frozen):
 
     @property
     def vip(self) -> IPv4Address:
-        """The address kept free for the API."""
+        """The address reserved for the API."""
         return self.subnet[VIP]
 
     def login(self, host: str) -> Login:
-        """The user who may log in to `host`."""
+        """Return the SSH user of `host`."""
         return self.hosts[host].login or self.options.login
 
     def ssh_port(self, host: str) -> int:
-        """The port of `host`'s sshd."""
+        """Return the SSH port of `host`."""
         return self.hosts[host].ssh_port or self.options.ssh_port
 
     def like(self, host: str) -> Like:
-        """Where `host` seems to come from."""
+        """Return the kind of host that `host` imitates."""
         return self.hosts[host].like or self.options.like
 
     def release(self, host: str) -> Release | None:
-        """What `host` runs, if that is not this machine's own release."""
+        """Return the Debian release of `host`, or None for this machine's release."""
         return self.hosts[host].release or self.options.release
 
     def second_address(self, host: str) -> IPv4Interface | None:
-        """That of `host`'s second interface: the same in the other half of the range, where a network of its own is."""
+        """Return the address of `host`'s second interface, if any: the same offset in the other half of RANGE."""
         if (self.hosts[host].interfaces or self.options.interfaces) == 1:
             return None
         return IPv4Interface((int(self.hosts[host].address) ^ _HALF, self.subnet.prefixlen))
 
     def default_route(self, host: str) -> Interface:
-        """The interface of `host` at which everything else is looked for."""
+        """Return the interface that carries the default route of `host`."""
         return self.hosts[host].default_route or self.options.default_route
 
     def resolver(self, host: str) -> Resolver | None:
-        """What `host` asks for names on itself, if anything."""
+        """Return the local DNS resolver of `host`, if any."""
         return (self.hosts[host].resolver or "systemd-resolved") if self.like(host) == "cloud" else None
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
         if not self.subnet.subnet_of(RANGE) or self.subnet.num_addresses <= VIP:
-            raise ValueError(f"subnet {self.subnet} must lie in {RANGE} and have more than {VIP} addresses")
+            raise ValueError(f"subnet {self.subnet} must be within {RANGE} and have more than {VIP} addresses")
         if not self.hosts:
             raise ValueError("a lab needs a host")
         reserved = {
@@ -158,24 +158,24 @@ class LabSpec(_Frozen):
             if host.address not in self.subnet:
                 raise ValueError(f"{name}: {host.address} is not in {self.subnet}")
             if host.address in reserved:
-                raise ValueError(f"{name}: {host.address} is kept for {reserved[host.address]}")
+                raise ValueError(f"{name}: {host.address} is reserved for {reserved[host.address]}")
             if seen[host.address] > 1:
                 raise ValueError(f"{name}: {host.address} is used twice")
             if host.jump is not None and (host.jump == name or host.jump not in self.hosts):
                 raise ValueError(f"{name}: jump host {host.jump} is not another host of this lab")
             if self.second_address(name) is None and self.default_route(name) == "eth1":
-                raise ValueError(f"{name}: without eth1 (interfaces: 2) it has no route there")
+                raise ValueError(f"{name}: a default route through eth1 requires interfaces: 2")
             if self.second_address(name) is not None and (host.vm is not None or self.subnet.num_addresses > _HALF):
-                raise ValueError(f"{name}: a second interface needs a container, and half of {RANGE} at most as subnet")
+                raise ValueError(f"{name}: a second interface needs a container and a subnet of at most half {RANGE}")
             if host.resolver is not None and self.like(name) != "cloud":
-                raise ValueError(f"{name}: only hosts like those of a cloud (like: cloud) have a resolver")
+                raise ValueError(f"{name}: resolver requires like: cloud")
             if host.ufw and self.like(name) != "installer":
-                raise ValueError(f"{name}: only hosts like those of Debian's installer (like: installer) have ufw")
+                raise ValueError(f"{name}: ufw requires like: installer")
         return self
 
 
 def read(path: Path) -> LabSpec:
-    """The lab described by a YAML file; `InvalidInput` with every problem found."""
+    """Load a lab from a YAML file. Raises `InvalidInput` with every problem found."""
     try:
         return LabSpec.model_validate(yaml.safe_load(path.read_text()))
     except OSError as error:
@@ -200,12 +200,12 @@ def standard(
     like: Collection[str] = (),
     release: Collection[str] = (),
 ) -> LabSpec:
-    """So many hosts of each kind at the usual addresses: cp1 at .11, w1 .21, etcd1 .81, lb1 .91, bare1 .101.
+    """Build a lab from host counts, at the default addresses: cp1 at .11, w1 .21, etcd1 .81, lb1 .91, bare1 .101.
 
-    `bare` hosts have no role, and so are not in an inventory. Those whose name or role is in `vm` are virtual machines.
-    `like` says where hosts seem to come from: `cloud` for all, `w1=cloud` or `worker=cloud` for some;
-    `release` in the same way which of Debian's releases they run.
-    `InvalidInput` when there is no room for so many, or when one of the three names nobody.
+    `bare` hosts have no role and are not in the inventory. Hosts whose name or role is in `vm` are virtual machines.
+    `like` sets the kind of host to imitate: `cloud` for all, `w1=cloud` or `worker=cloud` for some.
+    `release` sets the Debian release in the same way.
+    Raises `InvalidInput` if the hosts do not fit, or if `vm`, `like` or `release` matches no host.
     """
     kinds = (
         _Kind("cp", Role.CONTROL_PLANE, first=11, last=20, count=control_planes),
@@ -215,22 +215,25 @@ def standard(
         _Kind("bare", None, first=VIP + 1, last=subnet.num_addresses - 2, count=bare),
     )
     hosts = dict(_hosts(kinds, subnet))
-    said: list[tuple[str, dict[str, object]]] = [(who, {"vm": {}}) for who in vm]
+    overrides: list[tuple[str, dict[str, object]]] = [(selector, {"vm": {}}) for selector in vm]
     for key, words in (("like", like), ("release", release)):
-        said += [(who, {key: what}) for who, _, what in (word.rpartition("=") for word in words)]
-    for_all = (options or Options()).model_dump()
+        overrides += [(selector, {key: value}) for selector, _, value in (word.rpartition("=") for word in words)]
+    defaults = (options or Options()).model_dump()
     unknown = sorted(
-        {who for who, _ in said if who} - {*hosts, *(role for host in hosts.values() for role in host["roles"])}
+        {selector for selector, _ in overrides if selector}
+        - {*hosts, *(role for host in hosts.values() for role in host["roles"])}
     )
     if unknown:
         raise InvalidInput(f"{', '.join(unknown)}: no host of this lab has this name or role", hint=", ".join(hosts))
-    for who, what in said:
-        for place in [host for name, host in hosts.items() if who in (name, *host["roles"])] if who else [for_all]:
-            place.update(what)
+    for selector, value in overrides:
+        for target in (
+            [host for name, host in hosts.items() if selector in (name, *host["roles"])] if selector else [defaults]
+        ):
+            target.update(value)
     try:
-        return LabSpec.model_validate({"name": name, "subnet": subnet, "options": for_all, "hosts": hosts})
+        return LabSpec.model_validate({"name": name, "subnet": subnet, "options": defaults, "hosts": hosts})
     except ValidationError as error:
-        raise InvalidInput("such a lab cannot be made", _problems(error)) from error
+        raise InvalidInput("invalid lab specification", _problems(error)) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,11 +247,11 @@ class _Kind:
 
 def _hosts(kinds: Iterable[_Kind], subnet: IPv4Network) -> Iterable[tuple[str, dict[str, Any]]]:
     for kind in kinds:
-        room = max(0, kind.last - kind.first + 1)
-        if not 0 <= kind.count <= room:
+        capacity = max(0, kind.last - kind.first + 1)
+        if not 0 <= kind.count <= capacity:
             raise InvalidInput(
-                f"{kind.count} hosts {kind.prefix}1…: there is room for {room}",
-                hint="describe the lab in a file, with addresses of your own",
+                f"{kind.count} hosts {kind.prefix}1…: there are addresses for {capacity}",
+                hint="describe the lab in a file, with explicit addresses",
             )
         for number in range(1, kind.count + 1):
             address = subnet[kind.first + number - 1]

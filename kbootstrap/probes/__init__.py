@@ -1,1 +1,1 @@
-"""What a user would feel while something is done to a cluster, measured request by request."""
+"""Probes that measure, request by request, what clients experience during an operation on a cluster."""

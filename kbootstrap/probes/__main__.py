@@ -1,4 +1,4 @@
-"""The prober as a process of its own: told what to do through stdin, and ends when that is closed."""
+"""The prober process. It reads its spec from stdin and exits when stdin is closed."""
 
 import asyncio
 import json
@@ -15,13 +15,13 @@ from kbootstrap.probes.spec import Spec
 from kbootstrap.probes.tls import context
 
 READY = "ready"
-"""What the first line says as soon as requests are sent; the last one is JSON, see `_account`."""
+"""The first output line, printed when requests start. The last line is JSON; see `_account`."""
 
 
 async def _run(prober: Prober) -> None:
     loop = asyncio.get_running_loop()
     loop.add_reader(sys.stdin.fileno(), _read, prober)
-    _say(READY)
+    _print_line(READY)
     await prober.run()
 
 
@@ -35,25 +35,25 @@ def _read(prober: Prober) -> None:
 
 
 def _account(prober: Prober, began: float) -> str:
-    """What the run has cost, and how true to its grid the prober was."""
+    """Return the run's CPU usage and scheduling lag as JSON."""
     wall = time.monotonic() - began
     return json.dumps({"cpu": time.process_time() / wall, "late": prober.late, "unsent": prober.unsent})
 
 
-def _say(line: str) -> None:
-    with suppress(OSError):  # whoever listened may be gone
+def _print_line(line: str) -> None:
+    with suppress(OSError):  # the parent may have exited
         sys.stdout.write(f"{line}\n")
         sys.stdout.flush()
 
 
 def _allow_many_connections() -> None:
-    """When nothing answers, a thousand and more are open: rate x patience, for every probe."""
+    """Raise the open-file limit: in an outage, each probe holds rate x timeout connections, over a thousand in all."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def main() -> None:
-    """Probes until stdin ends."""
+    """Run the probes until stdin is closed."""
     _allow_many_connections()
     go_first()
     spec = Spec.from_json(sys.stdin.buffer.readline())
@@ -61,7 +61,7 @@ def main() -> None:
         began = time.monotonic()
         prober = Prober(spec, context(spec.credentials), file)
         asyncio.run(_run(prober))
-    _say(_account(prober, began))
+    _print_line(_account(prober, began))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""HTTP/1.1 answers, read from bytes as they arrive. No I/O."""
+"""An incremental parser for HTTP/1.1 responses. No I/O."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -11,12 +11,12 @@ BODILESS = frozenset({204, 304})
 
 
 class BadAnswer(ValueError):
-    """What arrived is no HTTP."""
+    """The received data is not valid HTTP."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """An answer; names of headers are lower case."""
+    """An HTTP response. Header names are lowercase."""
 
     status: int
     headers: Mapping[str, str]
@@ -24,7 +24,7 @@ class Answer:
 
     @property
     def closes(self) -> bool:
-        """Whether the server ends the connection after it."""
+        """Whether the server closes the connection after this response."""
         return "close" in self.headers.get("connection", "").lower()
 
 
@@ -39,7 +39,7 @@ class _Head:
 
     @property
     def length(self) -> int | None:
-        """None when the end of the connection is the end of the body."""
+        """The body length, or None if the body ends when the connection closes."""
         if self.status in BODILESS:
             return 0
         stated = self.headers.get("content-length")
@@ -47,7 +47,7 @@ class _Head:
 
 
 class AnswerReader:
-    """Takes bytes, gives answers."""
+    """A parser that turns a byte stream into responses."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -55,17 +55,17 @@ class AnswerReader:
 
     @property
     def begun(self) -> bool:
-        """Whether a part of the next answer has come."""
+        """Whether part of the next response has arrived."""
         return bool(self._buffer) or self._head is not None
 
     def feed(self, data: bytes) -> Iterator[Answer]:
-        """The answers that are complete with `data`. Raises BadAnswer."""
+        """Add `data` and yield the responses that it completes. Raises BadAnswer."""
         self._buffer += data
         while (answer := self._next()) is not None:
             yield answer
 
     def end(self) -> Answer | None:
-        """The connection has ended: the answer that this completes, if there is one."""
+        """Handle the end of the connection, and return the response that it completes, if any."""
         head = self._head
         if head is None or head.chunked or head.length is not None:
             return None
@@ -82,7 +82,7 @@ class AnswerReader:
         if body is None:
             return None
         self._head = None
-        if 100 <= head.status < 200:  # not the answer yet (RFC 9110, 15.2)
+        if 100 <= head.status < 200:  # an interim response (RFC 9110, 15.2)
             return self._next()
         return Answer(head.status, head.headers, body)
 
@@ -90,12 +90,12 @@ class AnswerReader:
         end = self._buffer.find(HEAD_END)
         if end < 0:
             if len(self._buffer) > LONGEST_HEAD:
-                raise BadAnswer("headers without an end")
+                raise BadAnswer("response headers are too long")
             return None
         first, *lines = self._take(end + len(HEAD_END))[:end].decode("latin-1").split("\r\n")
         words = first.split(" ", 2)
         if len(words) < 2 or not words[0].startswith("HTTP/1."):
-            raise BadAnswer(f"not an HTTP answer: {first[:40]!r}")
+            raise BadAnswer(f"not an HTTP response: {first[:40]!r}")
         pairs = (line.partition(":") for line in lines)
         return _Head(_number(words[1].encode(), 10), {name.strip().lower(): value.strip() for name, _, value in pairs})
 
@@ -103,27 +103,27 @@ class AnswerReader:
         return None if length is None or len(self._buffer) < length else self._take(length)
 
     def _chunks(self) -> bytes | None:
-        """The whole body, once its last chunk is there; trailers are read and not kept."""
-        body, place = bytearray(), 0
+        """Return the whole body once its last chunk has arrived. Trailers are discarded."""
+        body, offset = bytearray(), 0
         while True:
-            end = self._buffer.find(LINE_END, place)
+            end = self._buffer.find(LINE_END, offset)
             if end < 0:
                 return None
-            size = _number(bytes(self._buffer[place:end]).partition(b";")[0], 16)
-            place = end + len(LINE_END)
+            size = _number(bytes(self._buffer[offset:end]).partition(b";")[0], 16)
+            offset = end + len(LINE_END)
             if size == 0:
-                return self._without_trailers(bytes(body), place)
-            if len(self._buffer) < place + size + len(LINE_END):
+                return self._without_trailers(bytes(body), offset)
+            if len(self._buffer) < offset + size + len(LINE_END):
                 return None
-            body += self._buffer[place : place + size]
-            place += size + len(LINE_END)
+            body += self._buffer[offset : offset + size]
+            offset += size + len(LINE_END)
 
-    def _without_trailers(self, body: bytes, place: int) -> bytes | None:
-        while (end := self._buffer.find(LINE_END, place)) >= 0:
-            if end == place:
+    def _without_trailers(self, body: bytes, offset: int) -> bytes | None:
+        while (end := self._buffer.find(LINE_END, offset)) >= 0:
+            if end == offset:
                 self._take(end + len(LINE_END))
                 return body
-            place = end + len(LINE_END)
+            offset = end + len(LINE_END)
         return None
 
     def _take(self, count: int) -> bytes:

@@ -1,4 +1,4 @@
-"""The API as the probes' surroundings need it: to put things there, to read them back, and to take them away."""
+"""A minimal API client to create, read back and delete the objects that the probes need."""
 
 import http.client
 import json
@@ -18,12 +18,12 @@ from kbootstrap.probes.tls import context
 REQUEST_SECONDS = 10.0
 
 PATIENCE = 30.0
-"""Seconds through which a request is repeated: what was done to the cluster may have only just ended."""
+"""Seconds for which a request is retried, because the cluster may still be recovering from a disruption."""
 
 PAUSE = 0.3
 
 PAGE = 2000
-"""Objects in one answer of a list: a megabyte."""
+"""Objects per page of a list: about a megabyte."""
 
 NAMES_ONLY = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json"
 
@@ -31,18 +31,18 @@ Object = dict[str, Any]
 
 
 class Refused(CommandFailed):
-    """The API answered, but not with what was asked for."""
+    """The API responded with an error status."""
 
     def __init__(self, request: str, status: int, body: bytes) -> None:
-        super().__init__(f"the API answered {status}: {_message(body)}", command=request)
+        super().__init__(f"the API returned {status}: {_message(body)}", command=request)
         self.status = status
 
 
 @dataclass(slots=True)
 class Api:
-    """The API at an address. Every request can be repeated, and is until `patience` seconds have passed.
+    """An API client. Every request is idempotent and is retried for up to `patience` seconds.
 
-    Raises Unreachable when there is no answer, Refused for one that is an error.
+    Raises Unreachable if there is no response, and Refused for an error response.
     """
 
     target: Target
@@ -54,41 +54,41 @@ class Api:
         self._tls = context(self.credentials)
 
     def get(self, path: str, **query: str) -> Object:
-        found: Object = json.loads(self._ask("GET", path, query))
+        found: Object = json.loads(self._request("GET", path, query))
         return found
 
     def apply(self, path: str, body: Object, owner: str) -> Object:
-        """Makes the object at `path` be as `body` says (a server-side apply by the field manager `owner`)."""
+        """Server-side apply `body` to the object at `path`, as the field manager `owner`."""
         query = {"fieldManager": owner, "force": "true"}
-        made: Object = json.loads(self._ask("PATCH", path, query, body, content="application/apply-patch+yaml"))
-        return made
+        applied: Object = json.loads(self._request("PATCH", path, query, body, content="application/apply-patch+yaml"))
+        return applied
 
     def delete(self, path: str, **options: str) -> None:
-        """An object or all of a list; also when it is not there."""
+        """Delete an object or a collection. It is not an error if it does not exist."""
         try:
-            self._ask("DELETE", path, options)
+            self._request("DELETE", path, options)
         except Refused as refused:
             if refused.status != HTTPStatus.NOT_FOUND:
                 raise
 
     def names(self, path: str, **selected: str) -> Iterator[str]:
-        """The names of all objects in a list, a page at a time; after a page that expired, once more from the top."""
-        place = ""
+        """Yield the names of all objects in a list, page by page. Restart if the continue token expires."""
+        token = ""
         while True:
-            query = {**selected, "limit": str(PAGE), **({"continue": place} if place else {})}
+            query = {**selected, "limit": str(PAGE), **({"continue": token} if token else {})}
             try:
-                page = json.loads(self._ask("GET", path, query, accept=NAMES_ONLY))
+                page = json.loads(self._request("GET", path, query, accept=NAMES_ONLY))
             except Refused as refused:
                 if refused.status != HTTPStatus.GONE:
                     raise
-                place = ""
+                token = ""
                 continue
             yield from (item["metadata"]["name"] for item in page["items"] or ())
-            place = page["metadata"].get("continue", "")
-            if not place:
+            token = page["metadata"].get("continue", "")
+            if not token:
                 return
 
-    def _ask(
+    def _request(
         self,
         method: str,
         path: str,
@@ -103,44 +103,44 @@ class Api:
         deadline = time.monotonic() + self.patience
         while True:
             try:
-                return self._once(method, url, None if body is None else json.dumps(body), headers)
+                return self._request_once(method, url, None if body is None else json.dumps(body), headers)
             except Unreachable:
                 if time.monotonic() > deadline:
                     raise
             except Refused as refused:
-                passing = refused.status == HTTPStatus.TOO_MANY_REQUESTS or refused.status >= 500
-                if not passing or time.monotonic() > deadline:
+                transient = refused.status == HTTPStatus.TOO_MANY_REQUESTS or refused.status >= 500
+                if not transient or time.monotonic() > deadline:
                     raise
             time.sleep(PAUSE)
 
-    def _once(self, method: str, url: str, body: str | None, headers: Mapping[str, str]) -> bytes:
+    def _request_once(self, method: str, url: str, body: str | None, headers: Mapping[str, str]) -> bytes:
         connection = _Connection(self.target, self.credentials.server_name, self._tls)
         try:
             connection.request(method, url, body, dict(headers))
-            answer = connection.getresponse()
-            content = answer.read()
+            response = connection.getresponse()
+            content = response.read()
         except (OSError, http.client.HTTPException) as error:
-            raise Unreachable(f"the API does not answer: {error}", command=f"{method} {url}") from error
+            raise Unreachable(f"the API does not respond: {error}", command=f"{method} {url}") from error
         finally:
             connection.close()
-        if answer.status >= HTTPStatus.BAD_REQUEST:
-            raise Refused(f"{method} {url}", answer.status, content)
+        if response.status >= HTTPStatus.BAD_REQUEST:
+            raise Refused(f"{method} {url}", response.status, content)
         return content
 
 
 class _Connection(http.client.HTTPSConnection):
-    """Knows the server by its own name, also where it is reached through a tunnel."""
+    """An HTTPS connection that verifies the server's own name, even through a tunnel."""
 
     def __init__(self, target: Target, server_name: str, tls: ssl.SSLContext) -> None:
         super().__init__(target.host, target.port, timeout=REQUEST_SECONDS)
         self._name, self._tls = server_name, tls
 
     def connect(self) -> None:
-        plug = socket.create_connection((self.host, self.port), self.timeout)
+        sock = socket.create_connection((self.host, self.port), self.timeout)
         try:
-            self.sock = self._tls.wrap_socket(plug, server_hostname=self._name)
+            self.sock = self._tls.wrap_socket(sock, server_hostname=self._name)
         except OSError:
-            plug.close()
+            sock.close()
             raise
 
 

@@ -1,4 +1,4 @@
-"""An application as users run them: two replicas spread over hosts, a PodDisruptionBudget, a NodePort."""
+"""A typical user application: two replicas spread over hosts, a PodDisruptionBudget and a NodePort."""
 
 import http.client
 import time
@@ -23,24 +23,24 @@ OWNER = "kbootstrap-probe"
 NAMESPACES = "/api/v1/namespaces"
 
 NAME = "application"
-"""Of the Deployment and the rest, and of their label `app`."""
+"""The name of the Deployment and the other objects, and the value of their `app` label."""
 
 READ = "read"
-"""The object that the reading probes read."""
+"""The name of the object that the read probes fetch."""
 
 PATH = "/hostname"
-"""What the application is asked for."""
+"""The path that probes request from the application."""
 
 HOST = "application.kbootstrap-probe"
-"""What ingress controllers know it by."""
+"""The application's hostname at ingress controllers."""
 
 READY_SECONDS = 150.0
-"""From its creation until every node's port answers; kube-proxy's rules lag behind a pod's readiness. Where the
-EndpointSlice controller finds its cache behind seven times, as after an apiserver's death on busy hosts, it comes back
-after 64 s (73 were seen)."""
+"""Timeout from creation until every node's port responds; kube-proxy's rules lag behind pod readiness. If the
+EndpointSlice controller finds its cache stale seven times, as after an apiserver failure on busy hosts, it retries
+after 64 s (73 s were observed)."""
 
 GONE_SECONDS = 10.0
-"""For a namespace with a few objects. Those of minutes are deleted one by one for as long: nobody needs to wait."""
+"""How long to wait for the namespace to go: enough for a few objects. Minutes of writes take minutes to delete."""
 
 CONNECT_SECONDS = 2.0
 INTERVAL = 0.2
@@ -48,9 +48,9 @@ INTERVAL = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """What is deployed. With one worker only, its replicas may run on control-plane hosts too.
+    """The application to deploy. With only one worker, its replicas may also run on control-plane hosts.
 
-    `ingress_classes` are of the controllers that lead requests to it by its name.
+    `ingress_classes` are the classes of the controllers that route requests to it by hostname.
     """
 
     image: str
@@ -62,7 +62,7 @@ class Application:
     path: str = PATH
     port: int = 8080
     drain_seconds: int = 5
-    """Between a pod's being taken out of the Service and its end (preStop): every kube-proxy has followed by then."""
+    """The preStop delay between a pod's removal from the Service and its exit, for every kube-proxy to catch up."""
     control_plane_taint: str = "node-role.kubernetes.io/control-plane"
     ingress_classes: tuple[str, ...] = ()
     host: str = HOST
@@ -70,42 +70,42 @@ class Application:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """A namespace of the probes, with the port on which every node offers the application."""
+    """A probe namespace, and the NodePort on which every node exposes the application."""
 
     namespace: str
     node_port: int
 
     @property
     def objects(self) -> str:
-        """Where the writing probes' objects are."""
+        """The API path of the objects that the write probes create."""
         return f"{NAMESPACES}/{self.namespace}/configmaps"
 
     @property
     def read(self) -> str:
-        """What the reading probes read."""
+        """The API path that the read probes fetch."""
         return f"{self.objects}/{READ}"
 
     @property
     def pods(self) -> str:
-        """The application's pods."""
+        """The API path of the application's pods."""
         return f"{NAMESPACES}/{self.namespace}/pods?labelSelector=app%3D{NAME}"
 
 
 @contextmanager
 def staged(api: Api, application: Application, namespace: str, emit: Sink) -> Iterator[Stage]:
-    """The application, deployed, in a namespace of its own that is taken away at the end; `emit` hears if it cannot be.
+    """Deploy the application in its own namespace, and delete it on exit. A failed deletion is reported to `emit`.
 
-    What killed runs have left is taken away first: the caller holds the cluster's lock, so nobody else probes now.
+    Leftovers of killed runs are deleted first: the caller holds the cluster lock, so no other run is probing.
     """
     for stale in list(api.names(NAMESPACES, labelSelector=LABEL)):
         api.delete(f"{NAMESPACES}/{stale}")
     try:
-        yield Stage(namespace, _deployed(api, application, namespace))
+        yield Stage(namespace, _deploy(api, application, namespace))
     finally:
         _remove(api, namespace, emit)
 
 
-def _deployed(api: Api, application: Application, namespace: str) -> int:
+def _deploy(api: Api, application: Application, namespace: str) -> int:
     labels = {LABEL: "true", "pod-security.kubernetes.io/enforce": "restricted"}
     api.apply(
         f"{NAMESPACES}/{namespace}",
@@ -113,15 +113,15 @@ def _deployed(api: Api, application: Application, namespace: str) -> int:
         OWNER,
     )
     read = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": READ}}
-    made: dict[str, Object] = {}
+    applied: dict[str, Object] = {}
     for item in [read, *manifests(application)]:
-        made[item["kind"]] = api.apply(_path(item, namespace), item, OWNER)
-    port: int = made["Service"]["spec"]["ports"][0]["nodePort"]
+        applied[item["kind"]] = api.apply(_path(item, namespace), item, OWNER)
+    port: int = applied["Service"]["spec"]["ports"][0]["nodePort"]
     return port
 
 
 def manifests(application: Application) -> list[dict[str, Any]]:
-    """The application's objects."""
+    """Render the application's manifests."""
     return [item for item in yaml.safe_load_all(render("probes/application.yaml.j2", application)) if item]
 
 
@@ -135,14 +135,14 @@ def _path(item: Object, namespace: str) -> str:
 def wait_until_answered(
     targets: Sequence[Target], path: str, scale: float, why_not: Callable[[], str] = lambda: ""
 ) -> None:
-    """Until every target has answered; raises CheckFailed, with `why_not()`, when one does not."""
+    """Wait until every target has responded. Raises CheckFailed, with the output of `why_not()`, on timeout."""
     deadline = time.monotonic() + READY_SECONDS * scale
     waiting = list(targets)
     while waiting := [target for target in waiting if not answers(target, path)]:
         if time.monotonic() > deadline:
             names = ", ".join(target.name or target.host for target in waiting)
             raise CheckFailed(
-                f"the application under test does not answer on {names} within {READY_SECONDS * scale:.0f} s",
+                f"the application under test does not respond on {names} within {READY_SECONDS * scale:.0f} s",
                 output=why_not() or None,
                 hint="are the nodes ready, and does `kbootstrap verify` pass?",
             )
@@ -150,7 +150,7 @@ def wait_until_answered(
 
 
 def answers(target: Target, path: str) -> bool:
-    """Whether a target answers a plain GET now."""
+    """Whether a target currently responds to a plain GET."""
     connection = http.client.HTTPConnection(target.host, target.port, timeout=CONNECT_SECONDS)
     try:
         connection.request("GET", path)
@@ -162,17 +162,17 @@ def answers(target: Target, path: str) -> bool:
 
 
 def _remove(api: Api, namespace: str, emit: Sink) -> None:
-    """Deletes the namespace and waits a moment until it is gone. What does not go away is told and fails nothing."""
+    """Delete the namespace and wait briefly until it is gone. Leftovers are reported but are not an error."""
     deadline = time.monotonic() + GONE_SECONDS
     path = f"{NAMESPACES}/{namespace}"
     try:
         api.delete(path)
-        # Nobody asks the application any more: it need not end gently. What else is there goes with the namespace.
+        # The application has no clients left, so skip the grace period. The rest is deleted with the namespace.
         api.delete(f"{path}/pods", gracePeriodSeconds="0")
         while time.monotonic() < deadline:
             api.get(path)
             time.sleep(INTERVAL)
-        emit(Note(f"the namespace {namespace} with the probes' objects is deleted; it takes a while to go away"))
+        emit(Note(f"the probe namespace {namespace} is being deleted; this takes a while"))
     except KbootstrapError as error:
         if not (isinstance(error, Refused) and error.status == HTTPStatus.NOT_FOUND):
-            emit(Note(f"the namespace {namespace} could not be taken away: {error}", level="warning"))
+            emit(Note(f"the namespace {namespace} could not be deleted: {error}", level="warning"))

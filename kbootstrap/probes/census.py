@@ -1,11 +1,11 @@
-"""How many replicas of the application are ready, as a PodDisruptionBudget counts them."""
+"""Count the application's ready replicas, as a PodDisruptionBudget does."""
 
 import json
 from typing import Any
 
 
 def ready_replicas(pods: bytes) -> int:
-    """Of a list of pods as the API gives it: those that are ready and are not being deleted."""
+    """Count the pods in an API list response that are ready and not being deleted."""
     return sum(_counts(pod) for pod in json.loads(pods)["items"])
 
 

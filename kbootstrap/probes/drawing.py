@@ -1,6 +1,6 @@
-"""A time line, placed: the probes' parts, the replicas, the phases on hosts, and moments as lines over all of them.
+"""The layout of a timeline: probe lanes, replicas, host phases, and events as lines across all of them.
 
-Every report that shows probes draws it, with templates/report/drawing.html.j2. Pure.
+Every report that shows probes renders it with templates/report/drawing.html.j2. No I/O.
 """
 
 from collections.abc import Sequence
@@ -14,27 +14,27 @@ from kbootstrap.probes.samples import Samples, Track
 from kbootstrap.probes.summary import ProbeSummary, interval
 
 MARGIN = 120
-"""Left of the axis, for names: at least."""
+"""The minimum margin left of the axis, for names."""
 
 NAME_LETTER = 7.0
-"""Width of a letter of these names."""
+"""The width of a character in a name in the margin."""
 
 GAP = 26
-"""Between two parts of the drawing."""
+"""The gap between two parts of the drawing."""
 
 MARK_HEIGHT = 13
-"""Words of moments are above the plots, those of neighbours in different rows."""
+"""The row height of event labels, which are above the plots; adjacent labels go into different rows."""
 
 MARK_LETTER = 6.0
-"""Width of a letter of these words."""
+"""The width of a character in an event label."""
 
 RUNS_LEFT = 0.7
-"""The words of moments right of this share of the axis run to the left."""
+"""Labels of events beyond this share of the axis extend to the left."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """Something that happened at a time; `tone` is `good`, `bad` or nothing."""
+    """An event to draw. `tone` is `good`, `bad` or empty."""
 
     at: float
     text: str
@@ -43,7 +43,7 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A part of the drawing, and how far down it is."""
+    """A part of the drawing and its vertical position."""
 
     y: int
     part: Lane | HostBars
@@ -52,7 +52,7 @@ class Placed:
 
 @dataclass(frozen=True, slots=True)
 class PlacedMoment:
-    """A moment: where it is, and where its words are and towards which side they run."""
+    """An event with its position, and the row and text anchor of its label."""
 
     x: float
     row: int
@@ -66,14 +66,14 @@ class PlacedMoment:
 
     @property
     def extent(self) -> tuple[float, float]:
-        """From where to where the words are."""
+        """The left and right edge of the label."""
         width = len(self.text) * MARK_LETTER + 8
         return (self.x, self.x + width) if self.anchor == "start" else (self.x - width, self.x)
 
 
 @dataclass(frozen=True, slots=True)
 class Drawing:
-    """What the template draws. `began` is where the axis begins, in seconds from its zero."""
+    """The drawing for the template. `began` is the start of the axis, in seconds relative to its zero."""
 
     lanes: tuple[Placed, ...]
     hosts: tuple[Placed, ...]
@@ -101,7 +101,7 @@ class Drawing:
         moments: Sequence[Moment],
         zero: float | None = None,
     ) -> Self:
-        """All of an observation; times on the axis are counted from `zero`, by default its beginning."""
+        """Lay out a whole observation. Axis times are relative to `zero`, by default the observation's start."""
         column = max(plot.COLUMN_SECONDS, plot.COLUMN_REQUESTS * (interval(seen.samples) or 0.0))
         axis = Axis(seen.began, seen.ended, seen.began if zero is None else zero, column)
         placed = _moments(moments, axis)
@@ -133,7 +133,7 @@ class Drawing:
 
 
 def cropped(seen: Observation, began: float, ended: float) -> Observation:
-    """What was seen from `began` to `ended`."""
+    """Return the part of an observation from `began` to `ended`."""
     before = [count for at, count in seen.samples.census if at < began]
     census = [(at, count) for at, count in seen.samples.census if began <= at <= ended]
     return replace(
@@ -149,11 +149,11 @@ def cropped(seen: Observation, began: float, ended: float) -> Observation:
 
 
 def _cropped(track: Track, began: float, ended: float) -> Track:
-    good = [place for place, at in enumerate(track.began) if began <= at <= ended]
+    good = [index for index, at in enumerate(track.began) if began <= at <= ended]
     part = Track(track.name, highest=track.highest)
-    part.serials.extend(track.serials[place] for place in good)
-    part.began.extend(track.began[place] for place in good)
-    part.seconds.extend(track.seconds[place] for place in good)
+    part.serials.extend(track.serials[index] for index in good)
+    part.began.extend(track.began[index] for index in good)
+    part.seconds.extend(track.seconds[index] for index in good)
     part.failures.extend(failure for failure in track.failures if began <= failure.began <= ended)
     part.moves.extend(move for move in track.moves if began <= move.began <= ended)
     return part
@@ -162,7 +162,7 @@ def _cropped(track: Track, began: float, ended: float) -> Track:
 def _stacked(
     parts: list[tuple[Lane, int]] | list[tuple[HostBars, int]], gap: int, y: int
 ) -> tuple[tuple[Placed, ...], int]:
-    """The parts below one another, and where the next would be."""
+    """Stack the parts vertically, and return them with the next free y coordinate."""
     placed = []
     for part, height in parts:
         placed.append(Placed(y, part, height))
@@ -171,7 +171,7 @@ def _stacked(
 
 
 def _moments(moments: Sequence[Moment], axis: Axis) -> tuple[PlacedMoment, ...]:
-    """Each in the first row where its words cover no others."""
+    """Place each event in the first row where its label overlaps no other."""
     placed: list[PlacedMoment] = []
     for moment in sorted(moments, key=lambda moment: moment.at):
         if not axis.began <= moment.at <= axis.ended:

@@ -1,6 +1,6 @@
-"""How one request fares: on a new connection, or on one that is kept open as clients keep theirs.
+"""Send one request and classify its outcome, on a new connection or on a keep-alive connection.
 
-What counts is written down in docs/probes.md.
+docs/probes.md defines what counts as a failure.
 """
 
 import asyncio
@@ -17,21 +17,21 @@ from kbootstrap.probes.spec import Probe, Target
 from kbootstrap.probes.tls import context
 
 MESSAGE_LENGTH = 160
-"""How much of an error's text is kept."""
+"""The maximum length of a recorded error message."""
 
 NOBODY = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
-"""What a proxy says when nobody accepts its connection, or nobody answers."""
+"""The statuses that a proxy returns when no backend accepts its connection or responds."""
 
 MOST_IDLE = 8
-"""Connections that are kept in the place of one. With a probe's eight of those: a second's requests at full rate."""
+"""The maximum idle connections per pool. With a probe's eight pools, enough for one second at full rate."""
 
 MOST_HANDSHAKES = 4
-"""Of connections in the place of one at the same time. When a server stands still, all that were kept are wanted anew:
-four hundred handshakes a second, more than two processors can do, so that none of them ended in time (measured: 27 s
-without a good answer after a fault of 2 s)."""
+"""The maximum concurrent handshakes per pool. When a server stalls, every connection is reopened: 400 handshakes a
+second, more than two CPUs can handle, so that none completes in time (measured: 27 s without a successful response
+after a fault of 2 s)."""
 
 SPARE_SECONDS = 2.0
-"""After which one that nobody needed is closed: of connections that die in silence, each costs a request."""
+"""The idle time after which a spare connection is closed, because each one that dies silently costs a request."""
 
 
 NO_HANDSHAKE = "connected, no TLS handshake"
@@ -39,9 +39,9 @@ NO_HANDSHAKE = "connected, no TLS handshake"
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a request ended: `error` is empty when it was answered as it should be.
+    """The outcome of a request. `error` is empty if it succeeded.
 
-    `moved` says why it was sent a second time, if it was. `maybe`: it failed, and yet it may have been carried out.
+    `moved` is the reason why it was retried, if it was. `maybe` is true if it failed but may have been executed.
     """
 
     error: str = ""
@@ -52,7 +52,7 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """How a server is reached; `strict`: every answer but a good one is a failure."""
+    """The settings for reaching a server. With `strict`, every status other than 2xx is a failure."""
 
     target: Target
     tls: ssl.SSLContext | None = None
@@ -60,7 +60,7 @@ class Way:
     strict: bool = True
 
     def request(self, path: str, body: bytes = b"", *, keep: bool = False) -> bytes:
-        """The bytes of a GET, or of a POST if there is a body."""
+        """Build a GET request, or a POST if there is a body."""
         lines = [
             f"{'POST' if body else 'GET'} {path} HTTP/1.1",
             f"Host: {self.server_name or self.target.host}",
@@ -73,7 +73,7 @@ class Way:
 
 
 def way_to(probe: Probe, target: Target, tls: ssl.SSLContext, server_name: str) -> Way:
-    """The way of a probe's requests, with the run's TLS where it has no other."""
+    """Return the connection settings for a probe, using the run's TLS settings unless it has its own."""
     own = probe.credentials
     if not probe.secure:
         return Way(target, server_name=own.server_name if own else "", strict=probe.strict)
@@ -83,7 +83,7 @@ def way_to(probe: Probe, target: Target, tls: ssl.SSLContext, server_name: str) 
 
 
 class Missed(Exception):
-    """No good answer. `again`: on a reused connection every client would send the request a second time."""
+    """A request failed. `again` is true if any client would retry it on a reused connection."""
 
     def __init__(self, reason: str, *, maybe: bool = False, again: bool = False, status: int = 0) -> None:
         super().__init__(reason)
@@ -94,11 +94,11 @@ class Missed(Exception):
 
 
 async def ask_anew(way: Way, request: bytes, deadline: float) -> Outcome:
-    """On a connection of its own, which is closed afterwards. `deadline` is of the loop's clock."""
+    """Send a request on a new connection and close it. `deadline` is on the event loop's clock."""
     try:
-        line = await _connected(way, deadline)
+        line = await _connect(way, deadline)
         try:
-            return Outcome(body=(await _answered(line, request, deadline, strict=way.strict)).body)
+            return Outcome(body=(await _send_request(line, request, deadline, strict=way.strict)).body)
         finally:
             line.close()
     except Missed as missed:
@@ -106,82 +106,82 @@ async def ask_anew(way: Way, request: bytes, deadline: float) -> Outcome:
 
 
 class Kept:
-    """A connection that is kept open between requests.
+    """A keep-alive connection, with a small pool of spares.
 
-    While it is busy with one, the next has another: as with every HTTP/1.1 client, an answer that is late holds up no
-    other request. Those are kept for a while, too. Closed at once, they would be opened anew with each request as long
-    as a cluster is slow, and the handshakes (four times the work of the requests) would keep it slow. Who waits for its
-    turn with one takes a connection that is idle meanwhile.
+    While it is busy, the next request uses another connection: as with any HTTP/1.1 client, a late response blocks no
+    other request. Spares stay open for a while. Otherwise they would be reopened for each request while the cluster is
+    slow, and the handshakes (four times the cost of the requests) would keep it slow. A request that waits for its
+    handshake uses any connection that has become idle meanwhile.
     """
 
     def __init__(self, way: Way) -> None:
         self._way = way
         self._idle: list[tuple[float, Line]] = []
-        """Since when, the one that was used last at the end."""
+        """Idle connections with the time since which they are idle, most recently used last."""
         self._handshakes = asyncio.Semaphore(MOST_HANDSHAKES)
 
     async def ask(self, request: bytes, deadline: float) -> Outcome:
-        """On a connection that was kept; on a new one if there is none, or the server gives it up meanwhile."""
+        """Send a request on an idle connection, or on a new one if there is none or the server closes it."""
         moved, maybe = "", False
         try:
-            line = self._taken() or await self._new(deadline)
+            line = self._take_idle() or await self._new(deadline)
             if line.used:
                 try:
-                    return Outcome(body=(await self._on(line, request, deadline)).body)
+                    return Outcome(body=(await self._send_on(line, request, deadline)).body)
                 except Missed as missed:
                     if not missed.again:
                         raise
                     moved, maybe = missed.reason, missed.maybe
                 line = await self._new(deadline, instead=False)
-            return Outcome(moved=moved, body=(await self._on(line, request, deadline)).body)
+            return Outcome(moved=moved, body=(await self._send_on(line, request, deadline)).body)
         except Missed as missed:
             if moved and missed.status == HTTPStatus.CONFLICT:
-                return Outcome(moved=moved)  # the first time it was carried out after all
+                return Outcome(moved=moved)  # the first attempt was executed after all
             return Outcome(missed.reason, moved, maybe or missed.maybe)
 
     def close(self) -> None:
-        """Ends the connection, and those beside it."""
+        """Close all idle connections."""
         for _, line in self._idle:
             line.close()
 
     async def _new(self, deadline: float, *, instead: bool = True) -> Line:
-        """A new one, or `instead` one that is idle when it would be this one's turn. Raises Missed."""
-        plug = await _plugged(self._way, deadline)
+        """Open a connection; with `instead`, prefer one that became idle during the wait. Raises Missed."""
+        sock = await _connect_tcp(self._way, deadline)
         try:
-            await self._turn(deadline)
+            await self._wait_for_handshake_slot(deadline)
         except BaseException:
-            plug.close()
+            sock.close()
             raise
         try:
-            if instead and (line := self._taken()) is not None:
-                plug.close()
+            if instead and (line := self._take_idle()) is not None:
+                sock.close()
                 return line
-            return await _opened(self._way, plug, deadline)
+            return await _handshake(self._way, sock, deadline)
         finally:
             self._handshakes.release()
 
-    async def _turn(self, deadline: float) -> None:
-        """Waits until one more handshake may begin."""
+    async def _wait_for_handshake_slot(self, deadline: float) -> None:
+        """Wait until another handshake may begin."""
         try:
             async with asyncio.timeout_at(deadline):
                 await self._handshakes.acquire()
         except TimeoutError:
-            raise Missed(_about(self._way, NO_HANDSHAKE)) from None
+            raise Missed(_with_target_name(self._way, NO_HANDSHAKE)) from None
 
-    def _taken(self) -> Line | None:
-        """The one that was used last, of those that stand."""
-        standing = [(since, line) for since, line in self._idle if line.is_open]
+    def _take_idle(self) -> Line | None:
+        """Take the most recently used open connection, if any."""
+        still_open = [(since, line) for since, line in self._idle if line.is_open]
         needed = time.monotonic() - SPARE_SECONDS
-        for since, line in standing[:-1]:
+        for since, line in still_open[:-1]:
             if since < needed:
                 line.close()
-        self._idle = [one for one in standing if one[1].is_open]
+        self._idle = [one for one in still_open if one[1].is_open]
         return self._idle.pop()[1] if self._idle else None
 
-    async def _on(self, line: Line, request: bytes, deadline: float) -> Answer:
-        """Keeps the connection afterwards, unless there are enough."""
+    async def _send_on(self, line: Line, request: bytes, deadline: float) -> Answer:
+        """Send a request on `line`, then return it to the pool unless the pool is full."""
         try:
-            return await _answered(line, request, deadline, strict=self._way.strict)
+            return await _send_request(line, request, deadline, strict=self._way.strict)
         finally:
             if line.is_open and len(self._idle) < MOST_IDLE:
                 self._idle.append((time.monotonic(), line))
@@ -189,39 +189,39 @@ class Kept:
                 line.close()
 
 
-async def _connected(way: Way, deadline: float) -> Line:
-    return await _opened(way, await _plugged(way, deadline), deadline)
+async def _connect(way: Way, deadline: float) -> Line:
+    return await _handshake(way, await _connect_tcp(way, deadline), deadline)
 
 
-async def _plugged(way: Way, deadline: float) -> socket.socket:
+async def _connect_tcp(way: Way, deadline: float) -> socket.socket:
     try:
         async with asyncio.timeout_at(deadline):
             return await plugged(way.target)
     except TimeoutError:
-        raise Missed(_about(way, "no connection")) from None
+        raise Missed(_with_target_name(way, "no connection")) from None
     except OSError as error:
-        raise Missed(_about(way, said(error))) from error
+        raise Missed(_with_target_name(way, said(error))) from error
 
 
-async def _opened(way: Way, plug: socket.socket, deadline: float) -> Line:
+async def _handshake(way: Way, sock: socket.socket, deadline: float) -> Line:
     try:
         async with asyncio.timeout_at(deadline):
-            return await opened(plug, way.tls, way.server_name)
+            return await opened(sock, way.tls, way.server_name)
     except TimeoutError:
-        raise Missed(_about(way, NO_HANDSHAKE)) from None
+        raise Missed(_with_target_name(way, NO_HANDSHAKE)) from None
     except OSError as error:
-        raise Missed(_about(way, f"connected, then in the TLS handshake: {said(error)}")) from error
+        raise Missed(_with_target_name(way, f"connected, then in the TLS handshake: {said(error)}")) from error
 
 
-async def _answered(line: Line, request: bytes, deadline: float, *, strict: bool) -> Answer:
+async def _send_request(line: Line, request: bytes, deadline: float, *, strict: bool) -> Answer:
     try:
         async with asyncio.timeout_at(deadline):
             answer = await line.ask(request)
     except TimeoutError:
-        line.close()  # which tells the server that nobody waits any more
-        raise Missed("no answer", maybe=True) from None
+        line.close()  # signals to the server that the client has given up
+        raise Missed("no response", maybe=True) from None
     except Ended as ended:
-        reason = f"{ended.reason}, {'in the middle of' if ended.begun else 'without'} an answer"
+        reason = f"{ended.reason}, {'in the middle of' if ended.begun else 'without'} a response"
         raise Missed(reason, maybe=True, again=not ended.begun) from ended
     good = HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES if strict else answer.status not in NOBODY
     if good:
@@ -235,7 +235,7 @@ async def _answered(line: Line, request: bytes, deadline: float, *, strict: bool
 
 
 def _message(answer: Answer) -> str:
-    """What the API's Status object, or plain text, says."""
+    """Extract the message from an API Status object or a plain-text body."""
     try:
         text = str(json.loads(answer.body)["message"])
     except (ValueError, KeyError, TypeError):
@@ -244,5 +244,5 @@ def _message(answer: Answer) -> str:
     return f": {text}" if text else ""
 
 
-def _about(way: Way, reason: str) -> str:
+def _with_target_name(way: Way, reason: str) -> str:
     return f"{way.target.name}: {reason}" if way.target.name else reason

@@ -1,25 +1,25 @@
-"""The kinds of probes, by name. One that is sent from elsewhere has the place after a dot: `api-new.w1`."""
+"""The names of the probe kinds. A probe sent from another location has it as a suffix: `api-new.w1`."""
 
 API_WRITES = ("write-new", "write-kept")
-"""They create objects through the API."""
+"""Probes that create objects through the API."""
 
 ETCD_WRITE = "etcd-write"
-"""It puts keys straight into etcd, past the apiservers."""
+"""The probe that writes keys directly to etcd, bypassing the apiservers."""
 
 WRITES = (*API_WRITES, ETCD_WRITE)
 
 EDGE = "edge"
-"""It asks for an application by name, where load balancers serve it; the application's name is its place."""
+"""The probe that requests an application by hostname from the load balancers. Its suffix is the application's name."""
 
 INGRESS = "ingress"
-"""It asks for the application under test by name, at an ingress controller; the controller's name is its place."""
+"""The probe that requests the test application through an ingress controller. Its suffix is the controller's name."""
 
 
 def name_at(kind: str, place: str) -> str:
-    """The name of a probe of that kind from a place; the machine that probes has no name."""
+    """Return the name of a probe of this kind at a location. The local machine has no suffix."""
     return f"{kind}.{place}" if place else kind
 
 
 def kind_of(name: str) -> str:
-    """The kind of a probe, wherever it is sent from."""
+    """Return the kind of a probe, without its location."""
     return name.partition(".")[0]

@@ -1,8 +1,8 @@
-"""The ledger: what became of every write. Pure.
+"""The ledger, which records the outcome of every write. No I/O.
 
-A write is acknowledged (the answer said so), failed (it certainly was not carried out: it never left, or was refused)
-or unknown (everything else: no answer, an error of the server, or not written down because the prober was killed).
-Only what was acknowledged may be missed; what is unknown may be there or not.
+A write is acknowledged (the response confirmed it), failed (certainly not executed: never sent, or rejected) or
+unknown (no response, a server error, or not recorded because the prober was killed).
+Only acknowledged writes can count as lost; unknown writes may or may not exist.
 """
 
 from collections.abc import Collection
@@ -14,7 +14,7 @@ from kbootstrap.probes.spec import object_name
 
 @dataclass(frozen=True, slots=True)
 class Ledger:
-    """The names of the objects of all writes, by what became of these."""
+    """The object names of all writes, by outcome."""
 
     acknowledged: frozenset[str]
     failed: frozenset[str]
@@ -25,7 +25,7 @@ class Ledger:
         return len(self.acknowledged) + len(self.failed) + len(self.unknown)
 
     def compared(self, present: Collection[str], where: str) -> "Verdict":
-        """Against the names of what is there; `where` says who was asked, such as `the API` or `etcd on cp1`."""
+        """Compare with the names that exist. `where` names the source, such as `the API` or `etcd on cp1`."""
         found = frozenset(present)
         return Verdict(
             where,
@@ -38,16 +38,16 @@ class Ledger:
         )
 
     def unread(self, where: str, problem: str) -> "Verdict":
-        """When there was no reading back."""
+        """Return the verdict for a source that could not be read."""
         return Verdict(where, len(self.acknowledged), len(self.failed), len(self.unknown), problem=problem)
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What a reading back has shown.
+    """The result of reading the writes back from one source.
 
-    `lost`: acknowledged, and not there. `unexpected`: failed, and there nevertheless, which no client would believe.
-    `unknown_present`: how many of the unknown are there. `problem`: why it could not be read.
+    `lost`: acknowledged but missing. `unexpected`: failed but present, which no client would expect.
+    `unknown_present`: the number of unknown writes that exist. `problem`: why the source could not be read.
     """
 
     where: str
@@ -61,20 +61,20 @@ class Verdict:
 
     @property
     def good(self) -> bool:
-        """Read, and nothing that was acknowledged is missing."""
+        """Whether the source was read and no acknowledged write is missing."""
         return not (self.problem or self.lost)
 
 
 def ledger(tracks: Collection[Track]) -> Ledger:
-    """The ledger of all writing probes."""
+    """Build the ledger of all write probes."""
     acknowledged: set[str] = set()
     failed: set[str] = set()
     unknown: set[str] = set()
     for track in tracks:
-        written_down = {*track.serials, *(failure.serial for failure in track.failures)}
+        recorded = {*track.serials, *(failure.serial for failure in track.failures)}
         acknowledged.update(object_name(track.name, serial) for serial in track.serials)
         for failure in track.failures:
             (unknown if failure.maybe else failed).add(object_name(track.name, failure.serial))
-        silent = set(range(track.highest + 1)) - written_down
-        unknown.update(object_name(track.name, serial) for serial in silent)
+        unrecorded = set(range(track.highest + 1)) - recorded
+        unknown.update(object_name(track.name, serial) for serial in unrecorded)
     return Ledger(frozenset(acknowledged), frozenset(failed), frozenset(unknown))

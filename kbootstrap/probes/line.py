@@ -1,4 +1,4 @@
-"""One connection to a server, for one request at a time."""
+"""A connection to a server that carries one request at a time."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ CLOSED = "closed by the server"
 
 
 class Ended(Exception):
-    """The connection ended before an answer was complete; `begun` says whether a part of it had come."""
+    """The connection closed before the response was complete. `begun` is true if part of it had arrived."""
 
     def __init__(self, reason: str, *, begun: bool) -> None:
         super().__init__(reason)
@@ -23,22 +23,22 @@ class Ended(Exception):
 
 
 class Line(asyncio.Protocol):
-    """A connection that stands."""
+    """An established connection."""
 
     def __init__(self) -> None:
         self._transport: asyncio.Transport | None = None
         self._reader = AnswerReader()
         self._waiting: asyncio.Future[Answer] | None = None
         self.used = False
-        """Whether a request was sent on it: the server may give it up whenever it likes then."""
+        """Whether a request was already sent on it, after which the server may close it at any time."""
 
     @property
     def is_open(self) -> bool:
-        """Whether a request can be sent, as far as is known here."""
+        """Whether a request can be sent, as far as the client knows."""
         return self._transport is not None and not self._transport.is_closing()
 
     async def ask(self, request: bytes) -> Answer:
-        """The answer. Raises Ended."""
+        """Send a request and return the response. Raises Ended."""
         if self._transport is None or self._transport.is_closing():
             raise Ended(CLOSED, begun=False)
         self.used = True
@@ -47,7 +47,7 @@ class Line(asyncio.Protocol):
         return await self._waiting
 
     def close(self) -> None:
-        """Ends it at once."""
+        """Abort the connection."""
         if self._transport is not None:
             self._transport.abort()
 
@@ -57,7 +57,7 @@ class Line(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             for answer in self._reader.feed(data):
-                self._give(answer)
+                self._deliver(answer)
         except BadAnswer as error:
             self._fail(Ended(str(error), begun=True))
             self.close()
@@ -65,16 +65,16 @@ class Line(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         if (answer := self._reader.end()) is not None:
-            self._give(answer)
+            self._deliver(answer)
         self._fail(Ended(CLOSED if exc is None else said(exc), begun=self._reader.begun))
 
-    def _give(self, answer: Answer) -> None:
+    def _deliver(self, answer: Answer) -> None:
         if answer.closes:
             self.close()
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(answer)
         else:
-            self.close()  # nobody has asked for this one
+            self.close()  # an unsolicited response
 
     def _fail(self, ended: Ended) -> None:
         if self._waiting is not None and not self._waiting.done():
@@ -82,7 +82,7 @@ class Line(asyncio.Protocol):
 
 
 async def plugged(target: Target) -> socket.socket:
-    """A TCP connection that stands. Raises OSError."""
+    """Open a TCP connection. Raises OSError."""
     plug = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     plug.setblocking(False)
     try:
@@ -94,13 +94,13 @@ async def plugged(target: Target) -> socket.socket:
 
 
 async def opened(plug: socket.socket, tls: ssl.SSLContext | None, server_name: str) -> Line:
-    """A line over a TCP connection, with a full TLS handshake if there is a context. Raises OSError."""
+    """Wrap a TCP connection in a `Line`, with a full TLS handshake if `tls` is given. Raises OSError."""
     name = server_name if tls else None
     try:
         _, line = await asyncio.get_running_loop().create_connection(Line, sock=plug, ssl=tls, server_hostname=name)
     except BaseException:
-        # asyncio's transport has the socket now, and closes it when it hears its end. Closed here, its number would be
-        # the next connection's while asyncio still takes that for this one's.
+        # asyncio's transport now owns the socket and closes it on EOF. If it were closed here, the next connection
+        # could reuse its descriptor while asyncio still associates it with this one.
         with suppress(OSError):
             plug.shutdown(socket.SHUT_RDWR)
         raise
@@ -108,12 +108,12 @@ async def opened(plug: socket.socket, tls: ssl.SSLContext | None, server_name: s
 
 
 def said(error: Exception) -> str:
-    """An error of the network in a few words that are the same every time."""
+    """Describe a network error in a short, stable phrase."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is refused: {error.verify_message}"
+        return f"its certificate is rejected: {error.verify_message}"
     if isinstance(error, ssl.SSLError):
         return f"TLS failed: {(error.reason or str(error)).lower().replace('_', ' ')}"
     if isinstance(error, OSError) and error.errno:
         return os.strerror(error.errno).lower()
-    # asyncio's own, without a number or words: the end of a connection in the middle of a handshake.
+    # asyncio raises an error without errno or message when a connection closes during the handshake.
     return str(error) or (CLOSED if isinstance(error, ConnectionError) else type(error).__name__)

@@ -1,4 +1,4 @@
-"""The probe rate that a cluster sustains, found from its response times before anything is done to it."""
+"""Find the probe rate that a cluster sustains, from its response times before any change."""
 
 import math
 import os
@@ -13,39 +13,39 @@ from kbootstrap.probes.summary import percentile
 from kbootstrap.probes.throttle import BUSY_SECONDS
 
 BASELINE_SECONDS = 4.0
-"""Without a failed or slow request before anything is done. Shorter than a backoff, so that hosts count as too busy
-only if they are slow at the lowest rate."""
+"""The required time without a failed or slow request before any change. It is shorter than a backoff, so that hosts
+count as too busy only if they are slow at the lowest rate."""
 
 BASELINE_PATIENCE = 30.0
-"""For requests that do not fail, then for quick ones: what brings the probes' application is work for the cluster."""
+"""Timeout for requests to succeed, and again for them to be fast: deploying the probe application loads the cluster."""
 
 STEP_SECONDS = 2.0
 """How long each rate is tried."""
 
 IDLE_RATE = 1.0
-"""Requests a second of each probe on hosts that are too busy to be measured."""
+"""Requests per second of each probe on hosts that are too busy to be measured."""
 
 QUEUEING_FACTOR = 2.0
 QUEUEING_SECONDS = 0.01
-"""A typical response that is slower than at a lower rate by both means that requests wait for a CPU or a disk."""
+"""Latency that rises by both this factor and this time at a higher rate means that requests queue for a CPU or disk."""
 
 HEADROOM = 2.0
-"""Probes keep to this fraction of what was sustained: a fault takes capacity away, and recovery needs some."""
+"""The sustained rate is divided by this, because a fault reduces capacity and recovery needs some."""
 
 OVERLOADED = 4
-"""Load average per CPU from which this machine is named as a possible cause."""
+"""Load average per CPU above which this machine is reported as a possible cause."""
 
 UNSENT_SHARE = 0.01
-"""Of a probe's requests: more that were never sent hide how long an outage was."""
+"""The share of unsent requests above which the length of an outage cannot be measured."""
 
 PAUSE = 0.5
 
-HELD_UP = "this machine was too busy to send its requests; another one measures better"
+HELD_UP = "this machine was too busy to send its requests; measure from another machine"
 
 
 @dataclass(frozen=True, slots=True)
 class Jitter:
-    """A probe in the steady state before the fault: seconds. It is shown, and subtracted from nothing."""
+    """A probe's latency in seconds in the steady state before the fault. It is reported but never subtracted."""
 
     probe: str
     median: float
@@ -54,7 +54,7 @@ class Jitter:
 
 
 def jitter(tracks: Sequence[Track], since: float, until: float) -> tuple[Jitter, ...]:
-    """How the probes' answers came in a time when nothing was done to the cluster."""
+    """Return the latency of each probe during an undisturbed period."""
     found = []
     for track in tracks:
         latencies = sorted(
@@ -69,13 +69,13 @@ def jitter(tracks: Sequence[Track], since: float, until: float) -> tuple[Jitter,
 
 
 def slow(found: Sequence[Jitter]) -> Jitter | None:
-    """The slowest probe, where what it measures would say more about how busy the hosts are than about a fault."""
+    """Return the slowest probe if its latency would reflect the hosts' load more than a fault."""
     slowest = max(found, key=lambda one: one.p99, default=None)
     return slowest if slowest is not None and slowest.p99 > BUSY_SECONDS else None
 
 
 def wait_until_quick(recording: Recording, seconds: float, deadline: float) -> Jitter | None:
-    """Until the answers of so many seconds came as quickly as budgets need it; the slowest probe if they never do."""
+    """Wait until responses are fast enough for `seconds`. Return the slowest probe if the deadline passes first."""
     while True:
         now = time.monotonic()
         slowest = slow(jitter(recording.samples().tracks, now - seconds, now))
@@ -87,8 +87,8 @@ def wait_until_quick(recording: Recording, seconds: float, deadline: float) -> J
 def ramp_up(recording: Recording, ceiling: float, needed: float = 0.0) -> None:
     """Double the recording's rate limit step by step up to `ceiling`, as long as requests do not queue.
 
-    Then settle below the last rate that was sustained. Headroom is given up only to reach `needed`. Hosts that are slow
-    even at the starting rate are given up on (see `give_up`).
+    Then settle below the last sustained rate. Headroom is reduced only to reach `needed`. Measurement is abandoned on
+    hosts that are slow even at the starting rate (see `give_up`).
     """
     start = recording.limit
     if start >= ceiling or (best := _first_step(recording)) == math.inf:
@@ -102,9 +102,9 @@ def ramp_up(recording: Recording, ceiling: float, needed: float = 0.0) -> None:
 
 
 def _first_step(recording: Recording) -> float:
-    """The typical latency at the starting rate; infinite if it is never sustained. Slow hosts rest between tries."""
+    """Return the typical latency at the starting rate, infinite if never sustained. Slow hosts rest between tries."""
     start, deadline = recording.limit, time.monotonic() + BASELINE_PATIENCE
-    time.sleep(STEP_SECONDS)  # the first requests also open the connections that are kept
+    time.sleep(STEP_SECONDS)  # the first requests also open the keep-alive connections
     while True:
         since = time.monotonic()
         if (latency := _try_rate(recording, start)) < math.inf:
@@ -133,7 +133,7 @@ def _try_rate(recording: Recording, rate: float) -> float:
 
 
 def typical_latency(samples: Samples, since: float, rate: float) -> float:
-    """The mean of the probes' median response times after a moment.
+    """Return the mean of the probes' median response times after `since`.
 
     Infinite if `rate` was not sustained: a request failed or was slow, or the prober is backing off.
     """
@@ -145,7 +145,7 @@ def typical_latency(samples: Samples, since: float, rate: float) -> float:
 
 
 def too_busy(slowest: Jitter) -> str:
-    """Why an outage cannot be measured: it would contain how slow the hosts are by themselves."""
+    """Explain that an outage cannot be measured, because it would include the hosts' own latency."""
     return (
         f"the hosts are too busy to measure an outage: at the lowest probe rate and before anything was done,"
         f" {slowest.probe} took {slowest.p99:.2f} s ({BUSY_SECONDS:g} s is the limit){local_load()};"
@@ -154,7 +154,7 @@ def too_busy(slowest: Jitter) -> str:
 
 
 def local_load() -> str:
-    """A clause about this machine if it is overloaded, which slows the probes and the hosts of a lab; else empty."""
+    """Return a message clause if this machine is overloaded, which slows probes and lab hosts; otherwise empty."""
     load, cpus = os.getloadavg()[0], os.cpu_count() or 1
     return f"; this machine has a load average of {load:.1f} on {cpus} CPUs" if load > OVERLOADED * cpus else ""
 

@@ -1,4 +1,4 @@
-"""The report as one HTML file that needs no network, some 100 kB for each ten minutes or hours."""
+"""The probe report as a self-contained HTML file, about 100 kB whether the run took ten minutes or hours."""
 
 from dataclasses import dataclass
 
@@ -9,12 +9,12 @@ from kbootstrap.probes.summary import ProbeSummary, during
 from kbootstrap.render.renderer import render
 
 MOST_FAILURES = 400
-"""Rows in the table of failures; the JSON report has all."""
+"""The maximum number of rows in the failure table; the JSON report lists all failures."""
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A probe's line in the table."""
+    """A probe's row in the table."""
 
     name: str
     cells: tuple[str, ...]
@@ -23,7 +23,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class FailureRow:
-    """A line in the table of failures."""
+    """A row in the failure table."""
 
     at: str
     probe: str
@@ -34,7 +34,7 @@ class FailureRow:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """What the template shows."""
+    """The template context."""
 
     title: str
     verdict: str
@@ -53,7 +53,7 @@ class Page:
 
 
 def html(report: Report) -> bytes:
-    """The whole file."""
+    """Render the HTML report."""
     seen, summary = report.seen, report.summary
     failures = _failures(report)
     resolution = [("Resolution", f"{summary.resolution:.2f} s")] if summary.resolution else []
@@ -77,12 +77,12 @@ def html(report: Report) -> bytes:
 
 
 def prober_words(account: Account) -> str:
-    """How the prober fared."""
-    return f"{account.cpu:.0%} of a core, at most {milliseconds(account.late)} behind its grid"
+    """Describe the prober's own CPU usage and lag."""
+    return f"{account.cpu:.0%} of a core, at most {milliseconds(account.late)} behind schedule"
 
 
 def row_of(probe: ProbeSummary) -> Row:
-    """A probe in numbers."""
+    """Format a probe's statistics as a table row."""
     latencies = (probe.median, probe.p99, probe.longest, probe.silence)
     return Row(
         probe.name,
@@ -98,7 +98,7 @@ def row_of(probe: ProbeSummary) -> Row:
 
 
 def _failures(report: Report) -> list[FailureRow]:
-    """Of all probes, in the order of time."""
+    """List the failures of all probes in chronological order."""
     seen = report.seen
     found = sorted(
         ((failure, probe.name) for probe in report.summary.probes for failure in probe.failures),

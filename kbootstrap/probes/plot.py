@@ -1,4 +1,4 @@
-"""Lines and bars of the report's time line: every pixel column stands for all that began in its time. Pure."""
+"""Geometry of the report's timeline. Each pixel column aggregates the requests that began in its time span."""
 
 import math
 from collections import Counter
@@ -10,16 +10,16 @@ from kbootstrap.probes.samples import Track
 from kbootstrap.probes.summary import Outage, percentile
 
 WIDTH = 1000
-"""Of the axis, in columns."""
+"""The width of the axis, in columns."""
 
 COLUMN_SECONDS = 0.1
-"""The shortest time that is a column: five requests of a probe."""
+"""The minimum time span of a column: five requests of a probe."""
 
 COLUMN_REQUESTS = 2
-"""So many at least, of probes that send more seldom."""
+"""The minimum number of requests per column, for probes with a lower rate."""
 
 HEIGHT = 72
-"""Of a probe's part."""
+"""The height of a probe's lane."""
 
 REPLICAS_HEIGHT = 36
 BAR_HEIGHT = 18
@@ -34,15 +34,15 @@ LETTER = 6.2
 """Width of a letter in a bar."""
 
 LEAST_SEEN = 14
-"""The height of a failure among many good answers."""
+"""The minimum height of a failure, so that it is visible among many successful requests."""
 
 HUES = 8
-"""Colours of phases; the template has as many."""
+"""The number of phase colors, which must match the template."""
 
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    """From `began` to `ended`, seconds of CLOCK_MONOTONIC; what is written at it is counted from `zero`."""
+    """The time axis from `began` to `ended`, in CLOCK_MONOTONIC seconds. Labels are relative to `zero`."""
 
     began: float
     ended: float
@@ -50,26 +50,26 @@ class Axis:
     column_seconds: float = COLUMN_SECONDS
 
     def x(self, at: float) -> float:
-        """Where a moment is; those outside are at the edge."""
+        """Return the x coordinate of a time, clamped to the axis."""
         share = (at - self.began) / max(self.ended - self.began, 1e-9)
         return round(min(max(share, 0.0), 1.0) * WIDTH, 1)
 
     @property
     def step(self) -> int:
-        """The width of a column: of a short run, that of its seconds."""
+        """The width of a column; in a short run, the width of `column_seconds`."""
         return max(1, round(WIDTH * self.column_seconds / max(self.ended - self.began, 1e-9)))
 
     def width(self, x: int) -> int:
-        """Of the column whose left edge this is; the last may be narrower."""
+        """Return the width of the column that starts at `x`. The last one may be narrower."""
         return min(self.step, WIDTH - x)
 
     def column(self, at: float) -> int:
-        """The left edge of the column that a moment falls into."""
+        """Return the left edge of the column that contains a time."""
         return min(int(self.x(at)), WIDTH - 1) // self.step * self.step
 
     @property
     def ticks(self) -> list[tuple[float, str]]:
-        """About ten, at round times from zero."""
+        """About ten ticks, at round times relative to `zero`."""
         seconds = self.ended - self.began
         step = next((step for step in (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800) if seconds / step <= 12), 3600)
         first, last = math.ceil((self.began - self.zero) / step), math.floor((self.ended - self.zero) / step)
@@ -78,7 +78,7 @@ class Axis:
 
 @dataclass(frozen=True, slots=True)
 class Band:
-    """An outage."""
+    """The shaded band that marks an outage."""
 
     x: float
     width: float
@@ -87,7 +87,7 @@ class Band:
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """A probe's part: SVG paths of its slowest answers, the median, failures, and moved requests; its outages."""
+    """A probe's lane: SVG paths for its maximum and median latency, failures and retries, and its outages."""
 
     name: str
     slowest: str
@@ -112,7 +112,7 @@ class Bar:
 
 @dataclass(frozen=True, slots=True)
 class HostBars:
-    """All phases of a host; those at the same time are in different rows."""
+    """The phases of a host. Overlapping phases are in different rows."""
 
     host: str
     bars: tuple[Bar, ...]
@@ -120,7 +120,7 @@ class HostBars:
 
 
 def lane(track: Track, axis: Axis, outages: Sequence[Outage]) -> Lane:
-    """A probe's part."""
+    """Build a probe's lane."""
     columns: dict[int, list[float]] = {}
     for began, seconds in zip(track.began, track.seconds, strict=True):
         columns.setdefault(axis.column(began), []).append(seconds)
@@ -142,7 +142,7 @@ def _band(outage: Outage, axis: Axis) -> Band:
 
 
 def replicas(seen: Observation, axis: Axis, most: int) -> str:
-    """A path of steps: how many replicas were ready, of `most`."""
+    """Return a step path of the number of ready replicas, scaled to `most`."""
     path, last = "", None
     for at, count in sorted(seen.samples.census):
         if count != last:
@@ -153,7 +153,7 @@ def replicas(seen: Observation, axis: Axis, most: int) -> str:
 
 
 def bars(spans: Sequence[Span], axis: Axis) -> list[HostBars]:
-    """The phases by host, hosts in the order in which something was first done to them."""
+    """Group the phases by host, with hosts in the order of their first phase."""
     hues = {phase: number % HUES for number, phase in enumerate(dict.fromkeys(span.phase for span in spans))}
     return [
         _of_host(host, [span for span in spans if span.host == host], axis, hues)
@@ -192,20 +192,20 @@ def _column(x: int, height: float, width: int) -> str:
 
 
 def _joined(points: Mapping[int, float], axis: Axis) -> str:
-    """A line through neighbours; a column without a point interrupts it."""
+    """Return a path that joins adjacent columns, with a gap where a column has no point."""
     return "".join(
         f"{'L' if x - axis.step in points else 'M'}{x} {points[x]:g}h{axis.width(x)}" for x in sorted(points)
     )
 
 
 def height_of(seconds: float) -> float:
-    """How far from the top of a probe's part a latency is."""
+    """Return the distance of a latency from the top of a lane."""
     bounded = min(max(seconds, FASTEST), SLOWEST)
     return round(HEIGHT * (1 - math.log(bounded / FASTEST) / math.log(SLOWEST / FASTEST)), 1)
 
 
 def _share(failed: int, good: int) -> int:
-    """The height of a column's failures; also a single one of many is seen."""
+    """Return the height of a column's failures, such that even a single failure is visible."""
     return max(LEAST_SEEN, round(HEIGHT * failed / (failed + good)))
 
 

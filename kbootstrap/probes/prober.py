@@ -1,4 +1,4 @@
-"""The prober: sends every probe's requests on a grid of times and writes down how each fared."""
+"""The prober, which sends each probe's requests on a fixed schedule and records their outcomes."""
 
 import asyncio
 import itertools
@@ -18,24 +18,24 @@ from kbootstrap.probes.throttle import BUSY_SECONDS, OVERDUE_SECONDS, SCATTER, T
 from kbootstrap.probes.watch import Watching
 
 FLUSH_SECONDS = 0.5
-"""How late samples may be in the file, for who reads along."""
+"""The maximum delay before a sample appears in the file, for concurrent readers."""
 
 STALL_SECONDS = 1.0
-"""A prober that was held up longer does not make up for what it has not sent, which would be a burst, but counts it."""
+"""After a longer stall, the prober counts the missed requests instead of sending them in a burst."""
 
 LAST_EVENTS_SECONDS = 2.0
-"""For the watch to tell of the last writes."""
+"""The time allowed for the watch to report the last writes."""
 
 Act = Callable[[int], Coroutine[Any, Any, None]]
-"""Does what is due at a point of a grid, by its number."""
+"""A function that performs the scheduled action with the given serial number."""
 
 Ask = Callable[[int, float], Awaitable[Outcome]]
-"""Sends request number n of a probe; how it fared by a deadline."""
+"""A function that sends request number n of a probe with a deadline, and returns its outcome."""
 
 
 @dataclass(slots=True)
 class Prober:
-    """One run. `late` is the longest a request was held up on this side, in seconds; `unsent` how many never left."""
+    """A probe run. `late` is the longest local delay of a request, in seconds; `unsent` counts skipped requests."""
 
     spec: Spec
     tls: ssl.SSLContext
@@ -45,7 +45,7 @@ class Prober:
     throttle: Throttle = field(init=False)
     _recorded_limit: float = 0.0
     _stop: asyncio.Event = field(default_factory=asyncio.Event)
-    _flying: set[asyncio.Task[None]] = field(default_factory=set)
+    _in_flight: set[asyncio.Task[None]] = field(default_factory=set)
     _kept: list[Kept] = field(default_factory=list)
     _broken: BaseException | None = None
 
@@ -53,22 +53,22 @@ class Prober:
         self.throttle = Throttle(self.spec.limit)
 
     def stop(self) -> None:
-        """No more requests; those under way are waited for."""
+        """Stop sending requests. Those in flight are awaited."""
         self._stop.set()
 
     async def run(self) -> None:
-        """Until `stop`. Raises what nobody foresaw in a request."""
+        """Run until `stop` is called. Raises any unexpected error from a request."""
         start = time.monotonic()
         grids = [asyncio.create_task(self._send(start, number, probe)) for number, probe in enumerate(self.spec.probes)]
         if (census := self.spec.census) is not None:
-            grids.append(asyncio.create_task(self._grid(start, lambda _: census.interval, self._counting(census))))
+            grids.append(asyncio.create_task(self._grid(start, lambda _: census.interval, self._census_action(census))))
         grids.append(asyncio.create_task(self._flush()))
-        watching = asyncio.create_task(self._watching())
+        watching = asyncio.create_task(self._run_watch())
         await self._stop.wait()
         for grid in grids:
             grid.cancel()
-        await asyncio.gather(*grids, *self._flying, return_exceptions=True)
-        await self._end(watching)
+        await asyncio.gather(*grids, *self._in_flight, return_exceptions=True)
+        await self._stop_watch(watching)
         for kept in self._kept:
             kept.close()
         self.file.flush()
@@ -76,15 +76,15 @@ class Prober:
             raise self._broken
 
     async def _send(self, start: float, number: int, probe: Probe) -> None:
-        """Probes that open connections take the start of each interval, in random order; the others share the rest."""
-        interval, act = partial(self._interval, probe), self._probing(number, probe)
+        """Schedule a probe: at random early in each interval if it opens connections, else at a fixed later offset."""
+        interval, act = partial(self._interval, probe), self._probe_action(number, probe)
         if probe.kept:
             await self._grid(start, interval, act, phase=SCATTER + (1 - SCATTER) * number / len(self.spec.probes))
         else:
             await self._grid(start, interval, act, scatter=SCATTER)
 
     def _interval(self, probe: Probe, serial: int) -> float:
-        """Seconds until the probe's next request. Records each change of the limit: it decides the resolution."""
+        """Return the seconds until the next request. Record limit changes, which determine the resolution."""
         now = time.monotonic()
         if (limit := self.throttle.rate(now)) != self._recorded_limit:
             self._recorded_limit = limit
@@ -105,19 +105,19 @@ class Prober:
                 self.unsent += missed
                 due += missed * interval(serial)
             task = asyncio.create_task(act(serial))
-            self._flying.add(task)
-            task.add_done_callback(self._landed)
+            self._in_flight.add(task)
+            task.add_done_callback(self._on_request_done)
             due = start + next_slot(due - start, interval(serial), phase)
 
-    def _landed(self, task: asyncio.Task[None]) -> None:
-        """A request that cannot be accounted for ends the run: none may be lost in silence."""
-        self._flying.discard(task)
+    def _on_request_done(self, task: asyncio.Task[None]) -> None:
+        """End the run if a request raised an error, so that no request is lost silently."""
+        self._in_flight.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._broken = error
             self.stop()
 
-    def _probing(self, number: int, probe: Probe) -> Act:
-        ask = self._asking(probe)
+    def _probe_action(self, number: int, probe: Probe) -> Act:
+        ask = self._request_sender(probe)
 
         async def act(serial: int) -> None:
             began = time.monotonic()
@@ -134,7 +134,7 @@ class Prober:
     def _back_off(self) -> None:
         self.throttle.back_off(time.monotonic())
 
-    def _asking(self, probe: Probe) -> Ask:
+    def _request_sender(self, probe: Probe) -> Ask:
         ways = [way_to(probe, target, self.tls, self.spec.credentials.server_name) for target in probe.targets]
         kept = [self._keep(way) for _ in range(probe.kept) for way in ways]
 
@@ -145,8 +145,8 @@ class Prober:
 
         return ask
 
-    def _counting(self, census: Census) -> Act:
-        """Counts the replicas, and says nothing when it cannot."""
+    def _census_action(self, census: Census) -> Act:
+        """Return the action that counts the replicas. It records nothing if the request fails."""
         way = Way(census.target, self.tls, self.spec.credentials.server_name)
         kept = self._keep(way)
         request = way.request(census.path, keep=True)
@@ -159,7 +159,7 @@ class Prober:
 
         return act
 
-    async def _watching(self) -> None:
+    async def _run_watch(self) -> None:
         if (watch := self.spec.watch) is not None:
             way = Way(watch.target, self.tls, self.spec.credentials.server_name)
             await Watching(
@@ -170,8 +170,8 @@ class Prober:
                 cut=lambda at, reason: _write(self.file, cut_line(at, reason)),
             ).run()
 
-    async def _end(self, watching: asyncio.Task[None]) -> None:
-        """The last writes have been answered: their events come a moment later."""
+    async def _stop_watch(self, watching: asyncio.Task[None]) -> None:
+        """Stop the watch after waiting briefly for the events of the last writes."""
         if self.spec.watch is not None:
             await asyncio.wait([watching], timeout=LAST_EVENTS_SECONDS)
         if watching.done() and not watching.cancelled() and (error := watching.exception()) is not None:

@@ -1,4 +1,4 @@
-"""Starts the prober as a process of its own, whose times this one's work does not disturb."""
+"""Run the prober in a separate process, so that the work of this one does not distort its timing."""
 
 import json
 import subprocess
@@ -18,59 +18,59 @@ from kbootstrap.probes.recording import Account, Recording
 from kbootstrap.probes.spec import Spec
 
 COMMAND = (sys.executable, "-P", "-m", "kbootstrap.probes")
-"""Without the current folder in the module path: a program must not depend on where it is called."""
+"""The prober command. -P keeps the current directory out of the module path, so that it cannot affect imports."""
 
 START_SECONDS = 20.0
-"""A prober is there in a tenth of a second; a machine that is busy may need longer."""
+"""Startup timeout. A prober starts in 0.1 s, but may take longer on a busy machine."""
 
 END_SECONDS = 5.0
-"""Beyond the patience with the last requests."""
+"""Shutdown timeout, in addition to the timeout of the last requests."""
 
 SAMPLES = "samples.jsonl"
 
 
 @contextmanager
 def probing(spec: Spec, recording: Recording, folder: Path | None = None) -> Iterator[None]:
-    """Probes while open; afterwards the recording is complete. The samples stay in `folder`, if one is given.
+    """Run the prober while the context is open; afterward the recording is complete. Samples stay in `folder`, if set.
 
-    `spec.samples` is filled in here. Raises CommandFailed when the prober does not start; when it ends early, the
-    recording's account says so. It ends by itself when this process dies, because its stdin is closed then.
+    `spec.samples` is set here. Raises CommandFailed if the prober does not start; an early exit is reported in the
+    recording's account. The prober exits if this process dies, because its stdin is closed.
     """
-    with private_folder() if folder is None else nullcontext(folder) as place, TemporaryFile() as complaints:
-        place.mkdir(parents=True, exist_ok=True)
-        file = place / SAMPLES
+    with private_folder() if folder is None else nullcontext(folder) as directory, TemporaryFile() as stderr:
+        directory.mkdir(parents=True, exist_ok=True)
+        file = directory / SAMPLES
         process = subprocess.Popen(
             COMMAND,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
-            stderr=complaints,
+            stderr=stderr,
             bufsize=0,
-            start_new_session=True,  # an interrupt from the keyboard is not for it: it ends when we say so
+            start_new_session=True,  # Ctrl-C must not reach the prober: this process stops it
         )
         try:
-            _start(process, replace(spec, samples=str(file)), complaints)
+            _start(process, replace(spec, samples=str(file)), stderr)
             recording.begin(file, spec.limit, partial(_send_limit, process))
             try:
                 yield
             finally:
                 recording.stop()
-                recording.finish(_end(process, spec.patience + END_SECONDS, complaints))
+                recording.finish(_stop_prober(process, spec.patience + END_SECONDS, stderr))
         finally:
             process.kill()
             process.wait()
 
 
-def _start(process: subprocess.Popen[bytes], spec: Spec, complaints: IO[bytes]) -> None:
-    """Tells it what to do and waits until it does."""
+def _start(process: subprocess.Popen[bytes], spec: Spec, stderr: IO[bytes]) -> None:
+    """Send the spec and wait until the prober is ready."""
     assert process.stdin is not None and process.stdout is not None  # noqa: S101 - both are pipes
     try:
         process.stdin.write(spec.to_json().encode() + b"\n")
         process.stdin.flush()
     except BrokenPipeError:
-        pass  # it has ended: what it says below tells why
-    readable = wait([process.stdout.fileno()], START_SECONDS)  # select() fails beside a thousand open connections
+        pass  # it has exited: its stderr, read below, gives the reason
+    readable = wait([process.stdout.fileno()], START_SECONDS)  # select() fails with a thousand open connections
     if not (readable and process.stdout.readline()):
-        raise CommandFailed("the prober did not start", command=" ".join(COMMAND), output=_last_words(complaints))
+        raise CommandFailed("the prober did not start", command=" ".join(COMMAND), output=_stderr_tail(stderr))
 
 
 def _send_limit(process: subprocess.Popen[bytes], limit: float) -> None:
@@ -79,20 +79,20 @@ def _send_limit(process: subprocess.Popen[bytes], limit: float) -> None:
         process.stdin.write(f"{limit}\n".encode())
 
 
-def _end(process: subprocess.Popen[bytes], patience: float, complaints: IO[bytes]) -> Account:
-    """Lets it end, and says how it fared."""
+def _stop_prober(process: subprocess.Popen[bytes], timeout: float, stderr: IO[bytes]) -> Account:
+    """Stop the prober and return its account."""
     ended_early = process.poll() is not None
     try:
-        out, _ = process.communicate(timeout=patience)  # closes its stdin
+        out, _ = process.communicate(timeout=timeout)  # closes its stdin
     except subprocess.TimeoutExpired:
         process.kill()
         process.wait()
-        return Account(problem=f"the prober did not end within {patience:.0f} s and was killed")
+        return Account(problem=f"the prober did not exit within {timeout:.0f} s and was killed")
     if process.returncode != 0 or ended_early:
-        return Account(problem=f"the prober ended early ({process.returncode}): {_last_words(complaints)}")
+        return Account(problem=f"the prober exited early ({process.returncode}): {_stderr_tail(stderr)}")
     return Account(**json.loads(out.splitlines()[-1]))
 
 
-def _last_words(complaints: IO[bytes]) -> str:
-    complaints.seek(0)
-    return complaints.read().decode(errors="replace").strip()[-2000:]
+def _stderr_tail(stderr: IO[bytes]) -> str:
+    stderr.seek(0)
+    return stderr.read().decode(errors="replace").strip()[-2000:]

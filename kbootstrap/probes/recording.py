@@ -1,4 +1,4 @@
-"""What is seen while a cluster is probed: the requests, and on the same clock what the tool did meanwhile."""
+"""The recording of a probe run: the requests and, on the same clock, the phases that kbootstrap ran meanwhile."""
 
 import threading
 import time
@@ -26,7 +26,7 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A moment worth a line on the axis, such as a fault."""
+    """An event to mark on the time axis, such as a fault."""
 
     at: float
     text: str
@@ -34,11 +34,10 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """How the prober itself fared.
+    """The prober's own statistics.
 
-    `cpu`: the share of a core it used; `late`: the longest, in seconds, that a request was held up before it was
-    sent; `unsent`: how many were not sent at all because the prober was held up; `problem`: why the measurement is
-    not whole, if it is not.
+    `cpu`: the share of a core it used. `late`: the longest delay before a request was sent, in seconds. `unsent`: the
+    number of requests skipped because the prober stalled. `problem`: why the measurement is incomplete, if it is.
     """
 
     cpu: float = 0.0
@@ -49,7 +48,7 @@ class Account:
 
 @dataclass(frozen=True, slots=True)
 class Observation:
-    """A whole run, as values. Times are seconds of CLOCK_MONOTONIC; `started` says when `began` was."""
+    """An immutable record of a run. Times are CLOCK_MONOTONIC seconds; `started` is the wall-clock time of `began`."""
 
     started: datetime
     began: float
@@ -59,28 +58,28 @@ class Observation:
     marks: tuple[Mark, ...] = ()
     account: Account = Account()
     ledgers: tuple[Verdict, ...] = ()
-    """What became of the acknowledged writes, by each place where they were looked for."""
+    """The result of reading the acknowledged writes back, for each source."""
     replicas_wanted: int = 0
-    """Of the application: as many must be ready always."""
+    """The minimum number of application replicas that must always be ready."""
     unclear: str = ""
-    """Why failures may come from how busy the hosts are by themselves, or this machine; empty where they do not."""
+    """Why failures may be caused by load on the hosts or on this machine; empty otherwise."""
 
 
 @dataclass(slots=True)
 class Recording:
-    """A run that goes on. Events may come from many threads."""
+    """A run in progress. Events may come from many threads."""
 
     probes: tuple[str, ...]
     replicas_wanted: int = 0
-    """Of the application under test: as many must be ready always."""
+    """The minimum number of application replicas that must always be ready."""
     place: str = ""
-    """Where else requests come from, in words."""
+    """A description of the other locations from which requests are sent."""
     ledgers: tuple[Verdict, ...] = ()
-    """What the readings back have shown; set when they are done."""
+    """The results of reading the writes back; set when that is done."""
     account: Account = Account()
     unclear: str = ""
     limit: float = LEAST_RATE
-    """Requests a second that each probe may send while it does not back off."""
+    """Requests per second that each probe may send outside a backoff."""
     file: Path | None = None
     started: datetime = field(default_factory=lambda: datetime.now(UTC))
     began: float = field(default_factory=time.monotonic)
@@ -93,7 +92,7 @@ class Recording:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def watch(self, emit: Sink) -> Sink:
-        """A sink that notes when phases begin and end, and passes everything on."""
+        """Return a sink that records the start and end of phases and forwards every event."""
 
         def sink(event: Event) -> None:
             self._note(event, time.monotonic())
@@ -102,12 +101,12 @@ class Recording:
         return sink
 
     def mark(self, text: str) -> None:
-        """Something happens now."""
+        """Record an event at the current time."""
         with self._lock:
             self._marks.append(Mark(time.monotonic(), text))
 
     def samples(self) -> Samples:
-        """What was sampled until half a second ago, or all of it when the prober has ended."""
+        """Return the samples up to half a second ago, or all of them once the prober has exited."""
         if self._samples is not None:
             return self._samples
         if self.file is None:
@@ -116,7 +115,7 @@ class Recording:
             return read_samples(self.probes, lines)
 
     def begin(self, file: Path, limit: float, send_limit: Callable[[float], None]) -> None:
-        """The prober has started with this `limit`, and writes to `file`."""
+        """Record that the prober has started with this `limit` and writes to `file`."""
         self.file, self.started, self.began = file, datetime.now(UTC), time.monotonic()
         self.limit, self._send_limit = limit, send_limit
 
@@ -127,20 +126,20 @@ class Recording:
             self._send_limit(limit)
 
     def stop(self) -> None:
-        """No more requests are sent from now on; the last are still waited for."""
+        """Record that no more requests are sent. Those in flight are still awaited."""
         self._ended = time.monotonic()
 
     def finish(self, account: Account) -> None:
-        """The prober has ended."""
+        """Record that the prober has exited, and load its samples."""
         self.account = account
         self._samples = self.samples()
 
     def observation(self) -> Observation:
-        """What there is so far; phases that go on end now."""
+        """Return the observation so far. Running phases are treated as ending now."""
         now = self._ended or time.monotonic()
         with self._lock:
-            going_on = [Span(phase, host, since, now) for (phase, host), since in self._running.items()]
-            spans = sorted([*self._spans, *going_on], key=lambda span: span.began)
+            running = [Span(phase, host, since, now) for (phase, host), since in self._running.items()]
+            spans = sorted([*self._spans, *running], key=lambda span: span.began)
             marks = tuple(self._marks)
         return Observation(
             self.started,

@@ -1,4 +1,4 @@
-"""The report of a run: as JSON, for a terminal, and as one HTML file (see `page`)."""
+"""The report of a probe run: as JSON, for a terminal, and as an HTML file (see `page`)."""
 
 import json
 from collections.abc import Iterator, Sequence
@@ -13,12 +13,12 @@ from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.summary import NOT_MEASURED, ProbeSummary, Summary, during, summarize
 
 SHOWN = 5
-"""Reasons of failures that a terminal shows of each probe."""
+"""The number of failure reasons per probe that the terminal report shows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a run was about (`facts` are names and values, such as versions), and what it has shown."""
+    """A run's description and results. `facts` are name-value pairs, such as versions."""
 
     title: str
     facts: tuple[tuple[str, str], ...]
@@ -31,7 +31,7 @@ class Report:
 
     @property
     def verdict(self) -> str:
-        """In a sentence."""
+        """The result in one sentence."""
         summary = self.summary
         if summary.unnoticed:
             return f"unnoticed: {summary.requests:,} requests in {summary.seconds:.0f} s, none failed"
@@ -43,7 +43,7 @@ class Report:
 
 
 def as_json(report: Report) -> str:
-    """Everything but the single good requests. Times are in seconds since the beginning."""
+    """Serialize the report without individual successful requests. Times are seconds since the start."""
     seen, summary = report.seen, report.summary
     value = {
         "kind": "kbootstrap-probes/v1",
@@ -98,8 +98,8 @@ def _probe(probe: ProbeSummary, seen: Observation) -> dict[str, Any]:
 
 
 def terminal(report: Report) -> RenderableType:
-    """A table of the probes and what is worth a line below it."""
-    colour = "green" if report.summary.unnoticed else "red"
+    """Render the table of probes and the findings below it."""
+    color = "green" if report.summary.unnoticed else "red"
     table = Table(box=None, pad_edge=False, collapse_padding=True)
     table.add_column("probe", no_wrap=True)
     for column in ("requests", "failed", "moved", "p50", "p99", "max", "silence", "outage"):
@@ -113,7 +113,7 @@ def terminal(report: Report) -> RenderableType:
             *(milliseconds(value) for value in (probe.median, probe.p99, probe.longest, probe.silence)),
             f"[red]{probe.outage:.2f} s[/]" if probe.outages else "none",
         )
-    return Group(f"[bold {colour}]{escape(report.verdict)}[/]", table, *_lines(report))
+    return Group(f"[bold {color}]{escape(report.verdict)}[/]", table, *_lines(report))
 
 
 def _lines(report: Report) -> Iterator[str]:
@@ -128,12 +128,12 @@ def _lines(report: Report) -> Iterator[str]:
 
 
 def resolution_words(seconds: float) -> str:
-    """The resolution of a measurement, in words."""
+    """Format the resolution of a measurement."""
     return f"resolution {seconds:.2f} s"
 
 
 def proofs(summary: Summary) -> Iterator[str]:
-    """What went well besides the requests, in words."""
+    """Describe the checks that passed, other than the requests themselves."""
     for verdict in summary.ledgers:
         if verdict.good:
             yield f"✓ all {verdict.acknowledged:,} acknowledged writes are in {verdict.where}"
@@ -143,15 +143,17 @@ def proofs(summary: Summary) -> Iterator[str]:
 
 
 def reasons(probe: ProbeSummary) -> list[tuple[str, int, float]]:
-    """Why requests failed: each reason, how often, and when first; the most frequent first."""
-    found: dict[str, list[float]] = {}
+    """Return each failure reason with its count and first occurrence, most frequent first."""
+    times_by_reason: dict[str, list[float]] = {}
     for failure in probe.failures:
-        found.setdefault(failure.reason, []).append(failure.began)
-    return sorted(((reason, len(times), times[0]) for reason, times in found.items()), key=lambda row: -row[1])
+        times_by_reason.setdefault(failure.reason, []).append(failure.began)
+    return sorted(
+        ((reason, len(times), times[0]) for reason, times in times_by_reason.items()), key=lambda row: -row[1]
+    )
 
 
 def milliseconds(seconds: float | None) -> str:
-    """A latency for people."""
+    """Format a latency in milliseconds."""
     if seconds is None:
         return "-"
     return f"{seconds * 1000:.0f} ms" if seconds >= 0.01 else f"{seconds * 1000:.1f} ms"

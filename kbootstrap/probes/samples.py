@@ -1,8 +1,8 @@
-"""Samples as the prober writes them, a line of JSON each, and as they are kept in memory.
+"""Probe samples: the JSON lines that the prober writes, and their in-memory form.
 
-A request is `[probe, serial, began, seconds]`, and, unless it was simply good, `, error, moved, maybe]` (see
-`exchange.Outcome`); a look at the replicas is `["ready", at, count]`, a change of the rate limit `["limit", at, rate]`.
-Times are seconds of CLOCK_MONOTONIC, which all processes of a machine share.
+A request is `[probe, serial, began, seconds]`, followed by `error, moved, maybe` unless it succeeded at once (see
+`exchange.Outcome`). A replica count is `["ready", at, count]`, and a rate limit change is `["limit", at, rate]`.
+Times are CLOCK_MONOTONIC seconds, which all processes on a machine share.
 """
 
 import json
@@ -21,7 +21,7 @@ LIMIT = "limit"
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """A request that failed. `maybe`: it may have been carried out nevertheless."""
+    """A failed request. `maybe` is true if the server may have executed it anyway."""
 
     serial: int
     began: float
@@ -32,7 +32,7 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A request that a client sends a second time without a word to its user, and why."""
+    """A request that the client retried transparently, and the reason."""
 
     serial: int
     began: float
@@ -42,7 +42,7 @@ class Move:
 
 @dataclass(slots=True)
 class Track:
-    """All requests of a probe: the good ones as arrays side by side, which costs 20 bytes each."""
+    """All requests of a probe. Successful ones are stored in parallel arrays, at 20 bytes each."""
 
     name: str
     serials: "array[int]" = field(default_factory=lambda: array("I"))
@@ -60,26 +60,26 @@ class Track:
 
 @dataclass(slots=True)
 class Samples:
-    """Everything that a prober has written."""
+    """All samples that a prober has written."""
 
     tracks: list[Track]
     census: list[tuple[float, int]] = field(default_factory=list)
-    """When was looked, and how many replicas were ready."""
+    """The time of each replica count, and the number of ready replicas."""
     seen: dict[str, float] = field(default_factory=dict)
-    """When the watch has told of each object."""
+    """The time at which the watch reported each object."""
     cuts: list[tuple[float, str]] = field(default_factory=list)
-    """When the watch broke, and why."""
+    """The time and reason of each interruption of the watch."""
     limits: list[tuple[float, float]] = field(default_factory=list)
-    """When the rate limit changed, and to how many requests a second. Empty in the files of older releases."""
+    """The time and new value (requests per second) of each rate limit change. Empty in files from older releases."""
 
     def lowest_limit(self, since: float) -> float:
-        """The lowest rate limit that applied at or after a moment; infinite if none is recorded."""
+        """Return the lowest rate limit in effect at or after `since`; infinite if none is recorded."""
         before = [limit for at, limit in self.limits if at <= since]
         return min((*before[-1:], *(limit for at, limit in self.limits if at > since)), default=math.inf)
 
 
 def sample_line(probe: int, serial: int, began: float, seconds: float, outcome: Outcome) -> str:
-    """How a request of probe number `probe` fared."""
+    """Format the sample for a request of probe number `probe`."""
     line = f"[{probe},{serial},{began:.6f},{seconds:.6f}"
     if not (outcome.error or outcome.moved):
         return f"{line}]\n"
@@ -87,27 +87,27 @@ def sample_line(probe: int, serial: int, began: float, seconds: float, outcome: 
 
 
 def census_line(at: float, count: int) -> str:
-    """A look at the replicas."""
+    """Format the sample for a replica count."""
     return f'["{CENSUS}",{at:.6f},{count}]\n'
 
 
 def seen_line(at: float, name: str) -> str:
-    """The watch has told of an object."""
+    """Format the sample for an object that the watch reported."""
     return f'["{SEEN}",{at:.6f},{json.dumps(name)}]\n'
 
 
 def cut_line(at: float, reason: str) -> str:
-    """The watch broke."""
+    """Format the sample for an interruption of the watch."""
     return f'["{CUT}",{at:.6f},{json.dumps(reason)}]\n'
 
 
 def limit_line(at: float, limit: float) -> str:
-    """The rate limit has changed."""
+    """Format the sample for a rate limit change."""
     return f'["{LIMIT}",{at:.6f},{limit}]\n'
 
 
 def read_samples(names: Iterable[str], lines: Iterable[str]) -> Samples:
-    """The samples of probes of these names; a last line that is not whole yet is left out."""
+    """Parse the samples of the named probes. An incomplete last line is ignored."""
     samples = Samples([Track(name) for name in names])
     for line in lines:
         if not line.endswith("\n"):
@@ -127,7 +127,7 @@ def read_samples(names: Iterable[str], lines: Iterable[str]) -> Samples:
 
 
 def sample_lines(samples: Samples) -> Iterator[str]:
-    """What reads as these samples."""
+    """Serialize samples into the lines that `read_samples` parses."""
     for number, track in enumerate(samples.tracks):
         moved = {move.serial: move.reason for move in track.moves}
         for serial, began, seconds in zip(track.serials, track.began, track.seconds, strict=True):

@@ -1,4 +1,4 @@
-"""What the prober is told: all it needs for one run, as JSON through its standard input."""
+"""The prober's configuration for one run, passed as JSON on its standard input."""
 
 import json
 from base64 import b64encode
@@ -6,27 +6,27 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Self
 
 RATE = 50.0
-"""Requests of a probe per second, at most: a gap of 20 ms is seen."""
+"""Maximum requests per second of a probe, which resolves a gap of 20 ms."""
 
 PATIENCE = 5.0
-"""Seconds after which a request without an answer has failed: longer than any outage that a drill allows."""
+"""The request timeout in seconds: longer than any outage that a drill allows."""
 
 CENSUS_SECONDS = 0.25
-"""Between two looks at the application's replicas."""
+"""Seconds between two counts of the application's replicas."""
 
 
 KEPT = 8
-"""Connections of a probe that keeps them: behind a proxy they lead to every apiserver, so each one's end is seen."""
+"""Connections of a keep-alive probe: enough to reach every apiserver behind a proxy and notice the loss of any."""
 
 MANY = 15_000
-"""Objects of a writing probe, after which it writes more seldom: five minutes' at full rate, some 10 MB in etcd."""
+"""Objects after which a write probe slows down: five minutes at full rate, about 10 MB in etcd."""
 
 THINNED = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Where requests go, and how reasons of failures name it."""
+    """The destination of requests. `name` identifies it in failure reasons."""
 
     host: str
     port: int
@@ -35,9 +35,9 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What TLS needs, PEM: whom to trust and under which name, and who asks (nobody without a certificate).
+    """TLS settings in PEM: the trusted CA, the expected server name, and an optional client certificate.
 
-    Without an authority any certificate will do, and nobody says who asks.
+    Without a CA (`authority`), any server certificate is accepted and no client certificate is sent.
     """
 
     server_name: str
@@ -48,13 +48,13 @@ class Credentials:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """One kind of request, sent up to `rate` times a second, to its targets in turn.
+    """One kind of request, sent up to `rate` times a second to its targets in round-robin order.
 
-    With `kept` on as many connections in turn that are kept open (for each target), else each on a new one. With a
-    `body` it is a POST; `{name}` in the body stands for a name that no other request has (see `object_name`), and
-    `{key}` for `prefix` and that name in base64, as etcd's gateway takes keys. After `many` of those the rate falls to
-    a tenth, as the cluster has to keep all of them until the end. `credentials` are others than the run's. Where it is
-    not `strict`, what the application says is its own affair, and only a proxy's word that nobody answers is a failure.
+    `kept` is the number of keep-alive connections per target; with 0, each request opens a new one. With a `body` the
+    request is a POST. In the body, `{name}` is replaced by a unique name (see `object_name`), and `{key}` by `prefix`
+    plus that name in base64, as etcd's gateway expects keys. After `many` writes the rate drops to a tenth, because the
+    cluster must store all of them until the end. `credentials` override those of the run. Unless `strict`, the
+    application's status is ignored, and only a proxy's report that no backend responds is a failure.
     """
 
     name: str
@@ -70,11 +70,11 @@ class Probe:
     strict: bool = True
 
     def interval(self, serial: int, limit: float) -> float:
-        """Seconds from a request to the next, at no more than `limit` requests a second."""
+        """Return the seconds until the next request, at no more than `limit` requests a second."""
         return 1 / min(limit, self.rate / (THINNED if self.body and serial >= self.many else 1))
 
     def content(self, serial: int) -> bytes:
-        """The body of request number `serial`; empty for a GET."""
+        """Return the body of request number `serial`; empty for a GET."""
         name = object_name(self.name, serial)
         key = b64encode(f"{self.prefix}{name}".encode()).decode()
         return self.body.replace("{name}", name).replace("{key}", key).encode()
@@ -97,9 +97,9 @@ class Census:
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """A list (its path in the API) that is watched. A server that is silent for `patience` seconds is given up.
+    """A list to watch, by API path. The connection is dropped after `patience` seconds without data.
 
-    HTTP/2 clients of Kubernetes ping after 5 s where they are told to (HTTP2_READ_IDLE_TIMEOUT_SECONDS).
+    Kubernetes HTTP/2 clients ping after 5 s if configured to (HTTP2_READ_IDLE_TIMEOUT_SECONDS).
     """
 
     target: Target
@@ -109,9 +109,9 @@ class Watch:
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """A whole run. `samples` is the file that they are written to; `patience` is in seconds.
+    """The configuration of a run. `samples` is the output file; `patience` is the request timeout in seconds.
 
-    `limit` caps the requests a second of each probe until the prober is sent another limit.
+    `limit` caps the requests per second of each probe until the prober receives another limit.
     """
 
     samples: str
@@ -123,7 +123,7 @@ class Spec:
     limit: float = RATE
 
     def to_json(self) -> str:
-        """One line."""
+        """Serialize the spec as one line of JSON."""
         return json.dumps(asdict(self))
 
     @classmethod
@@ -142,5 +142,5 @@ class Spec:
 
 
 def object_name(probe: str, serial: int) -> str:
-    """The name of the object that a probe's request number `serial` (from 0) creates."""
+    """Return the name of the object that a probe's request number `serial` (from 0) creates."""
     return f"{probe}-{serial:07d}"

@@ -1,4 +1,4 @@
-"""What a run has shown, in numbers and in words. Pure."""
+"""Pure functions that summarize a probe run as statistics and findings."""
 
 import math
 from bisect import bisect_left
@@ -13,18 +13,18 @@ from kbootstrap.probes.samples import Failure, Move, Samples, Track
 from kbootstrap.probes.throttle import longest_gap
 
 SAME_OUTAGE_SECONDS = 1.0
-"""Failures no further apart belong to one outage, although good requests may have come between: to other nodes."""
+"""Failures at most this far apart form one outage, even if requests to other nodes succeeded in between."""
 
 NOT_MEASURED = "not measured"
-"""Begins the problem that nobody can tell whether users would have felt the failures."""
+"""The prefix of the problem reported when it is unknown whether users would have seen the failures."""
 
 BLIND_SECONDS = 1.0
-"""A longer time between two looks at the replicas is told: what was in between is not known."""
+"""A longer gap between two replica counts is reported, because the count during the gap is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """From the first request that failed to the next that was good (or the end); seconds of CLOCK_MONOTONIC."""
+    """The time from the first failed request to the next successful one, or the end, in CLOCK_MONOTONIC seconds."""
 
     began: float
     ended: float
@@ -37,9 +37,9 @@ class Outage:
 
 @dataclass(frozen=True, slots=True)
 class ProbeSummary:
-    """A probe in numbers: seconds, of good answers only; None where there were none.
+    """A probe's statistics. Latencies are in seconds and cover successful requests only; None if there were none.
 
-    `silence` is the longest time without a good answer, and begins at `silence_began`.
+    `silence` is the longest time without a successful response, starting at `silence_began`.
     """
 
     name: str
@@ -57,15 +57,15 @@ class ProbeSummary:
 
     @property
     def outage(self) -> float:
-        """All outages together, in seconds."""
+        """The total duration of all outages, in seconds."""
         return sum(outage.seconds for outage in self.outages)
 
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """How many of the application were ready: at least `lowest` at each of `looks`, `wanted` always.
+    """The application's ready replicas: `lowest` is the minimum over `looks` counts, and `wanted` the required minimum.
 
-    `blind` is the longest time between two looks, in seconds.
+    `blind` is the longest gap between two counts, in seconds.
     """
 
     wanted: int
@@ -76,7 +76,7 @@ class Replicas:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """All of a run. `replicas` is None when nobody could look."""
+    """The summary of a run. `replicas` is None if they could never be counted."""
 
     seconds: float
     probes: tuple[ProbeSummary, ...]
@@ -84,11 +84,11 @@ class Summary:
     replicas: Replicas | None
     account: Account
     problems: tuple[str, ...]
-    """What a user has felt, and what keeps us from saying that nobody felt anything, in words."""
+    """Disruptions that users would have seen, and reasons why disruptions cannot be ruled out."""
     remarks: tuple[str, ...]
-    """What else the reader should know of the measurement."""
+    """Other findings about the measurement."""
     resolution: float | None
-    """Seconds; see `resolution`."""
+    """The resolution in seconds; see `resolution`."""
 
     @property
     def requests(self) -> int:
@@ -104,13 +104,13 @@ class Summary:
 
     @property
     def unnoticed(self) -> bool:
-        """Nobody has felt anything: no request failed, nothing acknowledged is lost, and that is certain."""
+        """Whether it is certain that no request failed and no acknowledged write was lost."""
         return not self.problems
 
 
 def summarize(seen: Observation) -> Summary:
-    """The summary of a whole run."""
-    probes = tuple(_of_probe(track, seen.began, seen.ended) for track in seen.samples.tracks)
+    """Summarize a run."""
+    probes = tuple(_summarize_probe(track, seen.began, seen.ended) for track in seen.samples.tracks)
     replicas = _replicas(seen)
     return Summary(
         seconds=seen.ended - seen.began,
@@ -131,18 +131,18 @@ def summarize(seen: Observation) -> Summary:
 
 
 def during(spans: Sequence[Span], at: float) -> tuple[Span, ...]:
-    """The phases that went on at a moment."""
+    """Return the phases that were running at a given time."""
     return tuple(span for span in spans if span.began <= at <= span.ended)
 
 
 def interval(samples: Samples) -> float | None:
-    """Seconds between two requests of the probe that sent most: what it did, which is what it was told or less."""
+    """Return the actual seconds between two requests of the busiest probe, which may be slower than configured."""
     track = max(samples.tracks, key=lambda track: track.requests, default=None)
     return round(spacing(track.began), 3) if track and len(track.began) > 1 else None
 
 
 def resolution(samples: Samples, since: float) -> float | None:
-    """Seconds between two requests of the least frequent probe after a moment, backoffs included.
+    """Return the seconds between two requests of the least frequent probe after `since`, including backoffs.
 
     An outage is measured to within this time, and a shorter one may be missed. None if nothing was sent.
     """
@@ -151,17 +151,17 @@ def resolution(samples: Samples, since: float) -> float | None:
 
 
 def spacing(began: Sequence[float]) -> float:
-    """Seconds from one request to the next, as they were sent most of the time; 0 for fewer than two."""
+    """Return the median seconds between consecutive requests; 0 for fewer than two."""
     gaps = [later - earlier for earlier, later in pairwise(sorted(began))]
     return median(gaps) if gaps else 0.0
 
 
 def percentile(ordered: Sequence[float], share: float) -> float | None:
-    """The value that `share` of all are not above (nearest rank)."""
+    """Return the nearest-rank percentile `share` of sorted values."""
     return ordered[max(0, math.ceil(len(ordered) * share) - 1)] if ordered else None
 
 
-def _of_probe(track: Track, began: float, ended: float) -> ProbeSummary:
+def _summarize_probe(track: Track, began: float, ended: float) -> ProbeSummary:
     latencies = sorted(track.seconds)
     silence, since = _silence(track, began, ended)
     return ProbeSummary(
@@ -181,14 +181,14 @@ def _of_probe(track: Track, began: float, ended: float) -> ProbeSummary:
 
 
 def _silence(track: Track, began: float, ended: float) -> tuple[float, float]:
-    """The longest time without a good answer, and when it began."""
-    answers = sorted(since + taken for since, taken in zip(track.began, track.seconds, strict=True))
-    moments = [began, *answers, max([ended, *answers[-1:]])]
+    """Return the length and start of the longest time without a successful response."""
+    responses = sorted(since + taken for since, taken in zip(track.began, track.seconds, strict=True))
+    moments = [began, *responses, max([ended, *responses[-1:]])]
     return max((later - earlier, earlier) for earlier, later in pairwise(moments))
 
 
 def outages(track: Track, ended: float) -> tuple[Outage, ...]:
-    """When a probe's requests failed, up to the next good one."""
+    """Group a probe's failures into outages, each ending at the next successful request."""
     good = sorted(track.began)
     groups: list[list[float]] = []
     for at in sorted(failure.began for failure in track.failures):
@@ -200,8 +200,8 @@ def outages(track: Track, ended: float) -> tuple[Outage, ...]:
 
 
 def _next(good: Sequence[float], after: float, ended: float) -> float:
-    place = bisect_left(good, after)
-    return good[place] if place < len(good) else max(ended, after)
+    index = bisect_left(good, after)
+    return good[index] if index < len(good) else max(ended, after)
 
 
 def _replicas(seen: Observation) -> Replicas | None:
@@ -214,12 +214,12 @@ def _replicas(seen: Observation) -> Replicas | None:
 
 
 def _account_problems(account: Account) -> list[str]:
-    return [f"the measurement is not whole: {account.problem}"] if account.problem else []
+    return [f"the measurement is incomplete: {account.problem}"] if account.problem else []
 
 
 def _probe_problems(probe: ProbeSummary) -> list[str]:
     if not probe.requests:
-        return [f"{probe.name}: not a single request was sent"]
+        return [f"{probe.name}: no request was sent"]
     if not probe.failed:
         return []
     return [
@@ -241,7 +241,7 @@ def _replica_problems(replicas: Replicas | None, wanted: int) -> list[str]:
     if not wanted:
         return []
     if replicas is None:
-        return ["how many replicas of the application were ready is not known: nobody could look"]
+        return ["the number of ready application replicas is unknown: they could never be counted"]
     if replicas.lowest < wanted:
         return [f"the application had {replicas.lowest} ready replicas; its budget is {wanted}"]
     return []
@@ -250,10 +250,10 @@ def _replica_problems(replicas: Replicas | None, wanted: int) -> list[str]:
 def _account_remarks(account: Account) -> list[str]:
     if not account.unsent:
         return []
-    return [f"{account.unsent:,} requests were never sent: this machine held the prober up for {account.late:.1f} s"]
+    return [f"{account.unsent:,} requests were never sent: this machine delayed the prober for {account.late:.1f} s"]
 
 
 def _replica_remarks(replicas: Replicas | None) -> list[str]:
     if replicas is None or replicas.blind <= BLIND_SECONDS:
         return []
-    return [f"for {replicas.blind:.1f} s nobody could look how many replicas were ready"]
+    return [f"the ready replicas could not be counted for {replicas.blind:.1f} s"]

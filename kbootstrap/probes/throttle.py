@@ -4,13 +4,13 @@ import math
 from dataclasses import dataclass
 
 LEAST_RATE = 5.0
-"""Requests a second of each probe at the start and during a backoff: fewer cannot resolve half a second."""
+"""Requests per second of each probe at the start and during a backoff: fewer cannot resolve half a second."""
 
 BUSY_SECONDS = 0.25
 """A response that takes longer is slow: half of the shortest outage that a budget allows."""
 
 OVERDUE_SECONDS = 2 * BUSY_SECONDS
-"""A request that is still unanswered starts a backoff only now, so that short outages keep the full resolution."""
+"""A pending request starts a backoff only after this time, so that short outages keep the full resolution."""
 
 BACKOFF_SECONDS = 5.0
 """How long the rate stays low after the last slow response."""
@@ -22,7 +22,7 @@ behind a round-robin proxy would each always reach the same one of three apiserv
 
 @dataclass(slots=True)
 class Throttle:
-    """No probe sends more than `limit` requests a second."""
+    """The rate limit of `limit` requests per second for each probe."""
 
     limit: float
     _low_until: float = -math.inf
@@ -32,12 +32,12 @@ class Throttle:
         self._low_until = now + BACKOFF_SECONDS
 
     def rate(self, now: float) -> float:
-        """The limit that applies now."""
+        """Return the limit that currently applies."""
         return min(self.limit, LEAST_RATE) if now < self._low_until else self.limit
 
 
 def longest_gap(usual: float, limit: float) -> float:
-    """The most seconds between two requests of a probe with this `usual` gap, while `limit` applies.
+    """Return the maximum seconds between two requests of a probe with this `usual` gap, while `limit` applies.
 
     The limit is infinite for samples of older releases, whose probes kept to a fixed grid.
     """
@@ -45,7 +45,7 @@ def longest_gap(usual: float, limit: float) -> float:
 
 
 def next_slot(after: float, interval: float, phase: float) -> float:
-    """The first time after `after` on a grid of `interval` seconds that is shifted by `phase` intervals.
+    """Return the first time after `after` on a grid of `interval` seconds that is shifted by `phase` intervals.
 
     Probes with different phases stay spread out when the interval changes.
     """

@@ -1,4 +1,4 @@
-"""TLS, where there is one with a client certificate that is only in memory."""
+"""TLS contexts for probes, with an optional client certificate that is held only in memory."""
 
 import ssl
 from tempfile import NamedTemporaryFile
@@ -7,20 +7,20 @@ from kbootstrap.probes.spec import Credentials
 
 
 def context(credentials: Credentials) -> ssl.SSLContext:
-    """What connections are opened with. OpenSSL reads keys from files only: ours is private, and gone at once.
+    """Build a TLS context. OpenSSL reads keys only from files, so a private temporary file is used and deleted at once.
 
-    Whom to trust may be a server's own certificate, whoever has issued it.
+    The trust anchor may be the server's own certificate, regardless of its issuer.
     """
     if not credentials.authority:
-        made = ssl.create_default_context()
-        made.check_hostname, made.verify_mode = False, ssl.CERT_NONE
-        return made
-    made = ssl.create_default_context(cadata=credentials.authority)
-    made.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        tls = ssl.create_default_context()
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        return tls
+    tls = ssl.create_default_context(cadata=credentials.authority)
+    tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if not credentials.certificate:
-        return made
+        return tls
     with NamedTemporaryFile() as file:  # mode 0600
         file.write(credentials.certificate.encode() + b"\n" + credentials.key.encode())
         file.flush()
-        made.load_cert_chain(file.name)
-    return made
+        tls.load_cert_chain(file.name)
+    return tls

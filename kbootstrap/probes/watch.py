@@ -1,11 +1,11 @@
-"""One long watch, as controllers have: every event is written down, and so is every time that it broke.
+"""A long-running watch, as controllers use. Every event and every interruption is recorded.
 
-It begins with a list, and goes on from the last event that it has seen, on a new connection. A server that says nothing
-for a while is taken for dead, as clients do that send pings: a host that loses its power ends no connection.
+It starts with a list, and resumes from the last event on a new connection. A server that sends nothing for a while is
+considered dead, as by clients that send pings: a host that loses power does not close its connections.
 
-Why a list: a watch without a version tells of all there is as well, but by name, not in the order of their versions.
-One that breaks in the middle of that and goes on from the last version leaves out every object whose name comes later
-and whose version is lower (seen in a cold restart, where answers take seconds).
+The list is needed because a watch without a resourceVersion reports existing objects by name, not by version. If it
+breaks partway and resumes from the last version, it skips every object with a later name and a lower version (seen in
+a cold restart, where responses take seconds).
 """
 
 import asyncio
@@ -20,30 +20,30 @@ from kbootstrap.probes.line import CLOSED, said
 
 LONGEST_LINE = 2**20
 PAUSE = 0.1
-"""Between two attempts to connect."""
+"""Seconds between two connection attempts."""
 
 
 class Broken(Exception):
-    """The watch ended; the text says why."""
+    """The watch ended; the message gives the reason."""
 
 
 @dataclass(slots=True)
 class Watching:
     """A watch of the objects at `path`.
 
-    `seen` is told the name of each that is there or was added, `cut` why the watch broke.
+    `seen` is called with the name of each existing or added object, and `cut` with the reason of each interruption.
     """
 
     way: Way
     path: str
     patience: float
-    """Seconds without a word, and the server is taken for dead."""
+    """Seconds without data after which the server is considered dead."""
     seen: Callable[[float, str], None]
     cut: Callable[[float, str], None]
     _version: str = field(default="")
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Watch until canceled."""
         while True:
             try:
                 await self._once()
@@ -61,32 +61,32 @@ class Watching:
             )
         try:
             writer.write(self.way.request(f"{self.path}?watch=1&resourceVersion={self._version}"))
-            await self._require_good(reader)
+            await self._require_ok(reader)
             rest = b""
             while size := int(await self._line(reader), 16):
                 async with asyncio.timeout(self.patience):
                     rest += await reader.readexactly(size)
                 *lines, rest = rest.split(b"\n")
                 for line in lines:
-                    self._take(line)
+                    self._handle_event(line)
                 await self._line(reader)
             raise Broken(CLOSED)
         finally:
             writer.transport.abort()
 
     async def _list(self) -> None:
-        """What there is now, as of a version that no acknowledged write is younger than."""
+        """List the existing objects, at a version that includes every acknowledged write."""
         request = self.way.request(self.path)
         outcome = await ask_anew(self.way, request, asyncio.get_running_loop().time() + self.patience)
         if outcome.error:
             raise Broken(outcome.error)
-        found = json.loads(outcome.body)
+        listing = json.loads(outcome.body)
         now = time.monotonic()
-        for item in found["items"]:
+        for item in listing["items"]:
             self.seen(now, item["metadata"]["name"])
-        self._version = found["metadata"]["resourceVersion"]
+        self._version = listing["metadata"]["resourceVersion"]
 
-    async def _require_good(self, reader: asyncio.StreamReader) -> None:
+    async def _require_ok(self, reader: asyncio.StreamReader) -> None:
         status = (await self._line(reader)).split(b" ", 2)[1]
         while await self._line(reader):
             pass
@@ -102,8 +102,8 @@ class Watching:
             raise Broken(CLOSED)
         return line.rstrip()
 
-    def _take(self, line: bytes) -> None:
-        """One event. Chunks have nothing to do with where one ends."""
+    def _handle_event(self, line: bytes) -> None:
+        """Process one event. Chunk boundaries are unrelated to event boundaries."""
         event = json.loads(line)
         if event["type"] == "ERROR":
             self._version = ""
@@ -116,5 +116,5 @@ class Watching:
 
 def _reason(error: Exception) -> str:
     if isinstance(error, TimeoutError):
-        return "silent"
+        return "timed out"
     return said(error) if isinstance(error, OSError) else str(error)

@@ -1,1 +1,1 @@
-"""What is done to hosts, one fault or one kind of fault in each file."""
+"""The faults that drills inject, one fault or kind of fault per file."""

@@ -24,11 +24,11 @@ _PODS = f"/api/v1/namespaces/{ADDON}/pods?labelSelector=app.kubernetes.io%2Fname
 
 
 def expecting(alert: str, drill: Drill, *, cuts_power: bool = False) -> Drill:
-    """The drill with the alert in its budget, in clusters that can raise it."""
+    """Add the alert to the drill's budget, in clusters that can raise it."""
     what = f"the alert {alert}"
 
     def is_expected(cluster: Cluster) -> bool:
-        """A host that is crashed by SysRq boots at once, perhaps before it is missed."""
+        """Whether the alert must fire. A host crashed by SysRq reboots at once, possibly before it is missed."""
         is_brief = cuts_power and cluster.settings.power.turn_off is None
         return settings_of(cluster.settings.addons, ADDON) is not None and not is_brief
 
@@ -45,16 +45,16 @@ def expecting(alert: str, drill: Drill, *, cuts_power: bool = False) -> Drill:
 
 @dataclass(slots=True)
 class _Watch:
-    """Queries each Alertmanager from its own node, which needs neither the API nor the network."""
+    """A poller that queries each Alertmanager from its own node, which needs neither the API nor the network."""
 
     alert: str
     pods: dict[str, str] = field(default_factory=dict)
-    """The address of each, by node."""
+    """The Alertmanager pod addresses, by node."""
     earlier: set[str] = field(default_factory=set)
     polled: float = 0.0
 
     def prepare(self, ground: Ground) -> None:
-        """Find the pods, and the alerts that fire already."""
+        """Find the pods and the alerts that are already firing."""
         listed = ground.ask(ground.api(), ask([_PODS], patient=True)) or ""
         pods = (pod for answer in answers(f"{listed}\n".encode()) for pod in items(answer))
         self.pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in pods if pod["status"].get("podIP")}
@@ -68,9 +68,9 @@ class _Watch:
         return f"Alertmanager has the alert {self.alert}" if self._firing(ground) - self.earlier else None
 
     def _firing(self, ground: Ground) -> set[str]:
-        """The labels and start of each alert of this name that is about a hurt host, or about none."""
+        """Return the labels and start time of each alert of this name that concerns a target host, or no host."""
         port = known_addons()[ADDON].pages["silences"].port
-        # A pod on a host that is cut off could notify nobody.
+        # A pod on a partitioned host could not send notifications.
         cut_off = ground.hurt if self.alert == HOST_SILENT else ()
         found = set()
         for node, address in self.pods.items():

@@ -1,4 +1,4 @@
-"""An apiserver ends: asked to, or killed."""
+"""Drills that stop or kill an apiserver."""
 
 from kbootstrap.components.control_plane.kube_apiserver import UNIT
 from kbootstrap.drills.faults.units import killed, stopped
@@ -9,11 +9,11 @@ from kbootstrap.drills.model.needs import several_control_planes
 from kbootstrap.model.cluster import Host
 
 AFTER_STOP_SECONDS = 5.0
-"""It serves on for the shutdown delay; what comes after its end is watched so long."""
+"""Observation time after the shutdown delay, during which the apiserver keeps serving."""
 
 
 def _victim(ground: Ground) -> Host:
-    """One that does not hold the VIP, where there is one: its proxy is another drill's affair."""
+    """Select a control-plane host, without the VIP if possible: another drill covers the holder's proxy."""
     hosts = ground.cluster.control_planes
     return next((host for host in hosts if host.name not in ground.status.vip_holders), hosts[0])
 
@@ -25,7 +25,7 @@ def _stop(ground: Ground) -> Fault:
 
 STOP = Drill(
     name="apiserver-stop",
-    title="An apiserver is stopped as for planned work",
+    title="An apiserver is stopped gracefully, as for maintenance",
     budget=lambda _cluster: (unfelt(*READS, *WRITES, *APPLICATION, *EDGE),),
     prepare=_stop,
     needs=several_control_planes,

@@ -1,7 +1,7 @@
-"""A control-plane host without the VIP is lost: with its apiserver, its etcd member, and whoever leads there.
+"""Drills that lose a control-plane host without the VIP, with its apiserver, etcd member and any leaders on it.
 
-With virtual IPs on control-plane hosts the loss of their holder is `vip-holder-power-off` and `partition`. What these
-drills show is how proxies, real servers and clients part from an apiserver that is silent all at once.
+`vip-holder-power-off` and `partition` cover the loss of a control-plane host that holds the VIP. These drills show how
+proxies, real servers and clients fail over from an apiserver that suddenly becomes unreachable.
 """
 
 from kbootstrap.drills.faults.partition import cut_off
@@ -17,25 +17,25 @@ from kbootstrap.model.cluster import Cluster, Host
 LOST_SECONDS = 15.0
 HANGS = "a read under way"
 HANGS_SECONDS = 4.0
-"""A host that takes no connections is noticed within 3.3 s, and who waits there is hung up on (components/endpoint).
+"""A host that accepts no connections is detected within 3.3 s, and its connections are closed (components/endpoint).
 
-Of writes nothing is said: what was on its way to the etcd member that led is lost, and who sent it hears so when etcd
-itself gives up, after 5 s and two election timeouts (etcd's `ReqTimeout`).
+There is no such limit for writes: a write in flight to the etcd leader is lost, and its client finds out only when etcd
+times out, after 5 s plus two election timeouts (etcd's `ReqTimeout`).
 """
 
 
 def _victim(ground: Ground) -> Host:
-    """Where etcd's leader is, if that host can be lost without the endpoint."""
+    """Select a host that the endpoint does not depend on, preferably the etcd leader."""
     cluster = ground.cluster
-    needed = {*ground.status.vip_holders} if cluster.vip_hosts else {_entrance(cluster)}
+    needed = {*ground.status.vip_holders} if cluster.vip_hosts else {_endpoint_host(cluster)}
     others = [host for host in cluster.control_planes if host.name not in needed]
     if not others:
         raise NotPossible("every control-plane host is needed to reach the API")
     return ground.etcd_leader if ground.etcd_leader in others else others[0]
 
 
-def _entrance(cluster: Cluster) -> str:
-    """Who is asked for the API from outside the cluster, where it has no virtual IP."""
+def _endpoint_host(cluster: Cluster) -> str:
+    """Return the host that serves as the API endpoint in a cluster without a virtual IP."""
     return next((host.name for host in cluster.hosts if str(host.address) == cluster.endpoint_host), "")
 
 
@@ -44,15 +44,15 @@ def _needs(cluster: Cluster) -> str | None:
 
 
 def _budget(cluster: Cluster) -> tuple[Rule, ...]:
-    """LVS forwards to it until it is out of the table; Nginx passes over who takes no connection within a second."""
+    """Return the budget. LVS forwards to the host until its removal; Nginx skips it after a 1 s connect timeout."""
     reads, writes = (OUT_SECONDS, OUT_SECONDS) if cluster.lvs is not None else (3.0, 5.0)
-    felt = (outage("reads", reads, *READS), outage("writes", writes, *WRITES), *edge(cluster, reads))
-    return felt if cluster.lvs is not None else (*felt, longest_wait(HANGS, HANGS_SECONDS, "api-kept"))
+    outages = (outage("reads", reads, *READS), outage("writes", writes, *WRITES), *edge(cluster, reads))
+    return outages if cluster.lvs is not None else (*outages, longest_wait(HANGS, HANGS_SECONDS, "api-kept"))
 
 
 POWER_OFF = Drill(
     name="control-plane-power-off",
-    title="A control-plane host without the VIP loses its power",
+    title="A control-plane host without the VIP loses power",
     budget=_budget,
     prepare=lambda ground: off(ground, _victim(ground).name, seconds=LOST_SECONDS),
     needs=lambda cluster: power(cluster) or _needs(cluster),
@@ -60,7 +60,7 @@ POWER_OFF = Drill(
 
 PARTITION = Drill(
     name="control-plane-partition",
-    title="A control-plane host without the VIP is cut off the network",
+    title="A control-plane host without the VIP is partitioned from the network",
     budget=_budget,
     prepare=lambda ground: cut_off(ground, _victim(ground), "both"),
     needs=_needs,

@@ -1,4 +1,4 @@
-"""A control-plane host's disk is full: the one that holds etcd's data."""
+"""The drill that fills the etcd data disk of a control-plane host."""
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.drills.model.drill import Await, Drill, Fault
@@ -22,20 +22,20 @@ findmnt --noheadings --output FSTYPE,FSROOT --target {etcd.DATA} | {{
     echo "{etcd.DATA} is a part of a disk that other hosts share ($kind $root)"
   fi
 }}"""
-"""Shell that says why the file system must not be filled, if it must not."""
+"""Script that prints the reason why the file system must not be filled, if any."""
 
 FILL = f"""\
 free=$(df --block-size=1 --output=avail {etcd.DATA} | tail -n 1)
 fallocate --length "$free" {FILLER} 2>/dev/null || true
 dd if=/dev/zero of={FILLER} bs=64k oflag=append conv=notrunc status=none 2>/dev/null || true
 sync {FILLER}"""
-"""To the last block: what was reserved in a great piece, and what is left beside it."""
+"""Script that fills the disk to the last block: one large allocation, then whatever remains."""
 
 EMPTIED = f"rm -f {FILLER}"
 
 
 def _fill(ground: Ground) -> Fault:
-    """The first host of a member that follows and has a disk of its own: the loss of a leader is another drill."""
+    """Build the fault for the first follower with a dedicated disk. Another drill covers the loss of the leader."""
     leader = ground.etcd_leader
     followers = [member for member in ground.cluster.etcd_members if member != leader]
     reasons = {host.name: _shared(ground.connections[host.name]) for host in followers}
@@ -43,7 +43,7 @@ def _fill(ground: Ground) -> Fault:
     if host is None:
         raise NotPossible("; ".join(f"{name}: {why}" for name, why in reasons.items()))
     return Fault(
-        title=f"the disk of {host.name} with etcd's data is filled",
+        title=f"fill the etcd data disk of {host.name}",
         hosts=(host.name,),
         strike={host.name: FILL},
         undo={host.name: f"{EMPTIED}\nsystemctl start --no-block {etcd.UNIT}"},
@@ -52,19 +52,21 @@ def _fill(ground: Ground) -> Fault:
 
 
 def _shared(connection: Connection) -> str:
-    """Why the host's disk must not be filled; empty if it may."""
-    return connection.run(SHARED).require("the file system cannot be looked at").text
+    """Return the reason why the host's disk must not be filled, or an empty string."""
+    return connection.run(SHARED).require("cannot inspect the file system").text
 
 
 def _reported(ground: Ground) -> str | None:
-    """What `status` says of the disk now. Only that host is looked at: a look at all would be an outage of its own."""
-    said = status_now(ground.cluster, {host: ground.connections[host] for host in ground.hurt})
-    return next((one for one in said for host in ground.hurt if one.startswith(f"{host}: its disk")), None)
+    """Return what `status` reports about the disk. Only the target is queried: querying all would cause an outage."""
+    problems = status_now(ground.cluster, {host: ground.connections[host] for host in ground.hurt})
+    return next(
+        (problem for problem in problems for host in ground.hurt if problem.startswith(f"{host}: its disk")), None
+    )
 
 
 FULL = Drill(
     name="disk-full",
-    title="The disk with etcd's data is full on a control-plane host",
+    title="The etcd data disk of a control-plane host is full",
     budget=lambda _cluster: (
         outage("reads", 5, *READS),
         outage("writes", 5, *WRITES),

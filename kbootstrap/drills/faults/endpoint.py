@@ -1,4 +1,4 @@
-"""The endpoint's own parts end on the host that holds the VIP, or the VIP is handed over."""
+"""Drills that stop an endpoint component on the VIP holder, or hand the VIP over."""
 
 from collections.abc import Callable
 
@@ -26,7 +26,7 @@ def _elsewhere(ground: Ground) -> str | None:
 
 KEEPALIVED = Drill(
     name="keepalived-stop",
-    title="keepalived is stopped on the host that holds the VIP",
+    title="keepalived is stopped on the VIP holder",
     budget=lambda cluster: (outage("requests", 1, *READS, *WRITES), *edge(cluster, 1)),
     prepare=lambda ground: stopped(keepalived.UNIT, replaceable_holder(ground)),
     needs=vip,
@@ -34,7 +34,7 @@ KEEPALIVED = Drill(
 
 
 def _proxy_stop(name: str, title: str, unit: str, needs: Callable[[Cluster], str | None]) -> Drill:
-    """One of the proxies ends; the host gives up its VIPs with either, so users of both feel it."""
+    """Build a drill that stops a proxy. Either proxy makes the host release its VIPs, which affects clients of both."""
 
     def budget(cluster: Cluster) -> tuple[Rule, ...]:
         seconds = noticed(cluster, STOPPED_SECONDS)
@@ -49,18 +49,18 @@ def _proxy_stop(name: str, title: str, unit: str, needs: Callable[[Cluster], str
     )
 
 
-NGINX = _proxy_stop("nginx-stop", "The proxy is stopped on the host that holds the VIP", nginx.UNIT, proxied_vip)
+NGINX = _proxy_stop("nginx-stop", "The proxy is stopped on the VIP holder", nginx.UNIT, proxied_vip)
 
 EDGE = _proxy_stop(
     "edge-stop",
-    "The proxy of the applications is stopped on the load balancer that holds the VIP",
+    "The application proxy is stopped on the load balancer that holds the VIP",
     edge_proxy.UNIT,
     applications,
 )
 
 
-def _handed_over(ground: Ground) -> Fault:
-    """As before planned work. Whoever is started anew does not take the VIP back."""
+def _hand_over(ground: Ground) -> Fault:
+    """Build the fault that hands the VIP over, as before maintenance. The restarted keepalived does not preempt."""
     host = replaceable_holder(ground).name
     return Fault(
         title=f"{host} hands the VIP over",
@@ -71,7 +71,7 @@ def _handed_over(ground: Ground) -> Fault:
 
 
 def _hand_over_budget(cluster: Cluster) -> tuple[Rule, ...]:
-    """Load balancers tell each other of connections where LVS forwards them; those through an Nginx end with it."""
+    """Return the budget. Load balancers sync LVS connections; connections through an Nginx end with it."""
     elsewhere = reached(ELSEWHERE, 5)
     if not cluster.load_balancers:
         return (outage("requests", HAND_OVER_SECONDS, *READS, *WRITES), elsewhere)
@@ -83,9 +83,9 @@ def _hand_over_budget(cluster: Cluster) -> tuple[Rule, ...]:
 
 HAND_OVER = Drill(
     name="vip-handover",
-    title="The VIP is handed over, as before planned work",
+    title="The VIP is handed over, as before maintenance",
     budget=_hand_over_budget,
-    prepare=_handed_over,
+    prepare=_hand_over,
     awaits=lambda _cluster: (Await(ELSEWHERE, 10, _elsewhere),),
     needs=vip,
 )

@@ -1,4 +1,4 @@
-"""The etcd member that leads is killed."""
+"""The drill that kills the etcd leader."""
 
 from kbootstrap.components.control_plane.etcd import UNIT
 from kbootstrap.drills.faults.units import killed
@@ -8,7 +8,7 @@ from kbootstrap.drills.model.needs import quorum_to_spare
 
 LEADER_KILL = Drill(
     name="etcd-leader-kill",
-    title="The etcd member that leads is killed",
+    title="The etcd leader is killed",
     budget=lambda _cluster: (outage("writes", 2, *WRITES), outage("reads", 2, *READS)),
     prepare=lambda ground: killed(UNIT, ground.etcd_leader, seconds=10.0),
     needs=quorum_to_spare,

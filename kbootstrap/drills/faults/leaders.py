@@ -1,4 +1,4 @@
-"""The leading controller-manager or scheduler is killed, and does not come back."""
+"""Drills that kill the controller-manager or scheduler leader and keep it stopped."""
 
 from kbootstrap.components.control_plane import kube_controller_manager, kube_scheduler
 from kbootstrap.drills.faults.units import killed_for_good
@@ -9,7 +9,7 @@ from kbootstrap.drills.model.needs import several_control_planes
 from kbootstrap.drills.results.result import Kind
 
 LEADS_SECONDS = 20.0
-"""The lease and a retry, 16.4 s (components/control_plane/leases.py), with room for a busy cluster."""
+"""The lease plus one retry, 16.4 s (components/control_plane/leases.py), with a margin for a busy cluster."""
 
 PATIENCE = 40.0
 
@@ -27,7 +27,7 @@ def _drill(unit: str, name: str) -> Drill:
 
     return Drill(
         name=name,
-        title=f"The leading {daemon} is killed",
+        title=f"The {daemon} leader is killed",
         budget=lambda _cluster: (reached(what, LEADS_SECONDS),),
         prepare=lambda ground: killed_for_good(unit, ground.leader_of(unit)),
         awaits=lambda _cluster: (Await(what, PATIENCE, leads),),

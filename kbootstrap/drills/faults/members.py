@@ -1,4 +1,4 @@
-"""An etcd member loses its data and joins again; or two of three lose theirs, and a backup is restored."""
+"""Drills in which one etcd member loses its data and rejoins, or a majority does and a backup is restored."""
 
 import time
 from dataclasses import dataclass, replace
@@ -23,19 +23,19 @@ from kbootstrap.workflows.restore.restore import Order, prepared, restore
 
 STOP_SECONDS = kube_apiserver.STOP_MARGIN_SECONDS
 IN_SECONDS = 90
-"""For an apiserver that was away to be in every proxy's list again."""
+"""Timeout for a drained apiserver to return to the upstream list of every proxy."""
 OUT_SECONDS = 600
-"""After which proxies forget that it was taken out, whatever becomes of the drill."""
+"""Time after which the proxies stop draining the apiserver, even if the drill is aborted."""
 
 JOINING_SECONDS = 60
-"""For the others to take a wiped member back, and again for it to catch up: an undo that takes longer than HEAL_SECONDS
-is stopped, and cannot say what is wrong."""
+"""Timeout for a wiped member to be readmitted, and again for it to catch up. An undo that exceeds HEAL_SECONDS is
+killed and cannot report the cause."""
 
 WIPE = f"systemctl kill --signal=KILL {etcd.UNIT}\nsystemctl stop {etcd.UNIT}\nrm -rf {etcd.DATA}/member"
 
 
 def rejoin(cluster: Cluster, member: Host) -> str:
-    """Shell, for the member's own host."""
+    """Return the script that rejoins a member, to be run on its host."""
     own = replace(joining(cluster, member), admitted_seconds=JOINING_SECONDS, caught_up_seconds=JOINING_SECONDS)
     serves = f"systemctl start --no-block {kube_apiserver.UNIT}\n" if member.is_control_plane else ""
     return own.shell("drills/rejoin") + serves
@@ -46,7 +46,7 @@ def _proxies(ground: Ground) -> list[str]:
 
 
 def _wipe(ground: Ground) -> Fault:
-    """A follower's data. Its apiserver steps aside first, as before any work on a member."""
+    """Build the fault that wipes a follower's data. Its apiserver is drained first, as before any member work."""
     spared = {ground.etcd_leader.name, *ground.status.vip_holders}
     member = next(host for host in ground.cluster.etcd_members if host.name not in spared)
     back = f"{endpoint.PROGRAM} in {member.address} {IN_SECONDS}"
@@ -55,39 +55,39 @@ def _wipe(ground: Ground) -> Fault:
         for name in _proxies(ground):
             undo[name] = "\n".join(filter(None, (undo.get(name), back)))
     return Fault(
-        title=f"the data of the etcd member of {member.name} are deleted",
+        title=f"delete the etcd data on {member.name}",
         hosts=(member.name,),
-        before=lambda ground: _aside(ground, member),
+        before=lambda ground: _drain_apiserver(ground, member),
         strike={member.name: WIPE},
         undo=undo,
         seconds=5.0,
     )
 
 
-def _aside(ground: Ground, member: Host) -> None:
-    """Nobody is sent to the member's apiserver any more, and it is stopped."""
+def _drain_apiserver(ground: Ground, member: Host) -> None:
+    """Remove the member's apiserver from the proxies and stop it."""
     if not member.is_control_plane:
         return
     out = f"{endpoint.PROGRAM} out {member.address} {OUT_SECONDS}"
     ground.on(
         _proxies(ground),
-        lambda _name, proxy: proxy.run(out).require("the apiserver cannot be taken out of the proxy's list"),
+        lambda _name, proxy: proxy.run(out).require("cannot remove the apiserver from the proxy's upstream list"),
     )
     delay = ground.cluster.settings.kube_apiserver.shutdown_delay_seconds + STOP_SECONDS
     stop = ground.connections[member.name].run(f"systemctl stop {kube_apiserver.UNIT}", timeout=delay + 30)
-    stop.require("the apiserver cannot be stopped")
+    stop.require("cannot stop the apiserver")
 
 
 MEMBER_WIPE = Drill(
     name="etcd-member-wipe",
-    title="An etcd member is wiped, and joins again",
+    title="An etcd member is wiped and rejoins",
     budget=lambda _cluster: (unfelt(*READS, *WRITES, *APPLICATION, *EDGE), steady("healthy again", 60)),
     prepare=_wipe,
     needs=quorum_to_spare,
 )
 
 LOST = etcd.DATA / "lost"
-"""Where the data of lost members wait for the end of the drill, out of etcd's sight."""
+"""The directory that holds a lost member's data until the drill ends. etcd ignores it."""
 
 LOSE = f"""\
 if [ -e {LOST} ]; then
@@ -102,22 +102,22 @@ FOUND = f"""\
 [ ! -e {UNDER_WAY} ] || exit 0
 if [ -e {LOST} ] && [ ! -e {etcd.DATA}/member ]; then mv -T {LOST} {etcd.DATA}/member; fi
 systemctl start --no-block {etcd.UNIT}"""
-"""Once a restore has begun, only it may go on with etcd's data: what was lost is older than what it writes."""
+"""The undo script. It does nothing once a restore has begun, because the lost data is older than the restored data."""
 
 BACK_SECONDS = 180.0
-"""For the restore, and for all controllers to be at work again."""
+"""The budget for the restore and for all controllers to resume."""
 
 
 RESTORE_SECONDS = 600.0
-"""For the restore until it has begun to stop etcd: then nothing else may put data back."""
+"""Timeout for the restore to begin stopping etcd. From then on, nothing else may put data back."""
 
 BACKUP_SECONDS = 600.0
-"""For the backup; the undo is armed meanwhile, and must not act before there is anything to undo."""
+"""Timeout for the backup. The undo is already armed and must not run before the fault."""
 
 
 @dataclass(slots=True)
 class _Rescue:
-    """A backup that is made before members are lost, and restored afterwards."""
+    """A backup that is taken before the members are lost and restored afterward."""
 
     member: Host
     lost: tuple[str, ...]
@@ -127,28 +127,28 @@ class _Rescue:
     def back_up(self, ground: Ground) -> None:
         ground.kept_until = time.monotonic()
         self.backup = program.make(ground.connections[self.member.name], ground.chronicle.emit)
-        ground.chronicle.note(Kind.NOTE, f"the backup {self.backup} is made", self.member.name)
+        ground.chronicle.note(Kind.NOTE, f"created the backup {self.backup}", self.member.name)
 
     def restore(self, ground: Ground) -> None:
-        """As an operator would. What is armed puts the lost data back, unless the restore has begun."""
+        """Restore as an operator would. The armed undo puts the lost data back unless the restore has begun."""
         undo = Undo(FOUND, armed_by(ground.owner, QUORUM_LOSS.name))
         arm(ground.connections, dict.fromkeys(self.lost, undo), RESTORE_SECONDS * ground.scale)
         order = Order(self.identity, wanted=self.backup)
         with ground.unlocked(), prepared(ground.cluster, order, new_owner("restore"), ground.chronicle.emit) as ready:
             restore(ready)
-        ground.chronicle.note(Kind.NOTE, f"{self.backup} is restored")
+        ground.chronicle.note(Kind.NOTE, f"restored {self.backup}")
         ground.on(self.lost, lambda _name, host: host.run(f"rm -rf {LOST}").require("the lost data cannot be removed"))
 
 
-def _lose(ground: Ground) -> Fault:
-    """Of most members, which leaves no quorum."""
+def _lose_quorum(ground: Ground) -> Fault:
+    """Build the fault that removes the data of a majority of members, so that quorum is lost."""
     if ground.identity is None:
         raise NotPossible("the restore needs the backups' private key: --identity FILE")
     members = ground.cluster.etcd_members
     lost = tuple(member.name for member in members[len(members) // 2 :])
     rescue = _Rescue(members[0], lost, ground.identity)
     return Fault(
-        title=f"the data of the etcd members of {', '.join(lost)} are lost",
+        title=f"remove the etcd data on {', '.join(lost)}",
         hosts=lost,
         before=rescue.back_up,
         before_seconds=BACKUP_SECONDS,
@@ -160,14 +160,14 @@ def _lose(ground: Ground) -> Fault:
 
 
 def _backups(cluster: Cluster) -> str | None:
-    return quorum_to_spare(cluster) or (None if cluster.settings.backup.on else "the inventory wants no backups")
+    return quorum_to_spare(cluster) or (None if cluster.settings.backup.on else "backups are disabled in the inventory")
 
 
 QUORUM_LOSS = Drill(
     name="quorum-loss-restore",
     title="Most etcd members lose their data, and a backup is restored",
     budget=lambda _cluster: (steady("restored, and healthy", BACK_SECONDS),),
-    prepare=_lose,
+    prepare=_lose_quorum,
     needs=_backups,
     breaks_quorum=True,
     healing=300.0,

@@ -1,4 +1,4 @@
-"""A bad network between the etcd member that leads and the others: packets are lost, or late."""
+"""Drills with packet loss or delay between the etcd leader and the other members."""
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.drills.model.drill import Drill, Fault
@@ -13,36 +13,36 @@ from kbootstrap.model.cluster import Host
 TABLE = "kbootstrap_drill_loss"
 
 LOST_PERCENT = 10
-"""In each direction: far worse than a network that anybody would call one."""
+"""Packet loss in each direction: far worse than any usable network."""
 DELAY_MS = 60
-"""In each direction, about that of one coast to another; etcd's election timeout, 500 ms, bears it."""
+"""Delay in each direction, roughly coast to coast; etcd's election timeout of 500 ms tolerates it."""
 JITTER_MS = 10
 
 BAD_SECONDS = 15.0
 
 
 def losing(peers: list[str], port: int) -> str:
-    """Shell that loses packets to and from etcd's other members."""
-    who, chance = ", ".join(peers), f"numgen random mod 100 < {LOST_PERCENT} drop"
+    """Return the script that drops a share of the packets to and from the other etcd members."""
+    addresses, chance = ", ".join(peers), f"numgen random mod 100 < {LOST_PERCENT} drop"
     return f"""\
 nft --file - <<'END_OF_RULES'
 table ip {TABLE} {{
   chain inbound {{
     type filter hook prerouting priority -500;
-    ip saddr {{ {who} }} tcp dport {port} {chance}
-    ip saddr {{ {who} }} tcp sport {port} {chance}
+    ip saddr {{ {addresses} }} tcp dport {port} {chance}
+    ip saddr {{ {addresses} }} tcp sport {port} {chance}
   }}
   chain outbound {{
     type filter hook postrouting priority 500;
-    ip daddr {{ {who} }} tcp dport {port} {chance}
-    ip daddr {{ {who} }} tcp sport {port} {chance}
+    ip daddr {{ {addresses} }} tcp dport {port} {chance}
+    ip daddr {{ {addresses} }} tcp sport {port} {chance}
   }}
 }}
 END_OF_RULES"""
 
 
 KEEPING = f"nft delete table ip {TABLE} 2>/dev/null || true"
-"""Shell that loses nothing any more."""
+"""Script that removes the packet loss."""
 
 
 def _loss(ground: Ground) -> Fault:
@@ -63,7 +63,7 @@ def _delay(ground: Ground) -> Fault:
     leader = ground.etcd_leader
     interface = _interface(ground, leader)
     return Fault(
-        title=f"everything that {leader.name} sends is late by {DELAY_MS} ms",
+        title=f"all packets from {leader.name} are delayed by {DELAY_MS} ms",
         hosts=(leader.name,),
         strike={leader.name: f"tc qdisc replace dev {interface} root netem delay {DELAY_MS}ms {JITTER_MS}ms"},
         undo={leader.name: f"tc qdisc delete dev {interface} root 2>/dev/null || true"},
@@ -72,19 +72,19 @@ def _delay(ground: Ground) -> Fault:
 
 
 def _interface(ground: Ground, host: Host) -> str:
-    """The host's own; its kernel must be able to delay, and nobody else may have given it a queue of his own."""
+    """Return the host's interface. The kernel must support netem, and the interface must have no custom qdisc."""
     connection = ground.connections[host.name]
-    found = read(connection, (Identity(),))[Identity()].interface_of(host.address)
-    if found is None:
+    interface = read(connection, (Identity(),))[Identity()].interface_of(host.address)
+    if interface is None:
         raise NotPossible(f"no interface of {host.name} has the address {host.address}")
-    # A delay of nothing at all on the loopback tells whether the kernel knows netem.
-    said = connection.run("tc qdisc add dev lo root netem delay 0ms && tc qdisc delete dev lo root")
-    if not said.ok:
-        raise NotPossible(f"the kernel of {host.name} cannot delay packets: {said.errors or said.text}")
-    queue = connection.run(f"tc qdisc show dev {found.name} root").text
+    # A zero delay on the loopback interface tests whether the kernel supports netem.
+    result = connection.run("tc qdisc add dev lo root netem delay 0ms && tc qdisc delete dev lo root")
+    if not result.ok:
+        raise NotPossible(f"the kernel of {host.name} cannot delay packets: {result.errors or result.text}")
+    queue = connection.run(f"tc qdisc show dev {interface.name} root").text
     if queue and not any(kind in queue for kind in ("noqueue", "fq_codel", "pfifo_fast", " mq ")):
-        raise NotPossible(f"{found.name} of {host.name} has a queue of its own already: {queue}")
-    return found.name
+        raise NotPossible(f"{interface.name} of {host.name} already has a custom qdisc: {queue}")
+    return interface.name
 
 
 LOSS = Drill(
@@ -97,7 +97,7 @@ LOSS = Drill(
 
 DELAY = Drill(
     name="network-delay",
-    title="The network of the host whose etcd member leads is slow",
+    title="The network of the etcd leader is slow",
     budget=lambda _cluster: (outage("reads", 2, *READS), outage("writes", 2, *WRITES)),
     prepare=_delay,
     needs=quorum_to_spare,

@@ -1,7 +1,7 @@
-"""A host is cut off the network, in both directions or in one; here the one that holds the VIP.
+"""Drills that partition the VIP holder from the network, in one or both directions.
 
-Only the SSH connection that the drill itself uses goes on, so that what the host does meanwhile can be seen. ARP is cut
-too: a switch that loses a host loses that as well.
+Only the drill's own SSH connection is exempt, so that the host can still be observed. ARP is blocked too, as it would
+be if the host lost its link to the switch.
 """
 
 from ipaddress import IPv4Address
@@ -20,18 +20,18 @@ from kbootstrap.model.cluster import Cluster, Host
 Direction = Literal["both", "inbound", "outbound"]
 
 TABLE = "kbootstrap_drill"
-"""Everything that is cut, and nothing else."""
+"""The nftables table that holds the partition rules and nothing else."""
 
 WATCHED_SECONDS = 15.0
 CUT_SECONDS = 3.0
 HOLDER = "one VIP holder, on the majority's side"
 HOLDER_SECONDS = 20.0
-"""Until then the host that is cut off has noticed it; nobody reaches it anyway."""
+"""The time for the partitioned host to notice. It is unreachable meanwhile in any case."""
 
 
 def cut(direction: Direction, interface: str, vip: IPv4Address | None, client: str, port: int) -> str:
-    """Rules of nft's that cut a host off. `client` and `port` are the two ends of our own connection, whose ARP goes
-    on, but not about the VIP.
+    """Return the nftables rules that partition a host. `client` and `port` identify the drill's SSH connection; ARP
+    with that client is allowed, except for the VIP.
     """
     hooks = {"both": ("ingress", "egress"), "inbound": ("ingress",), "outbound": ("egress",)}[direction]
     chains = "".join(_chain(hook, interface, vip, client, port) for hook in hooks)
@@ -39,7 +39,7 @@ def cut(direction: Direction, interface: str, vip: IPv4Address | None, client: s
 
 
 def _chain(hook: str, interface: str, vip: IPv4Address | None, client: str, port: int) -> str:
-    """What is not accepted is dropped, whoever has sent it: keepalived's own ARP does not go through the IP stack."""
+    """Return a chain that drops by default, whatever the sender: keepalived's ARP bypasses the IP stack."""
     theirs, own, end = ("saddr", "daddr", "dport") if hook == "ingress" else ("daddr", "saddr", "sport")
     rules = (
         f"ip {theirs} {client} tcp {end} {port} accept",
@@ -59,22 +59,22 @@ def _nft(rules: str, options: str = "") -> str:
 
 
 JOINED = f"nft delete table netdev {TABLE} 2>/dev/null || true"
-"""Shell that lets everything pass again."""
+"""Script that removes the partition."""
 
 
 def cut_off(ground: Ground, host: Host, direction: Direction) -> Fault:
-    """The fault that cuts this host off. Raises NotPossible where its kernel cannot, or if our way to it is unknown."""
-    seen = read(ground.connections[host.name], (Identity(),))[Identity()]
-    interface = seen.interface_of(host.address)
+    """Build the fault that partitions a host. Raises NotPossible without kernel support or a known SSH client."""
+    identity = read(ground.connections[host.name], (Identity(),))[Identity()]
+    interface = identity.interface_of(host.address)
     if interface is None:
         raise NotPossible(f"no interface of {host.name} has the address {host.address}")
-    if not seen.ssh_client:
-        raise NotPossible(f"{host.name} cannot tell where this SSH session comes from, and it must not be cut")
-    rules = cut(direction, interface.name, ground.cluster.settings.endpoint.vip, seen.ssh_client, seen.ssh_port)
-    said = ground.connections[host.name].run_script(_nft(rules, "--check "))
-    if not said.ok:  # the egress hook came with Linux 5.16
-        raise NotPossible(f"{host.name} (Linux {seen.kernel}) cannot be cut off with nft: {said.errors}")
-    how = {"both": "cut off the network", "inbound": "receives nothing", "outbound": "can send nothing"}[direction]
+    if not identity.ssh_client:
+        raise NotPossible(f"cannot determine the source of this SSH session on {host.name}, which must stay open")
+    rules = cut(direction, interface.name, ground.cluster.settings.endpoint.vip, identity.ssh_client, identity.ssh_port)
+    result = ground.connections[host.name].run_script(_nft(rules, "--check "))
+    if not result.ok:  # the egress hook came with Linux 5.16
+        raise NotPossible(f"{host.name} (Linux {identity.kernel}) cannot be partitioned with nft: {result.errors}")
+    how = {"both": "partitioned", "inbound": "receives nothing", "outbound": "can send nothing"}[direction]
     return Fault(
         title=f"{host.name} is {how}" if direction == "both" else f"{host.name} {how}",
         hosts=(host.name,),
@@ -85,7 +85,7 @@ def cut_off(ground: Ground, host: Host, direction: Direction) -> Fault:
 
 
 def _one_holder(ground: Ground) -> str | None:
-    """Of the hosts that can be heard, the one that is cut off among them."""
+    """Check that exactly one monitored host holds the VIP, and that it is not the partitioned one."""
     former: Host = ground.holder
     if len(ground.holders) != 1 or former.name in ground.holders:
         return None
@@ -113,6 +113,6 @@ def _drill(name: str, title: str, direction: Direction) -> Drill:
     )
 
 
-BOTH = _drill("partition", "The host that holds the VIP is cut off the network", "both")
-INBOUND = _drill("partition-inbound", "The host that holds the VIP receives nothing any more", "inbound")
-OUTBOUND = _drill("partition-outbound", "The host that holds the VIP can send nothing any more", "outbound")
+BOTH = _drill("partition", "The VIP holder is partitioned from the network", "both")
+INBOUND = _drill("partition-inbound", "All inbound traffic of the VIP holder is dropped", "inbound")
+OUTBOUND = _drill("partition-outbound", "All outbound traffic of the VIP holder is dropped", "outbound")

@@ -1,4 +1,4 @@
-"""Hosts lose their power: the one that holds the VIP, a worker, or all of them."""
+"""Drills that power off the VIP holder, a worker, or all hosts."""
 
 import json
 from typing import Any
@@ -20,19 +20,19 @@ if systemd-detect-virt --quiet --container; then
 fi
 echo 1 >/proc/sys/kernel/sysrq
 nohup sh -c 'sleep 0.2; echo b >/proc/sysrq-trigger' >/dev/null 2>&1 &"""
-"""Shell that crashes a host as a power cut would; it boots by itself."""
+"""Script that crashes a host like a power failure. The host reboots on its own."""
 
 MOVED = "its pods are ready elsewhere"
 UNREADY_SECONDS = 50
-"""node-monitor-grace-period: a node that says nothing for so long is not Ready (kube-controller-manager's default)."""
+"""kube-controller-manager's default node-monitor-grace-period: a node without heartbeats for this long is not Ready."""
 TOLERATION_SECONDS = 300
-"""What every pod tolerates of a node that is gone (the apiserver's default)."""
+"""How long pods tolerate an unreachable node (the apiserver's default)."""
 START_SECONDS = 30
-"""For a pod to be deleted, scheduled, started and ready elsewhere."""
+"""The time for a pod to be deleted, rescheduled, started and ready on another node."""
 
 
 def off(ground: Ground, *hosts: str, seconds: float) -> Fault:
-    """Their power is cut, and given back."""
+    """Build the fault that powers hosts off. The undo powers them on."""
     title = f"power off {', '.join(hosts)}"
     if ground.power is not None:
         return Fault(title, hosts, seconds=seconds, cuts_power=True)
@@ -40,29 +40,29 @@ def off(ground: Ground, *hosts: str, seconds: float) -> Fault:
 
 
 def _holder_budget(cluster: Cluster) -> tuple[Rule, ...]:
-    """With a control-plane host etcd's leader may be gone, too; with a load balancer it is the VIP alone that moves."""
+    """Return the budget. A control-plane host may also be the etcd leader; with a load balancer, only the VIP moves."""
     reads, writes = (2, 2) if cluster.load_balancers else (3, 5)
     return (outage("reads", reads, *READS), outage("writes", writes, *WRITES), *edge(cluster, reads))
 
 
 VIP_HOLDER = Drill(
     name="vip-holder-power-off",
-    title="The host that holds the VIP loses its power",
+    title="The VIP holder loses power",
     budget=_holder_budget,
     prepare=lambda ground: off(ground, replaceable_holder(ground).name, seconds=15.0),
     needs=lambda cluster: power(cluster) or holder_to_spare(cluster),
 )
 
 
-def _cold(ground: Ground) -> Fault:
+def _power_off_all(ground: Ground) -> Fault:
     return off(ground, *(host.name for host in ground.cluster.hosts), seconds=3.0)
 
 
 COLD_RESTART = Drill(
     name="cold-restart",
-    title="All hosts lose their power, and get it back",
+    title="All hosts lose power and restart",
     budget=lambda _cluster: (steady("healthy without a hand on it", 120),),
-    prepare=_cold,
+    prepare=_power_off_all,
     needs=power,
     breaks_quorum=True,
     healing=300.0,
@@ -70,7 +70,7 @@ COLD_RESTART = Drill(
 
 
 def toleration(cluster: Cluster) -> float:
-    """Seconds from the loss of a worker until its pods must be ready elsewhere, by the cluster's configuration."""
+    """Return the seconds from the loss of a worker until its pods must be ready elsewhere, as configured."""
     settings = cluster.settings
     tolerated = settings.kube_apiserver.extra_args.get("default-unreachable-toleration-seconds", TOLERATION_SECONDS)
     unready = settings.kube_controller_manager.extra_args.get("node-monitor-grace-period", f"{UNREADY_SECONDS}s")
@@ -78,13 +78,13 @@ def toleration(cluster: Cluster) -> float:
 
 
 def _pods(ground: Ground) -> list[dict[str, Any]]:
-    """The probes' application's."""
+    """List the pods of the probe application."""
     text = ground.ask(ground.api(), ask([f"/api/v1/pods?labelSelector=app%3D{NAME}"]))
     found = json.loads(text) if text else {}
     return [pod for pod in found.get("items") or () if pod["metadata"]["namespace"].startswith(PREFIX)]
 
 
-def _worker(ground: Ground) -> Fault:
+def _power_off_worker(ground: Ground) -> Fault:
     places = [pod["spec"].get("nodeName", "") for pod in _pods(ground)]
     victim = next((host.name for host in ground.cluster.hosts if host.is_worker and host.name in places), None)
     if victim is None:
@@ -106,9 +106,9 @@ def _is_ready(pod: dict[str, Any]) -> bool:
 
 WORKER = Drill(
     name="worker-power-off",
-    title="A worker loses its power",
+    title="A worker loses power",
     budget=lambda cluster: (reached(MOVED, toleration(cluster)), outage("requests of the API", 3, *READS, *WRITES)),
-    prepare=_worker,
+    prepare=_power_off_worker,
     awaits=lambda cluster: (Await(MOVED, toleration(cluster) + START_SECONDS, _moved),),
     needs=lambda cluster: power(cluster) or several_workers(cluster),
 )

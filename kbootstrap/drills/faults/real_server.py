@@ -1,4 +1,4 @@
-"""The proxy of a control-plane host dies to which load balancers forward by LVS, and does not come back."""
+"""The drill that kills the proxy on an LVS real server (a control-plane host) and keeps it stopped."""
 
 from kbootstrap.components.endpoint import nginx
 from kbootstrap.drills.faults.units import killed_for_good
@@ -13,22 +13,22 @@ from kbootstrap.workflows.status.balancing import forwarded, not_forwarded_to
 
 OUT = "no load balancer forwards to it"
 OUT_SECONDS = 5.0
-"""keepalived asks every second, twice, and waits a second for an answer (see `components/endpoint/keepalived.py`)."""
+"""keepalived checks every second, twice, with a one-second timeout (see `components/endpoint/keepalived.py`)."""
 
 PATIENCE = 15.0
 
 
-def _out(ground: Ground) -> str | None:
-    """Whether it is in no load balancer's table any more."""
+def _removed_from_lvs(ground: Ground) -> str | None:
+    """Check that every load balancer has removed the target from its LVS table."""
     directors = ground.lit(ground.cluster.load_balancers)
     tables = ground.on(tuple(directors), lambda _name, host: read(host, (VirtualServers(),)))
-    for one in not_forwarded_to(ground.cluster, forwarded(ground.cluster, tables)):
-        if one.server in ground.hurt and set(one.hosts) == set(directors):
-            return f"{', '.join(one.hosts)}: {one.server} is out of the table"
+    for entry in not_forwarded_to(ground.cluster, forwarded(ground.cluster, tables)):
+        if entry.server in ground.hurt and set(entry.hosts) == set(directors):
+            return f"{', '.join(entry.hosts)}: {entry.server} is removed from the LVS table"
     return None
 
 
-def _killed(ground: Ground) -> Fault:
+def _kill_proxy(ground: Ground) -> Fault:
     return killed_for_good(nginx.UNIT, ground.cluster.control_planes[0], seconds=12.0)
 
 
@@ -36,7 +36,7 @@ KILL = Drill(
     name="real-server-kill",
     title="The proxy to which LVS forwards on a control-plane host is killed",
     budget=lambda _cluster: (outage("new connections", OUT_SECONDS, *NEW), reached(OUT, OUT_SECONDS)),
-    prepare=_killed,
-    awaits=lambda _cluster: (Await(OUT, PATIENCE, _out, Kind.DETECTED),),
+    prepare=_kill_proxy,
+    awaits=lambda _cluster: (Await(OUT, PATIENCE, _removed_from_lvs, Kind.DETECTED),),
     needs=real_servers,
 )

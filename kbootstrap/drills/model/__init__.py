@@ -1,1 +1,1 @@
-"""What a drill is, where it takes place, and what it may cost."""
+"""The definition of a drill, its execution context, and its outage budget."""

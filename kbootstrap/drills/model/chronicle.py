@@ -1,4 +1,4 @@
-"""What happens while a drill goes on, moment by moment. Many threads write it."""
+"""The thread-safe timeline of a running drill."""
 
 import threading
 import time
@@ -10,26 +10,26 @@ from kbootstrap.events import Note, Sink
 
 @dataclass(slots=True)
 class Chronicle:
-    """The time line; whoever watches hears it as well."""
+    """A drill's timeline. Each entry is also emitted as a note."""
 
     emit: Sink
     _moments: list[Moment] = field(default_factory=list)
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def note(self, kind: Kind, text: str, host: str = "", *, at: float | None = None) -> None:
-        """Something happens, now or at a time of CLOCK_MONOTONIC."""
+        """Record an event, now or at the CLOCK_MONOTONIC time `at`."""
         moment = Moment(time.monotonic() if at is None else at, kind, text, host)
         with self._lock:
             self._moments.append(moment)
-            since = next((one.at for one in self._moments if one.kind is Kind.FAULT), None)
+            since = next((event.at for event in self._moments if event.kind is Kind.FAULT), None)
         after = "" if since is None else f"{moment.at - since:+.2f} s "
         self.emit(Note(f"{after}{kind}: {text}", host=host or None))
 
     def first(self, kind: Kind) -> float | None:
-        """When the first moment of a kind was."""
+        """Return the time of the first event of this kind."""
         return next((moment.at for moment in self.moments() if moment.kind is kind), None)
 
     def moments(self) -> tuple[Moment, ...]:
-        """All so far, in order."""
+        """Return all events so far, in chronological order."""
         with self._lock:
             return tuple(sorted(self._moments, key=lambda moment: moment.at))

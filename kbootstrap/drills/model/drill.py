@@ -1,4 +1,4 @@
-"""What a drill is: whom it hurts and how, how it is undone, and what it may cost. Values; nothing is done here."""
+"""The definition of a drill: its fault, its undo and its budget. Data only."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,19 +12,19 @@ if TYPE_CHECKING:
     from kbootstrap.drills.model.ground import Ground
 
 STEADY_SECONDS = 120.0
-"""From the undo until the cluster must be steady again, unless a drill says otherwise."""
+"""Default timeout from the undo until the cluster is back in its steady state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One thing that is done to hosts on purpose.
+    """A fault to inject into hosts.
 
-    `strike` is shell for each host that it is done on, and `undo` shell that heals it: it is armed on the host itself
-    before anything is done, may be run again and again, and runs also where nobody is left to ask for it. Of a fault
-    that `cuts_power`, the undo is the power.
+    `strike` and `undo` map hosts to shell scripts that inject and revert the fault. The undo is armed on the host
+    before the fault is injected, must be idempotent, and runs even if the control machine is lost. With `cuts_power`,
+    the undo is to restore power.
 
-    `before` is done ahead of it, when the undo is armed, in `before_seconds` at most, and `recover` what only the
-    control machine can do, before the undo. `seconds` is how long it is watched at least.
+    `before` runs after the undo is armed and before the fault, within `before_seconds`. `recover` runs before the undo,
+    for steps that only the control machine can perform. `seconds` is the minimum observation time.
     """
 
     title: str
@@ -40,9 +40,9 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Await:
-    """Something that must come about while the fault lasts: `reached` says how, None as long as it has not.
+    """A condition that must be met during the fault. `reached` returns a description once it is met, None until then.
 
-    It is what the limit of that name measures. After `seconds` nobody waits for it any more.
+    The limit with the same name (`what`) measures the time it takes. Waiting stops after `seconds`.
     """
 
     what: str
@@ -55,28 +55,28 @@ class Await:
 
 @dataclass(frozen=True, slots=True)
 class Course:
-    """What happened, for measuring: the moments, the requests, and when each thing that was awaited came about."""
+    """The input for measurements: the timeline, the requests, and the time at which each awaited condition was met."""
 
     moments: Sequence[Moment]
     seen: Observation
     reached: Mapping[str, float] = field(default_factory=dict)
     waiting: Mapping[str, str] = field(default_factory=dict)
-    """Why something did not come about, where that is known."""
+    """The reason why a condition was not met, if known."""
 
     def first(self, kind: Kind) -> float | None:
-        """When the first moment of a kind was."""
+        """Return the time of the first event of this kind."""
         return next((moment.at for moment in self.moments if moment.kind is kind), None)
 
     @property
     def fault(self) -> float:
-        """When the fault began; the end where there was none."""
+        """The start of the fault, or the end of the observation if there was no fault."""
         at = self.first(Kind.FAULT)
         return self.seen.ended if at is None else at
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A limit, and how what counts for it is found."""
+    """A limit and the function that measures it."""
 
     limit: Limit
     measure: Callable[[Limit, Course], Measured]
@@ -84,11 +84,11 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class Drill:
-    """One drill of the catalogue.
+    """A drill in the catalog.
 
-    `budget` and `awaits` may depend on how the cluster is configured. `prepare` looks at the cluster, which is steady,
-    and decides whom to hurt; it raises NotPossible. `needs` says from the inventory alone why it is not possible
-    here. `healing` is how long the cluster may take from the undo until it is steady.
+    `budget` and `awaits` may depend on the cluster's configuration. `prepare` inspects the cluster in its steady state
+    and selects the target hosts; it raises NotPossible. `needs` uses only the inventory and returns the reason why the
+    drill cannot run, if any. `healing` is the timeout from the undo until the steady state.
     """
 
     name: str

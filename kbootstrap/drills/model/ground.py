@@ -1,4 +1,4 @@
-"""Where a drill takes place: a cluster, connected and locked, and what is known of it."""
+"""The context of a drill: a connected and locked cluster, and its known state."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -20,12 +20,12 @@ from kbootstrap.workflows.status.status import Status
 R = TypeVar("R")
 
 BOOT_SECONDS = 120.0
-"""From power on until SSH answers; multiplied by the inventory's scale."""
+"""Timeout from power-on until SSH responds; multiplied by the inventory's timeout scale."""
 
 
 @dataclass(slots=True)
 class Ground:
-    """A cluster under a drill. `status` is how it was when it was found steady."""
+    """The cluster under test. `status` is its steady state before the fault."""
 
     cluster: Cluster
     connections: Mapping[str, Connection]
@@ -38,13 +38,13 @@ class Ground:
     identity: Path | None = None
     """The private key of backups."""
     dark: frozenset[str] = frozenset()
-    """Hosts that cannot be asked now: their power is cut."""
+    """Hosts that are currently powered off."""
     hurt: tuple[str, ...] = ()
-    """To whom something is done."""
+    """The hosts that the fault targets."""
     holders: frozenset[str] = frozenset()
-    """Who has the VIP now, as far as the hosts tell; kept by the lookout."""
+    """The hosts that currently report holding the VIP; updated by `Lookout`."""
     kept_until: float | None = None
-    """What was acknowledged later (CLOCK_MONOTONIC) may be lost, as with a restore; None: nothing may."""
+    """The CLOCK_MONOTONIC time after which acknowledged writes may be lost, as in a restore; None: no loss allowed."""
     recording: Recording = field(default_factory=lambda: Recording(()))
 
     @property
@@ -54,55 +54,55 @@ class Ground:
 
     @property
     def holder(self) -> Host:
-        """Who holds the VIP. Raises NotPossible where there is none."""
+        """The host that holds the VIP. Raises NotPossible if there is none."""
         if not self.status.vip_holders:
             raise NotPossible("there is no virtual IP on these hosts")
         return self.cluster.host(self.status.vip_holders[0])
 
     @property
     def etcd_leader(self) -> Host:
-        """Whose etcd member leads. Raises NotPossible when none says so."""
+        """The host of the etcd leader. Raises NotPossible if there is none."""
         for name, member in self.status.members.items():
             if member is not None and member.member == member.leader:
                 return self.cluster.host(name)
-        raise NotPossible("no etcd member says that it leads")
+        raise NotPossible("no etcd member reports being the leader")
 
     def leader_of(self, unit: str) -> Host:
-        """Where the leading one of a control-plane daemon runs. Raises NotPossible."""
+        """Return the host of the leader of a control-plane component. Raises NotPossible."""
         for part in self.status.parts:
             if part.unit == unit and part.leads:
                 return self.cluster.host(part.host)
-        raise NotPossible(f"nobody knows which {unit.removesuffix('.service')} leads")
+        raise NotPossible(f"the {unit.removesuffix('.service')} leader is unknown")
 
     def lit(self, hosts: Iterable[Host]) -> dict[str, Connection]:
-        """The connections to those of the hosts that have power."""
+        """Return the connections to the given hosts that are powered on."""
         return {host.name: self.connections[host.name] for host in hosts if host.name not in self.dark}
 
     def on(self, hosts: Sequence[str], work: Callable[[str, Connection], R]) -> dict[str, R]:
-        """The same on several hosts side by side."""
+        """Run `work` on several hosts in parallel."""
         return on_all({name: self.connections[name] for name in hosts}, work)
 
     def api(self, *, without: str = "") -> Connection:
-        """A control-plane host to ask the API from; another than `without` where there is one."""
+        """Return a connection to a control-plane host for API queries, avoiding `without` if possible."""
         names = list(self.lit(self.cluster.control_planes))
         if not names:
-            raise Unreachable("no control-plane host has power")
+            raise Unreachable("all control-plane hosts are powered off")
         return self.connections[next((name for name in names if name != without), names[0])]
 
     def back(self, hosts: Iterable[str]) -> None:
-        """These hosts have booted: connects to them and locks them again. Raises what is in the way."""
+        """Reconnect to rebooted hosts and lock them again. Raises if either fails."""
 
-        def again(name: str, connection: Connection) -> None:
+        def reconnect(name: str, connection: Connection) -> None:
             connection.reconnect(timeout=BOOT_SECONDS * self.scale)
 
         names = tuple(hosts)
-        self.on(names, again)
+        self.on(names, reconnect)
         self.dark -= frozenset(names)
         self.locks.enter_context(locked({name: self.connections[name] for name in names}, self.owner))
 
     @contextmanager
     def unlocked(self) -> Iterator[None]:
-        """While open, another run of this process has the hosts' locks."""
+        """Release the host locks temporarily, so that another run in this process can take them."""
         self.locks.close()
         try:
             yield
@@ -110,7 +110,7 @@ class Ground:
             self.locks.enter_context(locked(self.connections, self.owner))
 
     def ask(self, connection: Connection, command: str, seconds: float = 10.0) -> str | None:
-        """What a command prints; None when it fails or nobody answers."""
+        """Return a command's output, or None if it fails or the host is unreachable."""
         try:
             result = connection.run(command, timeout=seconds)
         except KbootstrapError:

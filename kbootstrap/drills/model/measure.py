@@ -1,4 +1,4 @@
-"""How much of a budget a drill has used. Pure."""
+"""Pure functions that measure a drill against its budget."""
 
 import math
 from bisect import bisect_right
@@ -21,67 +21,69 @@ from kbootstrap.probes.throttle import longest_gap
 READS = ("api-new", "api-kept")
 WRITES = kinds.WRITES
 NEW = ("api-new", "write-new")
-"""Each request on a connection of its own, through the endpoint."""
+"""Probes that open a new connection to the endpoint for each request."""
 KEPT = ("api-kept", "write-kept")
 APPLICATION = ("application", kinds.INGRESS)
 EDGE = (kinds.EDGE,)
 
 NO_END_SECONDS = 1.0
-"""Requests that failed in the last second may only have been cut off by the end of the observation."""
+"""Requests that failed in the last second may just have been aborted by the end of the observation."""
 
 
 def outage(what: str, seconds: float, *probes: str) -> Rule:
-    """No outage that any of these probes feels, wherever sent from, is longer; 0: none of their requests fails."""
-    return Rule(Limit(what, seconds, probes), _felt)
+    """Limit the longest outage seen by these probes from any source. With 0 seconds, no request may fail."""
+    return Rule(Limit(what, seconds, probes), _measure_outage)
 
 
 def edge(cluster: Cluster, seconds: float) -> tuple[Rule, ...]:
-    """The same for the applications by name, where load balancers serve some."""
+    """Limit the outage of applications that load balancers serve by hostname, if there are any."""
     return (outage("applications by name", seconds, *EDGE),) if cluster.named_applications else ()
 
 
 def noticed(cluster: Cluster, seconds: float) -> float:
-    """What may pass until the host that holds the VIP finds a fault of its own: its keepalived looks less often on
-    hosts that are slow by the inventory.
+    """Scale the time that the VIP holder may take to detect a local fault.
+
+    keepalived checks less often on hosts that the inventory declares slow.
     """
     return seconds * cluster.settings.timeouts.of_daemons
 
 
 def longest_wait(what: str, seconds: float, *probes: str) -> Rule:
-    """Nobody waits longer for a single answer, or for an error, of those who asked before or so soon after the fault:
-    later nobody may ask at what was lost. It is no outage: others are answered meanwhile.
+    """Limit the wait for a single response or error, for requests sent up to `seconds` after the fault.
+
+    Later requests must not reach the lost server at all. This is not an outage: other requests succeed meanwhile.
     """
     return Rule(Limit(what, seconds), partial(_longest_wait, probes))
 
 
 def unfelt(*probes: str) -> Rule:
-    """No request fails."""
+    """Require that no request of these probes fails."""
     return outage("requests", 0, *probes)
 
 
 def unbroken(what: str) -> Rule:
-    """No connection to the API that is open breaks: not the watch's, nor one of the probes that keep theirs."""
+    """Require that no open API connection breaks, whether of the watch or of a keep-alive probe."""
     return Rule(Limit(what, 0), _unbroken)
 
 
 def reached(what: str, seconds: float) -> Rule:
-    """What is awaited under this name comes about so soon after the fault."""
+    """Limit the time from the fault until the awaited condition of this name is met."""
     return Rule(Limit(what, seconds), _reached)
 
 
 def steady(what: str, seconds: float) -> Rule:
-    """The cluster is steady so soon after the undo began."""
+    """Limit the time from the start of the undo until the steady state."""
     return Rule(Limit(what, seconds), _steady)
 
 
-def _felt(limit: Limit, course: Course) -> Measured:
-    """The longest outage, or the longest silence where it says more: requests may hang without failing.
+def _measure_outage(limit: Limit, course: Course) -> Measured:
+    """Measure the longest outage, or the longest stall if that is longer: requests may hang without failing.
 
-    The silence includes what answers take anyway. Where no request may fail, it does not count. None when an outage did
-    not end, or when none of the requests was sent.
+    A stall includes normal latency, and is ignored if no request may fail. The value is None if an outage did not end
+    or no request was sent.
     """
-    felt = [_felt_by(track, limit, course) for track in sent(course.seen, limit.probes)]
-    none = Measured(limit, None, "none of them was sent")
+    felt = [_measure_track_outage(track, limit, course) for track in sent(course.seen, limit.probes)]
+    none = Measured(limit, None, "no request was sent")
     return max(felt, key=lambda one: math.inf if one.seconds is None else one.seconds, default=none)
 
 
@@ -96,52 +98,51 @@ def _longest_wait(probes: Sequence[str], limit: Limit, course: Course) -> Measur
         if began + seconds > course.fault and began <= course.fault + limit.seconds
     ]
     longest = max(waits, default=None)
-    return Measured(limit, None, "none of them was sent") if longest is None else Measured(limit, *longest)
+    return Measured(limit, None, "no request was sent") if longest is None else Measured(limit, *longest)
 
 
 def sent(seen: Observation, probes: Sequence[str]) -> list[Track]:
-    """What these probes have sent, wherever from."""
+    """Return the non-empty tracks of these probes, from any source."""
     return [track for track in seen.samples.tracks if kinds.kind_of(track.name) in probes and track.requests]
 
 
-def _felt_by(track: Track, limit: Limit, course: Course) -> Measured:
+def _measure_track_outage(track: Track, limit: Limit, course: Course) -> Measured:
     ended = course.seen.ended
     failed = [one for one in outages(track, ended) if one.ended > course.fault]
     if failed and failed[-1].began > max(track.began, default=0.0) and ended - failed[-1].began > NO_END_SECONDS:
-        return Measured(limit, None, f"{_told(track, failed)}; it did not end")
+        return Measured(limit, None, f"{_describe_failures(track, failed)}; it did not end")
     longest = max((one.seconds for one in failed), default=0.0)
     lowest = course.seen.samples.lowest_limit(course.fault)
     silent = silence(track, course.fault, ended, lowest) if limit.seconds else 0.0
-    said = _told(track, failed) if failed else f"{track.name}: none failed"
-    return Measured(limit, max(longest, silent), said)
+    detail = _describe_failures(track, failed) if failed else f"{track.name}: none failed"
+    return Measured(limit, max(longest, silent), detail)
 
 
 def longest_outage(course: Course) -> float | None:
-    """What requests of the API felt, whatever may be allowed; infinite when it did not end, None without requests."""
+    """Return the longest API outage, regardless of limits: infinite if it did not end, None without requests."""
     probes = (*READS, *WRITES)
     if not sent(course.seen, probes):
         return None
-    found = _felt(Limit("requests of the API", math.inf, probes), course)
+    found = _measure_outage(Limit("requests of the API", math.inf, probes), course)
     return math.inf if found.seconds is None else found.seconds
 
 
-def _told(track: Track, felt: Sequence[Outage]) -> str:
+def _describe_failures(track: Track, felt: Sequence[Outage]) -> str:
     reasons = [failure.reason for failure in track.failures if failure.began >= felt[0].began]
     failed = sum(one.failed for one in felt)
     return f"{track.name}: {failed} requests failed; first: {reasons[0]}"
 
 
 def silence(track: Track, since: float, until: float, lowest_rate: float = math.inf) -> float:
-    """The longest time for which somebody waited for a good answer after a moment.
+    """Return the longest wait for a successful response after `since`.
 
-    That is the time from one good answer to the next, without what of it passed before the next request was due: that
-    a probe is sent ten times a second is no outage of 0.1 s, nor is a backoff to `lowest_rate`. Where requests were due
-    and not sent, it counts.
+    This is the time between two successful responses, minus the time before the next request was due: neither a probe
+    interval of 0.1 s nor a backoff to `lowest_rate` is an outage. Time in which requests were due but not sent counts.
     """
     good = [began + seconds for began, seconds in zip(track.began, track.seconds, strict=True)]
     bad = [(failure.began + failure.seconds, failure.began) for failure in track.failures]
-    asked = sorted((*zip(good, track.began, strict=True), *bad))
-    ended, began = [end for end, _ in asked], [begin for _, begin in asked]
+    requests = sorted((*zip(good, track.began, strict=True), *bad))
+    ended, began = [end for end, _ in requests], [begin for _, begin in requests]
     pending = list(accumulate(reversed(began), min))[::-1]
     gap = longest_gap(spacing(began), lowest_rate)
     last = max([until, *good])
@@ -150,14 +151,14 @@ def silence(track: Track, since: float, until: float, lowest_rate: float = math.
     def waited(earlier: float, later: float) -> float:
         unanswered = bisect_right(ended, earlier)
         due = earlier + gap
-        asks = min(pending[unanswered], due) if unanswered < len(pending) else due
-        return later - max(earlier, asks)
+        next_request = min(pending[unanswered], due) if unanswered < len(pending) else due
+        return later - max(earlier, next_request)
 
     return max(0.0, *(waited(earlier, later) for earlier, later in pairwise(moments)))
 
 
 def serving(seen: Observation, since: float, probes: Sequence[str]) -> float | None:
-    """When the last outage that any of the probes felt after a moment was over; None when none did."""
+    """Return the end of the last outage that any of the probes saw after `since`, or None if there was none."""
     ends = [
         one.ended
         for track in seen.samples.tracks
@@ -169,7 +170,7 @@ def serving(seen: Observation, since: float, probes: Sequence[str]) -> float | N
 
 
 def _unbroken(limit: Limit, course: Course) -> Measured:
-    """A kept connection that ends between two requests is not heard of; the watch is never between two."""
+    """Count broken connections. The watch also detects breaks that keep-alive probes miss between two requests."""
     samples = course.seen.samples
     cuts = [(at, f"the watch: {reason}") for at, reason in samples.cuts]
     moves = [
@@ -198,8 +199,9 @@ def _steady(limit: Limit, course: Course) -> Measured:
 
 
 def failed_since(tracks: Sequence[Track], since: float) -> list[str]:
-    """Why requests that were sent after a moment failed, in words, by probe; also that none was answered: those that
-    hang have not failed yet.
+    """Describe, by probe, the failures of requests sent after `since`.
+
+    A probe without any response is also reported, because hanging requests have not failed yet.
     """
     found = []
     for track in tracks:
@@ -207,25 +209,25 @@ def failed_since(tracks: Sequence[Track], since: float) -> list[str]:
         if reasons:
             found.append(f"{track.name}: {len(reasons)} requests failed; first: {reasons[0]}")
         elif not any(began >= since for began in reversed(track.began)):
-            found.append(f"{track.name}: no request was answered")
+            found.append(f"{track.name}: no response to any request")
     return found
 
 
 def excused(seen: Observation, kept_until: float | None) -> int:
-    """How many acknowledged writes are missing that may be: they are younger than what was restored."""
+    """Count the missing acknowledged writes that are allowed to be lost: those newer than the restored backup."""
     late = _acknowledged_after(seen, kept_until)
     return max((len(late.intersection(reading.lost)) for reading in seen.ledgers), default=0)
 
 
 def losses(seen: Observation, kept_until: float | None = None) -> list[str]:
-    """What the readings back say against the ledger. With `kept_until`, what was acknowledged later may be missing."""
+    """Describe the problems found when reading writes back. Writes acknowledged after `kept_until` may be missing."""
     late = _acknowledged_after(seen, kept_until)
     return [problem for reading in seen.ledgers for problem in _loss(reading, late)]
 
 
 @dataclass(frozen=True, slots=True)
 class Watched:
-    """What the long watch has told: acknowledged writes that it never told of, and how late it was at the most."""
+    """The result of the long-running watch: the acknowledged writes it missed, and its maximum delay."""
 
     events: int
     missing: tuple[str, ...]
@@ -234,17 +236,17 @@ class Watched:
 
     @property
     def said(self) -> str:
-        """In words."""
+        """A one-line summary."""
         often = {0: "never", 1: "once"}.get(len(self.cuts), f"{len(self.cuts)} times")
         first = f" ({self.cuts[0][1]})" if self.cuts else ""
         return (
-            f"a watch told of {self.events:,} writes, the latest {self.latest:.2f} s after it was acknowledged;"
+            f"a watch reported {self.events:,} writes, at most {self.latest:.2f} s after acknowledgment;"
             f" it broke {often}{first}"
         )
 
 
 def watched(seen: Observation, kept_until: float | None = None) -> Watched | None:
-    """What became of the watch; None where there was none. What may be lost need not be told of."""
+    """Summarize the watch, or return None if there was none. Writes that may be lost need not be reported."""
     samples = seen.samples
     if not samples.seen:
         return None

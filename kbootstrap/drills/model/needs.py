@@ -1,67 +1,67 @@
-"""What drills need of a cluster, as its inventory tells. Pure: each says why not, or None."""
+"""Prerequisites of drills, checked against the inventory. Each function returns why it is not met, or None."""
 
 from kbootstrap.model.cluster import Cluster
 
 
 def several_control_planes(cluster: Cluster) -> str | None:
-    """Somebody has to take over."""
-    return None if len(cluster.control_planes) > 1 else _alone("control-plane host")
+    """Require a second control-plane host that can take over."""
+    return None if len(cluster.control_planes) > 1 else _no_failover("control-plane host")
 
 
 def quorum_to_spare(cluster: Cluster) -> str | None:
-    """A member can be lost."""
+    """Require that etcd can lose a member."""
     if len(cluster.etcd_members) >= 3:
         return None
-    return f"{len(cluster.etcd_members)} etcd members have none to spare"
+    return f"{len(cluster.etcd_members)} etcd members cannot tolerate the loss of one"
 
 
 def vip(cluster: Cluster) -> str | None:
-    """A virtual IP of control-plane hosts or load balancers, and another one of them that may have it."""
+    """Require a virtual IP on control-plane hosts or load balancers, and a second host that can take it over."""
     if not cluster.vip_hosts:
-        return "the endpoint is no virtual IP of the inventory's hosts"
+        return "the endpoint is not a virtual IP of the inventory's hosts"
     if not cluster.load_balancers:
         return several_control_planes(cluster)
-    return None if len(cluster.load_balancers) > 1 else _alone("load balancer")
+    return None if len(cluster.load_balancers) > 1 else _no_failover("load balancer")
 
 
 def holder_to_spare(cluster: Cluster) -> str | None:
-    """The whole host that holds the virtual IP can be lost, and what else is on it."""
+    """Require that the cluster can lose the VIP holder and everything else that runs on it."""
     return vip(cluster) or (None if cluster.load_balancers else quorum_to_spare(cluster))
 
 
 def proxied_vip(cluster: Cluster) -> str | None:
-    """An Nginx between the virtual IP and the apiservers, on the host that holds it."""
+    """Require an Nginx on the VIP holder between the virtual IP and the apiservers."""
     if cluster.lvs is not None:
-        return "LVS forwards to the API: no Nginx of the host that holds the VIP is on the way"
+        return "LVS forwards to the API: requests do not pass through an Nginx on the VIP holder"
     return vip(cluster)
 
 
 def real_servers(cluster: Cluster) -> str | None:
-    """Load balancers that forward by LVS, to several control-plane hosts."""
+    """Require load balancers that forward by LVS to several control-plane hosts."""
     if cluster.lvs is None:
         return "no load balancer forwards to the API by LVS"
     return several_control_planes(cluster)
 
 
 def applications(cluster: Cluster) -> str | None:
-    """Load balancers that serve applications by name, and another one that may have the virtual IP."""
+    """Require load balancers that serve applications by hostname, and a second one that can take over the VIP."""
     if not cluster.named_applications:
-        return "no application of the inventory has a name at load balancers"
+        return "no application in the inventory has a hostname on the load balancers"
     return vip(cluster)
 
 
 def power(cluster: Cluster) -> str | None:
-    """A way to cut hosts' power."""
+    """Require a way to power hosts off."""
     if cluster.settings.power.known:
         return None
-    return "the inventory does not say how hosts lose their power (power: {turn_off: …, turn_on: …}, or sysrq: true)"
+    return "the inventory does not define how to power hosts off (power: {turn_off: …, turn_on: …}, or sysrq: true)"
 
 
 def several_workers(cluster: Cluster) -> str | None:
-    """Pods can go elsewhere."""
+    """Require a second worker to which pods can be rescheduled."""
     workers = sum(host.is_worker for host in cluster.hosts)
-    return None if workers > 1 else "pods of the only worker have nowhere to go"
+    return None if workers > 1 else "there is no second worker to reschedule pods to"
 
 
-def _alone(what: str) -> str:
-    return f"there is one {what}, and nobody to take over"
+def _no_failover(what: str) -> str:
+    return f"there is only one {what}, so failover is impossible"

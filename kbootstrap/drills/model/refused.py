@@ -1,4 +1,4 @@
-"""Why a drill does not begin: nothing was done to the cluster."""
+"""Errors that prevent a drill from starting. The cluster is unchanged."""
 
 from collections.abc import Sequence
 
@@ -6,16 +6,16 @@ from kbootstrap.errors import PreflightFailed, Problem
 
 
 class Refused(PreflightFailed):
-    """A guard stands in the way of a drill: nothing was done to the cluster."""
+    """A guard blocked the drill. The cluster is unchanged."""
 
     def __init__(self, message: str, reasons: Sequence[str] = (), *, hint: str | None = None) -> None:
         super().__init__(message, [Problem(reason) for reason in reasons], hint=hint)
 
     @property
     def reasons(self) -> tuple[str, ...]:
-        """In words."""
+        """The message and the message of each problem."""
         return (self.message, *(problem.message for problem in self.problems))
 
 
 class NotPossible(Refused):
-    """These hosts, or this inventory, have not what the drill needs."""
+    """The hosts or the inventory do not meet the drill's prerequisites."""

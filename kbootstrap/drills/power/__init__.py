@@ -1,1 +1,1 @@
-"""Cutting hosts' power, and giving it back whatever becomes of this process."""
+"""Power hosts off, and restore power even if this process dies."""

@@ -1,6 +1,6 @@
-"""Signs of life of hosts that are to lose their power: the last one tells when it was really gone.
+"""Heartbeats from hosts that are about to be powered off. The last heartbeat gives the actual time of the fault.
 
-The command that cuts it says less. It may run for seconds before it does anything, or end before the power does.
+The power-off command is less precise: it may run for seconds before it acts, or return before the power is off.
 """
 
 import threading
@@ -15,45 +15,45 @@ from kbootstrap.transport.connection import Connection
 
 BEAT_SECONDS = 0.05
 SILENT_SECONDS = 1.0
-"""Without a sign, and a host is taken for dead: twenty beats, as hosts that are busy miss some."""
+"""A host without a heartbeat for this long is considered down: twenty beats, because busy hosts miss some."""
 DYING_SECONDS = 15.0
-"""From the end of the command: a switch may hold its button for seconds."""
+"""Timeout from the end of the power-off command: a power controller may hold the button for seconds."""
 START_SECONDS = 5.0
 
 SCRIPT = f"timeout {SWITCH_SECONDS + DYING_SECONDS:.0f} sh -c 'while echo alive; do sleep {BEAT_SECONDS}; done'"
-"""Shell that gives a sign of life again and again; it ends by itself where the power is not cut after all."""
+"""Script that prints heartbeats. It exits on its own if the host is not powered off after all."""
 
 PAUSE = 0.05
 
 
 @dataclass(slots=True)
 class SignsOfLife:
-    """When each host was last heard, in seconds of CLOCK_MONOTONIC."""
+    """The time of each host's last heartbeat, in CLOCK_MONOTONIC seconds."""
 
     last: dict[str, float] = field(default_factory=dict)
 
     def ended(self) -> float:
-        """Waits until none is heard any more; when the first of them was heard last (now, if none ever was).
+        """Wait until all heartbeats stop, and return the time the first host went down (now, if there were none).
 
-        Raises CheckFailed for a host that does not fall silent.
+        Raises CheckFailed if a host stays up.
         """
         deadline = time.monotonic() + DYING_SECONDS
-        while alive := [host for host, at in self._heard() if time.monotonic() - at < SILENT_SECONDS]:
+        while alive := [host for host, at in self._last_heartbeats() if time.monotonic() - at < SILENT_SECONDS]:
             if time.monotonic() > deadline:
                 raise CheckFailed(
-                    f"{', '.join(alive)} lives on {DYING_SECONDS:.0f} s after its power was cut",
-                    hint="power: {turn_off: …} in the inventory has to cut it at once",
+                    f"{', '.join(alive)} is still up {DYING_SECONDS:.0f} s after it was powered off",
+                    hint="power: {turn_off: …} in the inventory must cut the power immediately",
                 )
             time.sleep(PAUSE)
-        return min((at for _, at in self._heard()), default=time.monotonic())
+        return min((at for _, at in self._last_heartbeats()), default=time.monotonic())
 
-    def _heard(self) -> list[tuple[str, float]]:
-        """Of one moment: other threads write it."""
+    def _last_heartbeats(self) -> list[tuple[str, float]]:
+        """Return a snapshot of `last`, which other threads update."""
         return list(self.last.items())
 
 
 def signs_of_life(connections: Mapping[str, Connection]) -> SignsOfLife:
-    """Of hosts that are heard from now on, each of them once already; without those that cannot be heard."""
+    """Start the heartbeats and wait for the first from each host. Hosts that send none are omitted."""
     signs = SignsOfLife()
     heard = {host: threading.Event() for host in connections}
 
@@ -62,7 +62,7 @@ def signs_of_life(connections: Mapping[str, Connection]) -> SignsOfLife:
             signs.last[host] = time.monotonic()
             heard[host].set()
 
-        with suppress(KbootstrapError):  # it dies
+        with suppress(KbootstrapError):  # the host goes down
             connection.run_script(SCRIPT, timeout=SWITCH_SECONDS + 2 * DYING_SECONDS, on_line=beat)
         heard[host].set()
 

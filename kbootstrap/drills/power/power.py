@@ -1,4 +1,4 @@
-"""Cutting hosts' power, and a watchdog that gives it back whatever becomes of this process."""
+"""Power control for hosts, with a watchdog that restores power even if this process dies."""
 
 import json
 import os
@@ -17,38 +17,36 @@ from kbootstrap.model.cluster import Cluster, Host
 
 WATCHDOG = (sys.executable, "-P", "-m", "kbootstrap.drills.power.watchdog")
 OURSELVES = (sys.executable, "-P", "-m", "kbootstrap.cli.main")
-"""What `kbootstrap` means in a command: this very program, wherever it is."""
+"""The expansion of `kbootstrap` in a power command: this installation, regardless of PATH."""
 
 SCOPE = ("systemd-run", "--scope", "--quiet", "--collect")
-"""Apart from the service that runs this program: when systemd ends a service, it kills everything in it."""
+"""Runs the watchdog in its own scope, because systemd kills all processes of a service when it stops."""
 
 SYSTEMD = Path("/run/systemd/system")
-"""Is there where systemd runs (sd_booted(3))."""
+"""Exists if systemd is running (sd_booted(3))."""
 
 END_SECONDS = 10.0
-"""For the watchdog to end when the switches have."""
+"""Timeout for the watchdog to exit after its power commands have finished."""
 
 
 @dataclass(frozen=True, slots=True)
 class Power:
-    """The power switch of a cluster's hosts: a command for each, in words."""
+    """The power-off and power-on commands of each host, as argument lists."""
 
     off: Mapping[str, tuple[str, ...]]
     on: Mapping[str, tuple[str, ...]]
 
     def cut(self, hosts: Sequence[str]) -> None:
-        """All at once. Raises CommandFailed."""
-        _each([self.off[host] for host in hosts])
+        """Power the hosts off in parallel. Raises CommandFailed."""
+        _run_all([self.off[host] for host in hosts])
 
     def give(self, hosts: Sequence[str]) -> None:
-        """All at once. Raises CommandFailed."""
-        _each([self.on[host] for host in hosts])
+        """Power the hosts on in parallel. Raises CommandFailed."""
+        _run_all([self.on[host] for host in hosts])
 
     @contextmanager
     def watched(self, hosts: Sequence[str], seconds: float, log: Path) -> Iterator[None]:
-        """While open, a process of its own stands by, and gives the hosts their power back when this one dies or
-        `seconds` are over.
-        """
+        """Run a watchdog process that powers the hosts on if this process dies or `seconds` elapse."""
         with log.open("ab") as out:
             process = subprocess.Popen(
                 watchdog(),
@@ -63,9 +61,9 @@ class Power:
         try:
             process.stdin.write(json.dumps(order).encode() + b"\n")
             if process.stdout.readline().strip() != READY.encode():
-                raise CommandFailed("the watchdog that gives the power back did not start", command=" ".join(WATCHDOG))
+                raise CommandFailed("the watchdog that restores power did not start", command=" ".join(WATCHDOG))
             yield
-            with suppress(BrokenPipeError):  # its time was over
+            with suppress(BrokenPipeError):  # the watchdog has already timed out
                 process.stdin.write(DISARM)
         finally:
             process.stdin.close()
@@ -74,14 +72,14 @@ class Power:
 
 
 def watchdog() -> tuple[str, ...]:
-    """The command of the process that outlives this one, also a service (INVOCATION_ID: systemd.exec(5))."""
+    """Return the watchdog command. It outlives this process, even in a service (INVOCATION_ID: systemd.exec(5))."""
     if "INVOCATION_ID" not in os.environ or not SYSTEMD.is_dir():
         return WATCHDOG
     return (*SCOPE, *(() if os.geteuid() == 0 else ("--user",)), *WATCHDOG)
 
 
 def power_of(cluster: Cluster) -> Power | None:
-    """The inventory's commands for each host; None where it has none."""
+    """Build each host's power commands from the inventory, or return None if it defines none."""
     settings = cluster.settings.power
     if settings.turn_off is None or settings.turn_on is None:
         return None
@@ -92,13 +90,15 @@ def power_of(cluster: Cluster) -> Power | None:
 
 
 def command(template: str, host: Host) -> tuple[str, ...]:
-    """The words of a command for a host. No shell reads them."""
-    put = (word.replace("{host}", host.name).replace("{address}", str(host.address)) for word in shlex.split(template))
-    first, *rest = put
+    """Expand a command template into the argument list for a host. No shell is involved."""
+    expanded = (
+        word.replace("{host}", host.name).replace("{address}", str(host.address)) for word in shlex.split(template)
+    )
+    first, *rest = expanded
     return (*(OURSELVES if first == "kbootstrap" else (first,)), *rest)
 
 
-def _each(commands: Sequence[Sequence[str]]) -> None:
+def _run_all(commands: Sequence[Sequence[str]]) -> None:
     with ThreadPoolExecutor(max_workers=max(1, len(commands))) as pool:
         list(pool.map(_run, commands))
 
@@ -110,11 +110,11 @@ def _run(words: Sequence[str]) -> None:
             words, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=SWITCH_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise CommandFailed(f"a host's power cannot be switched: {error}", command=title) from error
+        raise CommandFailed(f"a power command failed: {error}", command=title) from error
     if done.returncode != 0:
         raise CommandFailed(
-            "a host's power cannot be switched",
+            "a power command failed",
             command=title,
             output=f"{done.stdout}{done.stderr}".strip(),
-            hint="power: {turn_off: …, turn_on: …} in the inventory are commands of this machine",
+            hint="the commands in the inventory's power: {turn_off: …, turn_on: …} run on this machine",
         )

@@ -1,6 +1,6 @@
-"""A process that gives hosts their power back when a drill dies: its stdin is closed then.
+"""A process that powers hosts on if the drill dies, which it detects by the end of its stdin.
 
-It is told the commands through stdin, as a line of JSON, and to do nothing by another line at the end.
+It reads the commands from stdin as a line of JSON. A second line disarms it.
 """
 
 import json
@@ -14,11 +14,11 @@ READY = "ready"
 DISARM = b"disarm\n"
 
 SWITCH_SECONDS = 120.0
-"""For a command that switches a host; one may wait until the host has booted."""
+"""Timeout for a power command, which may wait until the host has booted."""
 
 
 def main() -> None:
-    """Waits for the end of the drill, its death, or the end of the time."""
+    """Wait until disarmed. Power the hosts on if the drill dies or the timeout expires first."""
     order = json.loads(sys.stdin.buffer.readline())
     sys.stdout.write(f"{READY}\n")
     sys.stdout.flush()

@@ -1,1 +1,1 @@
-"""What drills found, for those who want to know: on a terminal, as JSON, JUnit XML, HTML and metrics. Pure."""
+"""Pure renderers for drill results: terminal, JSON, JUnit XML, HTML and metrics."""

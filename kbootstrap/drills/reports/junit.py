@@ -1,4 +1,4 @@
-"""What drills found as JUnit XML: a test case for each."""
+"""Drill results as JUnit XML, with one test case per drill."""
 
 from collections.abc import Sequence
 
@@ -8,10 +8,10 @@ from kbootstrap.verify.junit import Case, Trouble, document
 
 
 def junit(results: Sequence[DrillResult]) -> str:
-    """The XML. A drill that was refused or cut short is an error: it has shown nothing."""
+    """Render the XML. A refused or interrupted drill is reported as an error, because it is inconclusive."""
     cluster = ", ".join(dict.fromkeys(result.cluster for result in results))
     cases = [
-        Case(f"drill.{cluster}", result.drill, result.seconds, _trouble(result), _told(result)) for result in results
+        Case(f"drill.{cluster}", result.drill, result.seconds, _trouble(result), _output(result)) for result in results
     ]
     return document(f"kbootstrap drill {cluster}", sum(result.seconds for result in results), {cluster: cases})
 
@@ -23,6 +23,8 @@ def _trouble(result: DrillResult) -> Trouble | None:
     return Trouble("failure" if result.verdict is Verdict.FAILED else "error", first, "\n".join(others))
 
 
-def _told(result: DrillResult) -> str:
-    limits = [f"{one.limit.what}: {found(one)} (allowed: {allowed(one.limit)})" for one in result.measured]
+def _output(result: DrillResult) -> str:
+    limits = [
+        f"{measured.limit.what}: {found(measured)} (allowed: {allowed(measured.limit)})" for measured in result.measured
+    ]
     return "\n".join([result.title, *limits, f"steady again after: {duration(result.recovery)}"])

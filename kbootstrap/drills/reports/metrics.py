@@ -1,4 +1,4 @@
-"""What the last run of each drill found as metrics, for node_exporter's textfile collector."""
+"""The latest result of each drill as metrics, for node_exporter's textfile collector."""
 
 import math
 from collections.abc import Callable, Iterator, Sequence
@@ -11,25 +11,25 @@ Value = Callable[[DrillResult], float | None]
 
 METRICS: tuple[tuple[str, str, Value], ...] = (
     ("success", "Whether the last run of the drill passed.", lambda result: result.verdict is Verdict.PASSED),
-    ("last_run_timestamp_seconds", "When it began.", lambda result: result.began.timestamp()),
-    ("duration_seconds", "How long it took.", lambda result: result.seconds),
+    ("last_run_timestamp_seconds", "Start time of the last run.", lambda result: result.began.timestamp()),
+    ("duration_seconds", "Duration of the last run.", lambda result: result.seconds),
     (
         "outage_seconds",
-        "The longest outage that requests with a limit felt; +Inf if it did not end while the drill watched.",
+        "Longest outage of requests with a limit; +Inf if it did not end during the observation.",
         lambda result: result.outage if finished(result) else None,
     ),
-    ("recovery_seconds", "From the fault until the cluster was steady again.", lambda result: result.recovery),
+    ("recovery_seconds", "Time from the fault until the steady state.", lambda result: result.recovery),
     (
         "lost_writes",
-        "Acknowledged writes that were missing afterwards, and should not have been.",
+        "Acknowledged writes that were unexpectedly missing afterward.",
         lambda result: lost(result) if result.seen else None,
     ),
 )
-"""Name, help, and the value; None where there is nothing to tell."""
+"""The name, help text and value function of each metric. A value of None omits the sample."""
 
 
 def metrics(results: Sequence[DrillResult]) -> str:
-    """Of each drill's newest result. In the text format of Prometheus."""
+    """Render the latest result of each drill in the Prometheus text format."""
     newest = [history.last for history in histories(results)]
     return "".join(line for metric in METRICS for line in _family(*metric, newest))
 

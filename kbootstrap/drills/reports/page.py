@@ -1,11 +1,11 @@
-"""What drills found as one HTML file that needs no network, some 150 kB for each drill."""
+"""Drill results as a self-contained HTML file, about 150 kB per drill."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from kbootstrap.drills.reports.words import allowed, duration, found, lost, summary
 from kbootstrap.drills.results.result import DrillResult, Kind, Measured, Verdict
-from kbootstrap.drills.results.result import Moment as Told
+from kbootstrap.drills.results.result import Moment as TimelineEvent
 from kbootstrap.drills.results.value import since_began
 from kbootstrap.probes.drawing import Drawing, Moment, cropped
 from kbootstrap.probes.ledger import Verdict as Reading
@@ -17,13 +17,13 @@ from kbootstrap.probes.summary import ProbeSummary, summarize
 from kbootstrap.render.renderer import render
 
 BEFORE, AFTER = 2.0, 3.0
-"""Seconds before the fault, and after what it led to, that the close view shows."""
+"""Seconds that the zoomed view shows before the fault and after its effects."""
 
 CLOSE_SECONDS = 10.0
-"""The close view shows as many at least."""
+"""The minimum duration of the zoomed view."""
 
 SHARE = 0.7
-"""The close view is left out where it would be most of the whole one."""
+"""The zoomed view is omitted if it would cover more than this share of the full view."""
 
 TONES = {
     Kind.FAULT: "bad",
@@ -34,18 +34,18 @@ TONES = {
     Kind.RECOVER: "",
     Kind.STEADY_AGAIN: "good",
 }
-"""Moments that are lines in the drawings, and their colours; the others are in the table only."""
+"""The events that are drawn as lines in the charts, and their colors. Others appear only in the table."""
 
 TOGETHER_SECONDS = 3.0
-"""What hosts tell in the same words is one thing when no more time is between."""
+"""Events with identical text from several hosts are merged if they are less than this far apart."""
 
 RESPONSES = (Kind.FAULT, Kind.DETECTED, Kind.VIP_MOVED, Kind.LEADER, Kind.SERVING)
-"""Moments that the close view is about."""
+"""The events that the zoomed view covers."""
 
 
 @dataclass(frozen=True, slots=True)
 class LimitRow:
-    """A line of the budget; `share` is how much of it was used, in percent and at most 100."""
+    """A row of the budget table. `share` is the percentage of the limit used, capped at 100."""
 
     what: str
     found: str
@@ -57,7 +57,7 @@ class LimitRow:
 
 @dataclass(frozen=True, slots=True)
 class MomentRow:
-    """A line of the time line; `at` is counted from the fault."""
+    """A row of the timeline. `at` is relative to the fault."""
 
     at: str
     kind: str
@@ -68,7 +68,7 @@ class MomentRow:
 
 @dataclass(frozen=True, slots=True)
 class LedgerRow:
-    """What a place knows of the writes."""
+    """The result of reading the writes back from one source."""
 
     where: str
     cells: tuple[str, ...]
@@ -88,7 +88,7 @@ class ReasonRow:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One drill."""
+    """The report section for one drill."""
 
     anchor: str
     drill: str
@@ -113,7 +113,7 @@ class Part:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """What the template shows."""
+    """The template context."""
 
     title: str
     subtitle: str
@@ -124,7 +124,7 @@ class Page:
 
 
 def html(results: Sequence[DrillResult]) -> bytes:
-    """The whole file."""
+    """Render the HTML report."""
     shared = _shared([result for result in results if result.setting])
     single = results[0] if len(results) == 1 else None
     cluster = ", ".join(dict.fromkeys(result.cluster for result in results))
@@ -163,7 +163,7 @@ def _part(result: DrillResult, number: int, shared: dict[str, str]) -> Part:
     fault = next((moment.at for moment in result.moments if moment.kind is Kind.FAULT), None)
     zero = fault or 0.0
     facts = (
-        ("hurt", ", ".join(result.hosts)),
+        ("targets", ", ".join(result.hosts)),
         ("steady again after", duration(result.recovery) if result.recovery is not None else ""),
         ("resolution", duration(result.resolution) if result.resolution else ""),
         ("took", duration(result.seconds)),
@@ -183,7 +183,7 @@ def _part(result: DrillResult, number: int, shared: dict[str, str]) -> Part:
             MomentRow(_since(moment.at - zero), str(moment.kind), TONES.get(moment.kind, ""), moment.text, moment.host)
             for moment in sorted(result.moments, key=lambda moment: moment.at)
         ),
-        close=_close(result, seen, probes, fault) if seen and fault is not None else None,
+        close=_zoomed_view(result, seen, probes, fault) if seen and fault is not None else None,
         whole=Drawing.of(seen, probes, _lines(result), zero) if seen and probes else None,
         rows=tuple(map(row_of, probes)),
         reasons=tuple(row for probe in probes for row in _reasons(probe, zero)),
@@ -210,8 +210,8 @@ def _limit(measured: Measured) -> LimitRow:
 
 
 def _lines(result: DrillResult) -> list[Moment]:
-    """The moments that are drawn: who noticed first; and what several hosts tell at about the same time, once."""
-    groups: list[list[Told]] = []
+    """Return the events to draw: only the first detection, and near-simultaneous duplicates merged."""
+    groups: list[list[TimelineEvent]] = []
     for moment in sorted(result.moments, key=lambda moment: moment.at):
         same = next((group for group in groups if _same(group[-1], moment)), None)
         if same is not None:
@@ -221,21 +221,23 @@ def _lines(result: DrillResult) -> list[Moment]:
     return [Moment(group[0].at, _label(group), TONES[group[0].kind]) for group in groups]
 
 
-def _same(earlier: Told, later: Told) -> bool:
+def _same(earlier: TimelineEvent, later: TimelineEvent) -> bool:
     if earlier.kind is Kind.DETECTED:
         return later.kind is Kind.DETECTED
     return (earlier.kind, earlier.text) == (later.kind, later.text) and later.at - earlier.at < TOGETHER_SECONDS
 
 
-def _label(told: Sequence[Told]) -> str:
-    first = told[0]
+def _label(events: Sequence[TimelineEvent]) -> str:
+    first = events[0]
     words = first.text if first.kind is Kind.LEADER else str(first.kind)
-    alone = first.kind is Kind.DETECTED or len({moment.host for moment in told}) == 1
+    alone = first.kind is Kind.DETECTED or len({moment.host for moment in events}) == 1
     return f"{words} ({first.host})" if first.host and alone else words
 
 
-def _close(result: DrillResult, seen: Observation, probes: Sequence[ProbeSummary], fault: float) -> Drawing | None:
-    """The fault and what it led to until it was undone; None where that is nearly all that was seen."""
+def _zoomed_view(
+    result: DrillResult, seen: Observation, probes: Sequence[ProbeSummary], fault: float
+) -> Drawing | None:
+    """Draw the zoomed view of the fault and its effects until the undo; None if it would be close to the full view."""
     undone = next((moment.at for moment in result.moments if moment.kind is Kind.RECOVER), seen.ended)
     answered = [outage.ended for probe in probes for outage in probe.outages if outage.began < undone]
     led_to = [moment.at for moment in result.moments if moment.kind in RESPONSES and moment.at < undone]
@@ -261,8 +263,8 @@ def _ledger(reading: Reading, *, allowed: bool) -> LedgerRow:
     if reading.problem:
         verdict = f"not read: {reading.problem}"
     elif reading.lost:
-        verdict = "only what is younger than the backup is gone" if allowed else "lost: " + ", ".join(reading.lost[:3])
+        verdict = "only writes newer than the backup are lost" if allowed else "lost: " + ", ".join(reading.lost[:3])
     else:
-        verdict = "all there"
+        verdict = "all present"
     cells = (*(f"{count:,}" for count in counts), f"{reading.unknown_present:,}")
     return LedgerRow(reading.where, cells, verdict, reading.good or (allowed and not reading.problem))

@@ -1,4 +1,4 @@
-"""What drills found, for a terminal: a line per drill, and below it why it did not pass. Of a single one, all notes."""
+"""Drill results for a terminal: one row per drill, then the problems. Notes are shown only for a single drill."""
 
 from collections.abc import Iterator, Sequence
 
@@ -19,19 +19,19 @@ MARKS = {
 
 
 def terminal(results: Sequence[DrillResult], *, wide: bool = False) -> RenderableType:
-    """The table, the reasons, and the sum of it."""
-    return Group(table(results, wide=wide), *_reasons(results), _sum(results))
+    """Render the table, the problems and the summary."""
+    return Group(table(results, wide=wide), *_reasons(results), _summary_line(results))
 
 
 def table(results: Sequence[DrillResult], *, wide: bool = False) -> Table:
-    """A row for each drill."""
-    columns = ("", "drill", Column("steady again", right=True), Column("hurt", drop=1))
+    """Build the table with one row per drill."""
+    columns = ("", "drill", Column("steady again", right=True), Column("targets", drop=1))
     rows = Table(*columns, Column("measured (allowed)", prose=True), wide=wide)
     for result in results:
         limits = ", ".join(map(_limit, result.measured)) or str(result.verdict)
-        colour = "" if all(measured.within for measured in result.measured) else "red"
-        hurt = ", ".join(result.hosts) or "-"
-        rows.row(MARKS[result.verdict], result.drill, duration(result.recovery), hurt, (limits, colour))
+        color = "" if all(measured.within for measured in result.measured) else "red"
+        targets = ", ".join(result.hosts) or "-"
+        rows.row(MARKS[result.verdict], result.drill, duration(result.recovery), targets, (limits, color))
     return rows
 
 
@@ -43,13 +43,13 @@ def _reasons(results: Sequence[DrillResult]) -> Iterator[str]:
     alone = len(results) == 1
     for result in results:
         mark, _ = MARKS[result.verdict]
-        colour = "red" if result.verdict is Verdict.FAILED else "yellow"
+        color = "red" if result.verdict is Verdict.FAILED else "yellow"
         for problem in result.problems:
-            yield f"[{colour}]{mark}[/] [bold]{escape(result.drill)}[/]: [{colour}]{escape(problem)}[/]"
+            yield f"[{color}]{mark}[/] [bold]{escape(result.drill)}[/]: [{color}]{escape(problem)}[/]"
         for remark in (*result.remarks, *(result.notes if alone else ())):
             yield f"  [dim]{escape(result.drill)}: {escape(remark)}[/]"
 
 
-def _sum(results: Sequence[DrillResult]) -> str:
+def _summary_line(results: Sequence[DrillResult]) -> str:
     passed = all(result.verdict is Verdict.PASSED for result in results)
     return f"[bold {'green' if passed else 'red'}]{escape(summary(results))}[/]"

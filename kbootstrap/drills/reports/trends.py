@@ -1,4 +1,4 @@
-"""Drills over many runs, for a terminal and for machines."""
+"""Drill history across runs, for a terminal and as JSON."""
 
 import math
 from collections.abc import Sequence
@@ -16,12 +16,12 @@ UNENDED = "did not end"
 
 
 def terminal(found: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) -> RenderableType:
-    """A table of the drills, and what all of them together allow."""
+    """Render the table of drills and their combined availability."""
     return Group(table(found, rates, wide=wide), _together(found, rates))
 
 
 def table(found: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) -> Table:
-    """A row for each drill."""
+    """Build the table with one row per drill."""
     rows = Table(
         "",
         "drill",
@@ -36,25 +36,25 @@ def table(found: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) ->
         Column("nines", drop=1, right=True),
         wide=wide,
     )
-    for one in found:
-        rows.row(*_row(one, rates))
+    for history in found:
+        rows.row(*_row(history, rates))
     return rows
 
 
-def _row(one: DrillHistory, rates: Rates) -> tuple[Cell, ...]:
-    outages, last = one.outages, one.last
-    passed = sum(result.verdict is Verdict.PASSED for result in one.results)
-    available = one.availability(rates.of(one.drill))
+def _row(history: DrillHistory, rates: Rates) -> tuple[Cell, ...]:
+    outages, last = history.outages, history.last
+    passed = sum(result.verdict is Verdict.PASSED for result in history.results)
+    available = history.availability(rates.of(history.drill))
     return (
         MARKS[last.verdict],
-        one.drill,
-        f"{passed} of {len(one.results)}",
+        history.drill,
+        f"{passed} of {len(history.results)}",
         last.run,
         _seconds(middle(outages)),
         _seconds(max(outages, default=None)),
         _seconds(spread(outages)),
-        duration(middle(one.recoveries)),
-        f"{rates.of(one.drill):g}",
+        duration(middle(history.recoveries)),
+        f"{rates.of(history.drill):g}",
         percent(available) if available else "-",
         _nines(available) if available else "-",
     )
@@ -65,7 +65,7 @@ def _seconds(seconds: float | None) -> str:
 
 
 def percent(available: Availability) -> str:
-    """With as many digits as are certain, never rounded up."""
+    """Format the availability with its significant digits, never rounding up."""
     digits = max(2, math.floor(available.nines))
     return f"{math.floor((1 - available.missing) * 100 * 10**digits) / 10**digits:.{digits}f} %"
 
@@ -75,40 +75,40 @@ def _nines(available: Availability) -> str:
 
 
 def _together(found: Sequence[DrillHistory], rates: Rates) -> str:
-    all_of_them = together(found, rates)
-    if all_of_them is None:
-        return "[yellow]No outage of requests was measured to the end.[/]"
-    if math.isinf(all_of_them.mttr):
-        return f"[red]An outage {UNENDED} while it was watched: what it allows is not known.[/]"
+    combined = together(found, rates)
+    if combined is None:
+        return "[yellow]No request outage was measured to completion.[/]"
+    if math.isinf(combined.mttr):
+        return f"[red]An outage {UNENDED} during the observation: the availability is unknown.[/]"
     return (
-        f"All of these faults, each as often as it says: MTTF {all_of_them.mttf / 86_400:.1f} d, MTTR"
-        f" {duration(all_of_them.mttr)}, availability [bold]{percent(all_of_them)}[/] ({_nines(all_of_them)} nines),"
-        f" {duration(all_of_them.seconds_a_year)} a year without service."
+        f"All faults combined, at the listed rates: MTTF {combined.mttf / 86_400:.1f} d, MTTR"
+        f" {duration(combined.mttr)}, availability [bold]{percent(combined)}[/] ({_nines(combined)} nines),"
+        f" {duration(combined.seconds_a_year)} of downtime a year."
     )
 
 
 def as_value(found: Sequence[DrillHistory], rates: Rates) -> dict[str, Any]:
-    """For JSON: what is not known, or did not end, is null."""
+    """Convert the history to a JSON value. Unknown values and outages that did not end are null."""
     return {
-        "drills": [_drill_value(one, rates) for one in found],
+        "drills": [_drill_value(history, rates) for history in found],
         "together": _availability_value(together(found, rates)),
     }
 
 
-def _drill_value(one: DrillHistory, rates: Rates) -> dict[str, Any]:
-    outages = one.outages
+def _drill_value(history: DrillHistory, rates: Rates) -> dict[str, Any]:
+    outages = history.outages
     return {
-        "drill": one.drill,
-        "runs": [_run_value(result) for result in one.results],
-        "passed": sum(result.verdict is Verdict.PASSED for result in one.results),
+        "drill": history.drill,
+        "runs": [_run_value(result) for result in history.results],
+        "passed": sum(result.verdict is Verdict.PASSED for result in history.results),
         "outage": {
             "median": _finite(middle(outages)),
             "worst": _finite(max(outages, default=None)),
             "spread": _finite(spread(outages)),
         },
-        "recovery": {"median": middle(one.recoveries), "worst": max(one.recoveries, default=None)},
-        "faults_per_year": rates.of(one.drill),
-        "availability": _availability_value(one.availability(rates.of(one.drill))),
+        "recovery": {"median": middle(history.recoveries), "worst": max(history.recoveries, default=None)},
+        "faults_per_year": rates.of(history.drill),
+        "availability": _availability_value(history.availability(rates.of(history.drill))),
     }
 
 

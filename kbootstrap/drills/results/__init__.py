@@ -1,6 +1,6 @@
-"""What drills found, as it is kept and compared.
+"""Storage and comparison of drill results.
 
-From Python, with `html` of kbootstrap.drills.reports.page, `kept` and `of_run` of `kept`, the rest of `history`:
+Example, with `html` from kbootstrap.drills.reports.page, `kept` and `of_run` from `kept`, and the rest from `history`:
 
     page = html(of_run(drills_folder("demo"), "latest"))
     together(histories(kept(drills_folder("demo"))), Rates(each=4)).nines

@@ -1,4 +1,4 @@
-"""Where results are. Light: commands that need none do not load what reads them."""
+"""The location of drill results. A separate module, so that commands can use it without importing the readers."""
 
 from pathlib import Path
 
@@ -6,5 +6,5 @@ from kbootstrap.engine.journal import state_folder
 
 
 def drills_folder(cluster: str) -> Path:
-    """Where this machine keeps the results of a cluster's drills."""
+    """Return the local directory that stores a cluster's drill results."""
     return state_folder(cluster) / "drills"

@@ -1,8 +1,8 @@
-"""Drills over many runs: outages, and the availability that they allow. Pure.
+"""Pure statistics over many drill runs: outages and the resulting availability.
 
-Availability is MTTF / (MTTF + MTTR). MTTR, the mean time to repair, is the mean of the outages that were measured, as
-requests felt them; MTTF, the mean time to failure, is a year divided by how many such faults are expected in one. The
-nines are -log10(1 - availability). docs/drill-reports.md says what this leaves out.
+Availability is MTTF / (MTTF + MTTR). MTTR, the mean time to repair, is the mean of the outages that requests saw. MTTF,
+the mean time to failure, is a year divided by the number of such faults expected per year. The nines are
+-log10(1 - availability). docs/drill-reports.md describes what this model omits.
 """
 
 import math
@@ -17,12 +17,12 @@ YEAR_SECONDS = 365.25 * 24 * 3600
 """The Julian year."""
 
 INTERVAL = 1 / RATE
-"""Seconds between two requests of a probe, where a result does not say it."""
+"""Default seconds between two requests of a probe, for results that do not record it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Availability:
-    """What it is when a fault comes every `mttf` seconds, and users are not served for `mttr` seconds then."""
+    """The availability if a fault occurs every `mttf` seconds and causes an outage of `mttr` seconds."""
 
     mttf: float
     mttr: float
@@ -34,22 +34,22 @@ class Availability:
 
     @property
     def missing(self) -> float:
-        """1 - availability, without the rounding of that difference."""
+        """The unavailability, 1 - availability, computed without the rounding error of that subtraction."""
         return self.mttr / (self.mttf + self.mttr) if math.isfinite(self.mttr) else 1.0
 
     @property
     def nines(self) -> float:
-        """3.0 for 99.9 %."""
+        """The number of nines: 3.0 for 99.9 %."""
         return max(0.0, -math.log10(self.missing))
 
     @property
     def seconds_a_year(self) -> float:
-        """In which users are not served."""
+        """The downtime per year, in seconds."""
         return YEAR_SECONDS * self.missing
 
 
 def finished(result: DrillResult) -> bool:
-    """Whether it was measured to the end."""
+    """Whether the drill was measured to completion."""
     return result.verdict in (Verdict.PASSED, Verdict.FAILED)
 
 
@@ -66,12 +66,12 @@ class DrillHistory:
 
     @property
     def finished(self) -> tuple[DrillResult, ...]:
-        """Those that were measured to the end."""
+        """The runs that were measured to completion."""
         return tuple(filter(finished, self.results))
 
     @property
     def outages(self) -> tuple[float, ...]:
-        """Seconds; infinite where one did not end while the drill watched."""
+        """The outages in seconds; infinite for one that did not end during the observation."""
         return tuple(result.outage for result in self.finished if result.outage is not None)
 
     @property
@@ -81,9 +81,9 @@ class DrillHistory:
 
     @property
     def mttr(self) -> float | None:
-        """The mean of the outages; None where none was measured.
+        """The mean of the outages, or None if none was measured.
 
-        An outage that no request felt may have been as long as the time between two of them, and counts so.
+        An outage that no request saw may have lasted up to one probe interval, and is counted as that long.
         """
         measured = [
             max(result.outage, result.interval or INTERVAL) for result in self.finished if result.outage is not None
@@ -91,24 +91,24 @@ class DrillHistory:
         return fmean(measured) if measured else None
 
     def availability(self, faults_per_year: float) -> Availability | None:
-        """If this fault comes so often, and nothing else does."""
+        """Return the availability if only this fault occurs, at the given rate."""
         return None if self.mttr is None else Availability(YEAR_SECONDS / faults_per_year, self.mttr)
 
 
 @dataclass(frozen=True, slots=True)
 class Rates:
-    """How many faults of each drill's kind are expected in a year: `each`, or what is said for the drill."""
+    """The expected faults per year for each drill: `each`, unless `by_drill` overrides it."""
 
     each: float = 1.0
     by_drill: Mapping[str, float] | None = None
 
     def of(self, drill: str) -> float:
-        """More than 0."""
+        """Return the drill's rate, which is greater than 0."""
         return (self.by_drill or {}).get(drill, self.each)
 
 
 def histories(results: Sequence[DrillResult]) -> list[DrillHistory]:
-    """By drill, in the order of their names."""
+    """Group results by drill, sorted by name."""
     ordered = sorted(results, key=lambda result: result.began)
     return [
         DrillHistory(drill, tuple(result for result in ordered if result.drill == drill))
@@ -117,7 +117,7 @@ def histories(results: Sequence[DrillResult]) -> list[DrillHistory]:
 
 
 def together(found: Sequence[DrillHistory], rates: Rates) -> Availability | None:
-    """If the faults of all drills come, each at its own rate, one after the other; None where nothing was measured."""
+    """Return the availability if every drill's fault occurs at its rate, without overlap; None without measurements."""
     expected = [(rates.of(one.drill), one.mttr) for one in found if one.mttr is not None]
     faults = sum(rate for rate, _ in expected)
     if not faults:
@@ -126,7 +126,7 @@ def together(found: Sequence[DrillHistory], rates: Rates) -> Availability | None
 
 
 def spread(values: Sequence[float]) -> float | None:
-    """From the least to the most."""
+    """Return the difference between the maximum and the minimum."""
     return max(values) - min(values) if values and math.isfinite(max(values)) else None
 
 

@@ -1,4 +1,4 @@
-"""Results of drills on the control machine: a JSON file for each, and the requests of the newest beside it, packed."""
+"""Drill results on the control machine: one JSON file each, plus compressed request samples for the newest."""
 
 import gzip
 import json
@@ -13,35 +13,35 @@ from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.probes.samples import Samples, read_samples, sample_lines
 
 SAMPLES_KEPT = 100
-"""Drills whose single requests are kept, the newest: some 200 kB each."""
+"""The number of most recent drills whose request samples are retained, about 200 kB each."""
 
 PAGES_KEPT = 20
-"""HTML reports that are kept, the newest: of a suite a megabyte or two. They can be made again."""
+"""The number of most recent HTML reports to retain, 1 to 2 MB per suite. They can be regenerated."""
 
 LATEST = "latest"
 _RESULT, _SAMPLES, _PAGE = ".json", ".samples.gz", ".html"
 
 
 def keep(result: DrillResult, folder: Path | None = None) -> Path:
-    """Keeps a result, whole or not at all, and answers with its file. Raises CommandFailed."""
-    place = folder or drills_folder(result.cluster)
-    file = place / f"{result.began:%Y%m%d-%H%M%S}-{result.drill}{_RESULT}"
+    """Save a result atomically and return its path. Raises CommandFailed."""
+    directory = folder or drills_folder(result.cluster)
+    file = directory / f"{result.began:%Y%m%d-%H%M%S}-{result.drill}{_RESULT}"
     try:
-        place.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         if result.seen is not None:
-            _write(file.with_suffix(_SAMPLES), _packed(since_began(result)))
+            _write(file.with_suffix(_SAMPLES), _compress_samples(since_began(result)))
         _write(file, (json.dumps(as_value(result), indent=2) + "\n").encode())
-        for old in sorted(place.glob(f"*{_SAMPLES}"))[:-SAMPLES_KEPT]:
+        for old in sorted(directory.glob(f"*{_SAMPLES}"))[:-SAMPLES_KEPT]:
             old.unlink()
     except OSError as error:
         raise CommandFailed(
-            f"the drill's result cannot be kept: {error}", hint=f"make {place} writable, or set XDG_STATE_HOME"
+            f"cannot save the drill result: {error}", hint=f"make {directory} writable, or set XDG_STATE_HOME"
         ) from error
     return file
 
 
 def page_file(folder: Path, results: Sequence[DrillResult]) -> Path:
-    """Where the HTML report of results that belong together is kept; the oldest ones make room for it."""
+    """Return the path for the HTML report of a series, and delete the oldest reports beyond the retention limit."""
     page = folder / f"{_series(results[0])}{_PAGE}"
     others = sorted(one for one in folder.glob(f"*{_PAGE}") if one != page)
     for old in others[: max(0, len(others) + 1 - PAGES_KEPT)]:
@@ -50,12 +50,12 @@ def page_file(folder: Path, results: Sequence[DrillResult]) -> Path:
 
 
 def kept(folder: Path) -> list[DrillResult]:
-    """All results, oldest first, without single requests; files that are damaged are passed over."""
+    """Load all results, oldest first, without request samples. Corrupt files are skipped."""
     return [result for file in _files(folder) if (result := _read(file)) is not None]
 
 
 def latest(folder: Path) -> list[DrillResult]:
-    """The newest result, and those of the same series; without single requests. Empty if there is none."""
+    """Load the results of the newest series, without request samples. Empty if there are none."""
     found: list[DrillResult] = []
     for file in reversed(_files(folder)):
         result = _read(file)
@@ -66,7 +66,7 @@ def latest(folder: Path) -> list[DrillResult]:
 
 
 def of_run(folder: Path, run: str) -> list[DrillResult]:
-    """The results of a run, a series, or the latest, with single requests if they are kept. Raises InvalidInput."""
+    """Load the results of a run, a series or the latest series, with any retained samples. Raises InvalidInput."""
     results = {file: result for file in _files(folder) if (result := _read(file)) is not None}
     wanted = _series([*results.values()][-1]) if results and run == LATEST else run
     found = [
@@ -75,7 +75,9 @@ def of_run(folder: Path, run: str) -> list[DrillResult]:
         if wanted in (result.run, _series(result))
     ]
     if not found:
-        raise InvalidInput(f"no drill of the run {run} is kept here", hint="kbootstrap drill history names the runs")
+        raise InvalidInput(
+            f"no drill result is stored for the run {run}", hint="kbootstrap drill history lists the runs"
+        )
     return found
 
 
@@ -101,7 +103,7 @@ def _samples(file: Path) -> Samples:
         return Samples([])
 
 
-def _packed(result: DrillResult) -> bytes:
+def _compress_samples(result: DrillResult) -> bytes:
     samples = result.seen.samples if result.seen else Samples([])
     names = json.dumps([track.name for track in samples.tracks])
     return gzip.compress("".join([f"{names}\n", *sample_lines(samples)]).encode())

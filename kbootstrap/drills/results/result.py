@@ -1,4 +1,4 @@
-"""What a drill found: values, from which every report is made. Pure."""
+"""The result of a drill: the immutable data from which every report is generated."""
 
 import math
 from collections.abc import Mapping
@@ -14,18 +14,18 @@ class Verdict(StrEnum):
     """How a drill ended."""
 
     PASSED = "passed"
-    """Within every limit, nothing acknowledged was lost, and the cluster is steady again."""
+    """All limits were met, no acknowledged write was lost, and the cluster is back in its steady state."""
     FAILED = "failed"
     REFUSED = "refused"
-    """A guard stood in the way: nothing was done to the cluster."""
+    """A guard blocked the drill. The cluster is unchanged."""
     NOT_MEASURED = "not measured"
-    """The hosts, or this machine, were too busy to tell an outage from their own slowness."""
+    """The hosts or this machine were too busy to distinguish an outage from their own latency."""
     CUT_SHORT = "cut short"
-    """Somebody ended it in the middle; what it did was undone."""
+    """The drill was interrupted, and its fault was undone."""
 
 
 class Kind(StrEnum):
-    """What a moment on the time line is."""
+    """The kind of an event on the timeline."""
 
     STEADY = "steady"
     ARMED = "armed"
@@ -34,7 +34,7 @@ class Kind(StrEnum):
     VIP_MOVED = "vip moved"
     LEADER = "leader"
     SERVING = "serving"
-    """The first good request after the last that failed."""
+    """The first successful request after the last failed one."""
     RECOVER = "recover"
     """The undo began."""
     STEADY_AGAIN = "steady again"
@@ -43,7 +43,7 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """Something that happened, in seconds of CLOCK_MONOTONIC on the machine that drills."""
+    """An event on the timeline. `at` is in CLOCK_MONOTONIC seconds on the machine that runs the drill."""
 
     at: float
     kind: Kind
@@ -53,11 +53,11 @@ class Moment:
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """A line of a drill's budget: `seconds` that `what` may take at the most.
+    """An entry in a drill's budget: `what` may take at most `seconds`.
 
-    With `probes`, what is measured is the longest outage that any of them felt; 0 seconds then mean that no request
-    may fail. Without, the drill measures it in its own way, such as the time until another leads; 0 seconds then mean
-    that `what` must be so.
+    With `probes`, it limits the longest outage that any of them saw, and 0 seconds means that no request may fail.
+    Without, the drill defines the measurement, such as the time until a new leader, and 0 seconds means that `what` is
+    an invariant.
     """
 
     what: str
@@ -66,13 +66,13 @@ class Limit:
 
     @property
     def is_demand(self) -> bool:
-        """Whether it is about something that must be so, and not about how long anything takes."""
+        """Whether the limit is an invariant rather than a duration."""
         return not self.seconds and not self.probes
 
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """What was found for a limit: seconds, or None for what did not come while the drill watched, or was not so."""
+    """The measurement for a limit. `seconds` is None if a condition was never met or an invariant was violated."""
 
     limit: Limit
     seconds: float | None
@@ -85,12 +85,12 @@ class Measured:
 
 @dataclass(frozen=True, slots=True)
 class DrillResult:
-    """One drill, from the proof of the steady state before it to the one after it.
+    """The result of one drill, from the steady-state check before it to the one after it.
 
-    `series` is the run of the first of the drills that were asked for together, such as a suite; empty for one alone.
-    `hosts` are those that were hurt; `problems` is why it did not pass, in words; `remarks` is what else the reader has
-    to know, and `notes` what is nearly always the same; `setting` has the versions and the configuration it was run
-    with; `seen` is None when it was refused.
+    `series` is the run ID of the first of several drills requested together, such as a suite; empty for a single drill.
+    `hosts` are the targets. `problems` explains why the drill did not pass, `remarks` holds other important findings,
+    and `notes` holds routine details. `setting` records the versions and configuration. `seen` is None if the drill was
+    refused.
     """
 
     drill: str
@@ -111,15 +111,15 @@ class DrillResult:
     seen: Observation | None = None
     series: str = ""
     interval: float | None = None
-    """Seconds between two requests of a probe; None where it is not known (see `probes.summary.interval`)."""
+    """Seconds between two requests of a probe; None if unknown (see `probes.summary.interval`)."""
     resolution: float | None = None
-    """Seconds to within which outages were measured; None where it is not known (see `probes.summary.resolution`)."""
+    """The resolution of outage measurements in seconds; None if unknown (see `probes.summary.resolution`)."""
     felt: float | None = None
-    """The longest outage in seconds that requests of the API felt, whether there is a limit for it or not."""
+    """The longest outage of API requests in seconds, whether or not a limit applies."""
     excused: int = 0
-    """Acknowledged writes that are missing and may be: a restore ends with what its backup held."""
+    """The number of acknowledged writes that were allowed to be lost, because they are newer than a restored backup."""
     possible: bool = True
-    """False: refused because these hosts have not what the drill needs; a suite leaves it out."""
+    """False if the drill was refused because its prerequisites are not met; a suite skips it."""
 
     @property
     def recovery(self) -> float | None:
@@ -130,10 +130,9 @@ class DrillResult:
 
     @property
     def outage(self) -> float | None:
-        """The longest outage in seconds that requests felt for which there is a limit, or that those of the API felt if
-        there is no such limit; None if nothing was measured.
+        """The longest outage in seconds among requests with a limit, or among API requests if there is no such limit.
 
-        It is infinite when it did not end while the drill watched.
+        None if nothing was measured; infinite if the outage did not end during the observation.
         """
         felt = [one.seconds for one in self.measured if one.limit.probes]
         return max((math.inf if seconds is None else seconds for seconds in felt), default=self.felt)

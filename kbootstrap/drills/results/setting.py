@@ -1,14 +1,14 @@
-"""What a drill was run with: versions, and the configuration that decides how long outages last. Pure."""
+"""The versions and configuration of a drill run that affect the length of outages."""
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.status.status import Status
 
 
 def setting(cluster: Cluster, status: Status) -> dict[str, str]:
-    """In words, by what it is."""
+    """Return the settings as display text, by label."""
     settings = cluster.settings
     etcd = next((member.version for member in status.members.values() if member is not None), "unknown")
-    found = {
+    values = {
         "Kubernetes": str(cluster.kubernetes),
         "etcd": etcd,
         "hosts": f"{len(cluster.control_planes)} control planes, {len(cluster.nodes)} nodes, "
@@ -21,7 +21,7 @@ def setting(cluster: Cluster, status: Status) -> dict[str, str]:
         "pod network": settings.network.cni,
     }
     if cluster.vip_hosts:
-        found["VRRP interval"] = f"{settings.keepalived.advert_interval:g} s"
+        values["VRRP interval"] = f"{settings.keepalived.advert_interval:g} s"
     if cluster.lvs is not None:
-        found["LVS"] = f"{cluster.lvs.method}, {cluster.lvs.scheduler}"
-    return found
+        values["LVS"] = f"{cluster.lvs.method}, {cluster.lvs.scheduler}"
+    return values

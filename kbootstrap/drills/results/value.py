@@ -1,6 +1,6 @@
-"""A drill's result as a JSON value, and back: for machines, and as it is kept. Pure.
+"""Conversion of drill results to and from JSON, for machine-readable output and for storage.
 
-Times are seconds since the observation began; the single requests are not part of it (see `kept`).
+Times are seconds since the start of the observation. Request samples are stored separately (see `kept`).
 """
 
 import json
@@ -23,11 +23,11 @@ from kbootstrap.probes.summary import ProbeSummary, interval, summarize
 KIND: Literal["kbootstrap-drill/v1"] = "kbootstrap-drill/v1"
 
 DIGITS = 6
-"""Of seconds: more are not measured."""
+"""Decimal places for seconds; measurements are no more precise."""
 
 
 class KeptObservation(BaseModel):
-    """An observation without its single requests."""
+    """An observation without its request samples."""
 
     model_config = ConfigDict(from_attributes=True)
 
@@ -42,12 +42,12 @@ class KeptObservation(BaseModel):
     unclear: str = ""
 
     def observation(self, samples: Samples) -> Observation:
-        """As it was."""
+        """Rebuild the observation with its samples."""
         return Observation(samples=samples, **_values(self))
 
 
 class KeptResult(BaseModel):
-    """A result; what else is in its JSON is for readers, and is found anew from the requests."""
+    """A stored result. Other fields in its JSON are informational and are recomputed from the samples."""
 
     model_config = ConfigDict(from_attributes=True)
 
@@ -75,7 +75,7 @@ class KeptResult(BaseModel):
     possible: bool = True
 
     def result(self, samples: Samples) -> DrillResult:
-        """As it was, with the requests that it was made from."""
+        """Rebuild the result with its request samples."""
         seen = self.seen.observation(samples) if self.seen else None
         return DrillResult(**{**_values(self), "seen": seen})
 
@@ -85,12 +85,12 @@ def _values(model: BaseModel) -> dict[str, Any]:
 
 
 def as_json(results: Sequence[DrillResult]) -> str:
-    """All results, for machines."""
+    """Serialize results as JSON."""
     return json.dumps([as_value(result) for result in results], indent=2)
 
 
 def as_value(result: DrillResult) -> dict[str, Any]:
-    """A result with everything but the single requests."""
+    """Convert a result to a JSON value, without its request samples."""
     since = since_began(result)
     since = replace(since, interval=since.interval or (interval(since.seen.samples) if since.seen else None))
     value = KeptResult.model_validate(since).model_dump(mode="json")
@@ -101,12 +101,12 @@ def as_value(result: DrillResult) -> dict[str, Any]:
 
 
 def from_json(text: str | bytes, samples: Samples | None = None) -> DrillResult:
-    """The result that a value was made of. Raises ValueError for what is none."""
+    """Parse a result from JSON. Raises ValueError if it is invalid."""
     return KeptResult.model_validate_json(text).result(samples or Samples([]))
 
 
 def since_began(result: DrillResult) -> DrillResult:
-    """The same; its times are seconds since the observation began instead of the clock's."""
+    """Return a copy of the result with times relative to the start of the observation."""
     first = result.moments[0].at if result.moments else 0.0
     zero = result.seen.began if result.seen else first
     moments = tuple(replace(moment, at=round(moment.at - zero, DIGITS)) for moment in result.moments)

@@ -1,1 +1,1 @@
-"""How a drill is run: steady, armed, one fault, watched, healed, steady again."""
+"""Drill execution: check the steady state, arm the undo, inject a fault, observe, undo, and check again."""

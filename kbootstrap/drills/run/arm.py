@@ -1,7 +1,7 @@
-"""The undo of a fault, armed on the hosts themselves before anything is done: a lost control machine leaves no damage.
+"""Arm the undo of a fault on the hosts before injecting it, so that losing the control machine leaves no damage.
 
-Each host has a folder with the undo as a script and a mark that says which drill it belongs to, and a timer of
-systemd's that runs the script. Healing runs the same script and takes the timer and the folder away.
+Each host gets a directory with the undo script and a marker file that identifies the drill, and a systemd timer that
+runs the script. `heal` runs the same script, then removes the timer and the directory.
 """
 
 import json
@@ -21,22 +21,22 @@ UNDO = FOLDER / "undo.sh"
 
 ARM_SECONDS = 30.0
 AGAIN_SECONDS = 10.0
-"""After which an undo that has failed is tried again by the host itself."""
+"""The delay before the host retries a failed undo."""
 
 HEAL_SECONDS = 300.0
-"""For an undo to run: a member that joins again, and its apiserver that comes back, on a host that is busy."""
+"""Timeout for an undo: enough for an etcd member to rejoin and its apiserver to start on a busy host."""
 
 
 @dataclass(frozen=True, slots=True)
 class Undo:
-    """The undo of one host: shell that may be run again, also while it runs already."""
+    """The undo for one host: a script that is safe to run repeatedly and concurrently."""
 
     script: str
     mark: Mark
 
 
 def arm_script(undo: Undo, seconds: float) -> str:
-    """Shell that arms an undo, or arms it anew: it runs by itself after so many seconds, until it succeeds."""
+    """Return the script that arms or rearms an undo. The undo runs after `seconds` and is retried until it succeeds."""
     mark = {"run": undo.mark.run, "drill": undo.mark.drill, "who": undo.mark.who, "since": undo.mark.since}
     return f"""\
 set -eu
@@ -68,48 +68,47 @@ sh {UNDO} || exit 1
 systemctl stop {UNIT}.service 2>/dev/null || true
 rm -rf {FOLDER}
 """
-"""Shell that undoes now what is armed, if anything is, and takes everything away again; it says whether the host had
-done so before.
-"""
+"""Script that runs the armed undo now, if any, and cleans up. It prints BY_ITSELF if the timer had already run it."""
 
 
 def armed_by(owner: Owner, drill: str) -> Mark:
-    """The mark of a drill."""
+    """Build the marker that identifies a drill run."""
     return Mark(owner.run, drill, owner.who, owner.since)
 
 
 def arm(connections: Mapping[str, Connection], undos: Mapping[str, Undo], seconds: float) -> None:
-    """Arms every host's undo. Raises what is in the way: then nothing may be done."""
+    """Arm the undo on every host. Raises on failure, in which case the fault must not be injected."""
     on_all(
         {host: connections[host] for host in undos},
         lambda host, connection: connection.run_script(arm_script(undos[host], seconds), timeout=ARM_SECONDS).require(
-            "the undo of the drill cannot be armed, so nothing is done"
+            "cannot arm the undo, so the fault is not injected"
         ),
     )
 
 
 def heal(connections: Mapping[str, Connection]) -> tuple[str, ...]:
-    """Undoes on every host what is armed there. Returns the hosts that had done so by themselves. Raises CommandFailed,
-    or what is in the way.
+    """Run the armed undo on every host. Return the hosts where the timer had already run it.
+
+    Raises CommandFailed or a connection error.
     """
-    said = on_all(
+    results = on_all(
         connections,
         lambda _host, connection: connection.run_script(HEAL, timeout=HEAL_SECONDS).require(
-            "what the drill did could not be undone", hint=f"on the host: sh -x {UNDO}"
+            "could not undo the fault", hint=f"on the host: sh -x {UNDO}"
         ),
     )
-    return tuple(host for host, result in said.items() if BY_ITSELF in result.text.split())
+    return tuple(host for host, result in results.items() if BY_ITSELF in result.text.split())
 
 
 def left_behind(connections: Mapping[str, Connection]) -> dict[str, Mark]:
-    """What drills that were cut short have left on hosts."""
+    """Return the markers that interrupted drills left on the hosts."""
     mark = DrillMark()
 
-    def look(_host: str, connection: Connection) -> Mark | None:
+    def read_marker(_host: str, connection: Connection) -> Mark | None:
         try:
             return read(connection, (mark,))[mark]
         except KbootstrapError:
             return None
 
-    seen = on_all(connections, look)
-    return {host: found for host, found in seen.items() if found is not None}
+    markers = on_all(connections, read_marker)
+    return {host: marker for host, marker in markers.items() if marker is not None}

@@ -1,4 +1,4 @@
-"""Being told to stop: everywhere but while a cluster is healed."""
+"""Signal handling: a drill can be interrupted at any time except during the undo."""
 
 import os
 import signal
@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any
 
-HEALING = b"\nit is being undone; this cannot be stopped\n"
+HEALING = b"\nundoing the fault; this cannot be interrupted\n"
 
 STOPS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -16,7 +16,7 @@ Handler = Callable[[int, FrameType | None], Any]
 
 
 def _raise(_signal: int, _frame: FrameType | None) -> None:
-    """Once: who asks again while the first is heeded would only be in its way."""
+    """Raise KeyboardInterrupt once. Further signals are ignored, because they would disrupt the cleanup."""
     for stop in STOPS:
         signal.signal(stop, signal.SIG_IGN)
     raise KeyboardInterrupt
@@ -24,28 +24,28 @@ def _raise(_signal: int, _frame: FrameType | None) -> None:
 
 @contextmanager
 def stoppable() -> Iterator[None]:
-    """While open, whatever asks this process to end is a KeyboardInterrupt, as Ctrl-C is."""
+    """Turn every termination signal into a KeyboardInterrupt while the context is open."""
     with _handling(_raise):
         yield
 
 
 @contextmanager
 def unstoppable() -> Iterator[Callable[[], bool]]:
-    """While open, nothing but `kill -9` ends this process; who tries is told why. Yields whether somebody has tried."""
-    tried: list[int] = []
+    """Ignore termination signals except SIGKILL, printing why. Yields a function that reports whether one arrived."""
+    received: list[int] = []
 
-    def told(asked: int, _frame: FrameType | None) -> None:
-        """In the midst of anything, also of printing: so nothing here may take a lock."""
-        tried.append(asked)
+    def on_signal(number: int, _frame: FrameType | None) -> None:
+        """Record the signal. This can interrupt anything, including printing, so it must not take a lock."""
+        received.append(number)
         os.write(2, HEALING)
 
-    with _handling(told):
-        yield lambda: bool(tried)
+    with _handling(on_signal):
+        yield lambda: bool(received)
 
 
 @contextmanager
 def _handling(handler: Handler) -> Iterator[None]:
-    """Signals go to the main thread only; elsewhere there is nothing to do."""
+    """Install a handler temporarily. Does nothing outside the main thread, which alone receives signals."""
     if threading.current_thread() is not threading.main_thread():
         yield
         return

@@ -1,6 +1,6 @@
-"""Hears from control-plane hosts and load balancers what happens there: who takes the VIP, who leads, who notices what.
+"""Monitor control-plane hosts and load balancers for VIP moves, leader elections and failure detections.
 
-The hosts tell it when it happens (their kernel and their journals), so that nothing is polled while requests are timed.
+The hosts stream these events from their kernel and journal, so that nothing is polled while requests are timed.
 """
 
 import re
@@ -30,7 +30,7 @@ _ADDRESS = re.compile(r"(Deleted )?\d+: .* inet (\S+)/32 ")
 
 
 def script(folder: str, seconds: float) -> str:
-    """Shell that prints a line when something happens. It ends when its folder is taken away, or after `seconds`."""
+    """Return the script that prints a line per event. It exits when its directory is removed, or after `seconds`."""
     units = " ".join(f"--unit={unit}" for unit in UNITS)
     return f"""\
 mkdir -p {folder}
@@ -44,20 +44,20 @@ while [ -d {folder} ]; do sleep 0.5; done
 
 @dataclass(frozen=True, slots=True)
 class Hearer:
-    """Makes moments of what a host says. `members` are etcd's members by their id in hexadecimal digits."""
+    """A parser that turns a host's output into timeline events. `members` maps hexadecimal etcd IDs to hosts."""
 
     host: str
     vip: str
-    """Empty for a host that does not hold it, whatever addresses it has."""
+    """The VIP to track. Empty for a host that cannot be its holder, whatever addresses it has."""
     members: Mapping[str, str]
     names: Mapping[str, str]
     """Hosts by address."""
     chronicle: Chronicle
     hold: Callable[[str, bool], None]
-    """Told which host has the VIP, or has it no more."""
+    """Called with the host and whether it now holds the VIP."""
 
     def hear(self, line: str) -> None:
-        """One line of the host's."""
+        """Process one line of the host's output."""
         if match := _ADDRESS.match(line):
             self._address(match[2], gone=bool(match[1]))
         elif match := _ELECTED.search(line):
@@ -69,29 +69,27 @@ class Hearer:
             server = match[1] or match[4]
             name = self.names.get(server, server)
             if match[2]:
-                self.chronicle.note(
-                    Kind.DETECTED, f"the proxy passes over the apiserver of {name}: {match[3]}", self.host
-                )
+                self.chronicle.note(Kind.DETECTED, f"the proxy skips the apiserver of {name}: {match[3]}", self.host)
             else:
-                self.chronicle.note(Kind.NOTE, f"the proxy has the apiserver of {name} in again", self.host)
+                self.chronicle.note(Kind.NOTE, f"the proxy uses the apiserver of {name} again", self.host)
         elif match := _GONE.fullmatch(line.strip()):
             name = self.names.get(match[1], match[1])
-            said = f"connections to the apiserver of {name} that the proxy ended: {match[2]}"
-            self.chronicle.note(Kind.NOTE, said, self.host)
+            message = f"connections to the apiserver of {name} closed by the proxy: {match[2]}"
+            self.chronicle.note(Kind.NOTE, message, self.host)
 
     def _address(self, address: str, *, gone: bool) -> None:
         if address != self.vip:
             return
         self.hold(self.host, not gone)
         if gone:
-            self.chronicle.note(Kind.NOTE, f"{self.host} has given up the VIP", self.host)
+            self.chronicle.note(Kind.NOTE, f"{self.host} released the VIP", self.host)
         else:
             self.chronicle.note(Kind.VIP_MOVED, f"the VIP is on {self.host}", self.host)
 
 
 @dataclass(slots=True)
 class Lookout:
-    """Listens to hosts, each in a thread of its own."""
+    """A monitor that streams events from hosts, with one thread per host."""
 
     run: str
     seconds: float
@@ -103,7 +101,7 @@ class Lookout:
 
     @contextmanager
     def listening(self, connections: Mapping[str, Connection]) -> Iterator[None]:
-        """While open. A host that loses its power is not heard any more; that it listens again is asked for anew."""
+        """Monitor the hosts while the context is open. Monitoring does not resume after a host is powered off."""
         threads = [self._listen(name, connection) for name, connection in connections.items()]
         for _, ready in threads:
             ready.wait(START_SECONDS)
@@ -127,7 +125,7 @@ class Lookout:
                 hearer.hear(text)
 
         def listen() -> None:
-            with suppress(KbootstrapError):  # its power was cut, or it is over
+            with suppress(KbootstrapError):  # the host was powered off, or the drill has ended
                 connection.run_script(
                     script(self.folder, self.seconds),
                     timeout=self.seconds + END_SECONDS,

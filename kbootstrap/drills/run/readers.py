@@ -1,4 +1,4 @@
-"""Reads the probes' writes back from every etcd member: from the member's own data, without asking the others."""
+"""Read the probes' writes back from each etcd member's local data, without consulting the other members."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -15,7 +15,7 @@ READ_SECONDS = 60.0
 
 
 def member_readers(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, Reader]:
-    """One for each member whose host is connected, by what reports call it."""
+    """Return a reader for each member whose host is connected, keyed by its name in reports."""
     return {
         f"etcd on {member.name}": _reader(connections[member.name])
         for member in cluster.etcd_members
@@ -32,10 +32,10 @@ def _reader(connection: Connection) -> Reader:
 
 
 def _names(connection: Connection, prefix: str) -> Iterator[str]:
-    """What follows the prefix in the member's keys."""
+    """List the member's keys under the prefix, with the prefix removed."""
     command = f"{LOCAL_BIN}/etcdctl --command-timeout={READ_SECONDS:.0f}s get {prefix} --prefix --keys-only"
     result = connection.run(f"{command} --consistency=s", timeout=READ_SECONDS + 10)
-    result.require("the member's own data cannot be read")
+    result.require("cannot read the member's local data")
     if result.truncated:
         raise CommandFailed("the member has more keys than can be read", host=connection.name)
     return (line.removeprefix(prefix) for line in result.text.splitlines() if line.startswith(prefix))

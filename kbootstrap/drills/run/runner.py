@@ -1,4 +1,4 @@
-"""Runs one drill: steady, armed, one fault, watched, healed in any case, steady again, judged."""
+"""Run one drill: check the steady state, arm the undo, inject the fault, observe, always undo, and evaluate."""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -41,7 +41,7 @@ from kbootstrap.workflows.hosts.access import reached
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 
 GRACE_SECONDS = 6.0
-"""For what is only a moment's trouble when a drill begins: a proxy that waits for three good answers."""
+"""Grace period for transient problems at the start, such as a proxy that waits for three successful checks."""
 
 REQUESTS_PER_BUDGET = 5
 """How many requests of a probe should fit into the shortest outage that a drill allows."""
@@ -49,19 +49,19 @@ REQUESTS_PER_BUDGET = 5
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """What is asked for. `allowed` is the cluster that may be hurt although users depend on it."""
+    """The options of a drill run. `allowed` names the production cluster that the user has confirmed."""
 
     allowed: str | None = None
     rate: float | None = None
-    """The most requests per second of each probe; None: as the inventory says, which also caps a worker's."""
+    """Maximum requests per second of each probe, which also caps the worker rate; None uses the inventory's value."""
     identity: Path | None = None
     """The private key of backups, for drills that restore one."""
 
 
 def run_drill(cluster: Cluster, drill: Drill, order: Order, emit: Sink) -> DrillResult:
-    """Runs a drill. What stands in its way is in the result; what it does is undone, also after an interrupt.
+    """Run a drill. A refusal is reported in the result. The fault is always undone, even after an interrupt.
 
-    Raises what nobody foresaw, and KeyboardInterrupt before anything was done.
+    Raises unexpected errors, and KeyboardInterrupt if interrupted before any change.
     """
     owner = new_owner(f"{DRILL}{drill.name}")
     story = Story(drill, cluster, owner, Chronicle(emit))
@@ -69,7 +69,7 @@ def run_drill(cluster: Cluster, drill: Drill, order: Order, emit: Sink) -> Drill
         require_permission(cluster, order.allowed)
         if (why := drill.needs(cluster)) is not None:
             raise NotPossible(f"not possible here: {why}")
-        with stoppable(), _ground(story, order, emit) as (ground, sink):
+        with stoppable(), _open_context(story, order, emit) as (ground, sink):
             return _drill(ground, story, order, sink)
     except Refused as refused:
         story.problems += (*refused.reasons, *([refused.hint] if refused.hint else []))
@@ -82,26 +82,26 @@ def run_drill(cluster: Cluster, drill: Drill, order: Order, emit: Sink) -> Drill
 
 
 @contextmanager
-def _ground(story: Story, order: Order, emit: Sink) -> Iterator[tuple[Ground, Sink]]:
-    """The cluster, connected, locked and steady. Raises Refused, Locked."""
+def _open_context(story: Story, order: Order, emit: Sink) -> Iterator[tuple[Ground, Sink]]:
+    """Connect to the cluster, lock it and wait for its steady state. Raises Refused, Locked."""
     cluster, owner = story.cluster, story.owner
     with ExitStack() as stack:
         connections, failures = stack.enter_context(reached(cluster))
-        require_steady([f"{host} cannot be reached: {failure.message}" for host, failure in failures.items()])
+        require_steady([f"{host} is unreachable: {failure.message}" for host, failure in failures.items()])
         locks = stack.enter_context(ExitStack())
         locks.enter_context(locked(connections, owner))
         sink = stack.enter_context(recorded(state_folder(cluster.name), owner.run, emit))
         story.chronicle.emit = sink
-        patience = GRACE_SECONDS * cluster.settings.timeouts.scale
+        timeout = GRACE_SECONDS * cluster.settings.timeouts.scale
         if left := left_behind(connections):
             heal(connections)
-            patience = story.drill.healing
+            timeout = story.drill.healing
             for host, mark in left.items():
-                how = f"the host healed itself at {mark.undone}" if mark.undone else "it is undone now"
+                how = f"the host undid the fault at {mark.undone}" if mark.undone else "its fault is now undone"
                 story.remarks.append(
-                    f"{host}: the drill {mark.drill} of {mark.who} ({mark.since}) was cut short; {how}"
+                    f"{host}: the drill {mark.drill} of {mark.who} ({mark.since}) was interrupted; {how}"
                 )
-        seen = wait_until_steady(lambda: look(cluster, connections), time.monotonic() + patience)
+        seen = wait_until_steady(lambda: look(cluster, connections), time.monotonic() + timeout)
         require_steady(seen.troubles)
         power = power_of(cluster)
         holders = frozenset(seen.status.vip_holders)
@@ -113,7 +113,7 @@ def _ground(story: Story, order: Order, emit: Sink) -> Iterator[tuple[Ground, Si
 
 
 def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResult:
-    """Start the probes, take a baseline, make the fault and judge it. Hosts that are too busy are left alone."""
+    """Start the probes, take a baseline, inject the fault and evaluate it. No fault is injected on overloaded hosts."""
     cluster, drill = ground.cluster, story.drill
     rate = order.rate or cluster.settings.drills.probe_rates.control
     awaits = drill.awaits(cluster)
@@ -121,7 +121,7 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
 
     @cache
     def fault() -> Fault:
-        """Decided when the application runs: a drill may hurt the host that it is on."""
+        """Select the fault once the probe application runs, because a drill may target its host."""
         decided = drill.prepare(ground)
         require_quorum(cluster, drill, decided)
         require_watchdog(decided, ground.power)
@@ -131,7 +131,7 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
     settings = ProbeSettings(
         rate=rate,
         needed_rate=max((REQUESTS_PER_BUDGET / one.seconds for one in limits if one.probes and one.seconds), default=0),
-        # Load balancers are no nodes, so NodePorts are not at their address.
+        # Load balancers are not nodes, so they do not expose NodePorts.
         entry="nodes" if cluster.settings.endpoint.mode == "external" else "endpoint",
         watch=True,
         etcd=True,
@@ -143,7 +143,7 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
         with probed(cluster, ground.connections, emit, settings) as recording:
             ground.recording = recording
             if not recording.unclear:
-                _look_again(ground, drill, fault())
+                _recheck_cluster(ground, drill, fault())
                 _baseline(recording)
             if recording.unclear:
                 story.problems.append(recording.unclear)
@@ -157,23 +157,23 @@ def _drill(ground: Ground, story: Story, order: Order, emit: Sink) -> DrillResul
             if recording.place:
                 story.notes.append(recording.place)
             ground.chronicle.note(Kind.STEADY, f"no request failed for {BASELINE_SECONDS:.0f} s")
-            journal.enter_context(_journalled(ground, story))
-            heard = ground.lit((*cluster.control_planes, *cluster.vip_hosts))
-            with _lookout(ground, fault(), awaits).listening(heard):
+            journal.enter_context(_record_in_journals(ground, story))
+            monitored = ground.lit((*cluster.control_planes, *cluster.vip_hosts))
+            with _lookout(ground, fault(), awaits).listening(monitored):
                 strike_and_heal(ground, story, fault(), awaits)
         story.seen, story.kept_until = recording.observation(), ground.kept_until
         at = serving(story.seen, ground.chronicle.first(Kind.FAULT) or 0.0, (*READS, *WRITES))
         if at is not None:
-            ground.chronicle.note(Kind.SERVING, "the first good request after the last that failed", at=at)
+            ground.chronicle.note(Kind.SERVING, "the first successful request after the last failure", at=at)
         return judged(story)
 
 
 def _baseline(recording: Recording) -> None:
-    """Wait for good and quick responses; give up measuring if they stay slow. Raises Refused if they fail."""
+    """Wait for fast, successful responses; give up measuring if they stay slow. Raises Refused if they fail."""
     if failed := wait_until_calm(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_PATIENCE):
         rate = min(recording.limit, recording.samples().lowest_limit(time.monotonic()))
         raise Refused(
-            f"requests fail before anything is done, at {rate:g} a second of each probe{local_load()}",
+            f"requests fail before the fault is injected, at {rate:g} a second per probe{local_load()}",
             failed,
             hint="timeouts mean overloaded hosts or lost packets; for other errors, run `kbootstrap verify`",
         )
@@ -181,8 +181,8 @@ def _baseline(recording: Recording) -> None:
         give_up(recording, slowest)
 
 
-def _look_again(ground: Ground, drill: Drill, decided: Fault) -> None:
-    """To bring the probes took a while. Who leads or holds the VIP now is whom the fault is for. Raises Refused."""
+def _recheck_cluster(ground: Ground, drill: Drill, decided: Fault) -> None:
+    """Recheck health and targets: leaders or the VIP may have moved while the probes started. Raises Refused."""
     deadline = time.monotonic() + GRACE_SECONDS * ground.scale
     seen = wait_until_steady(lambda: look(ground.cluster, ground.connections, GENTLE), deadline)
     if seen.troubles:
@@ -196,7 +196,7 @@ def _look_again(ground: Ground, drill: Drill, decided: Fault) -> None:
     now = drill.prepare(ground)
     if now.hosts != decided.hosts:
         raise Refused(
-            f"{', '.join(now.hosts)} would be hurt now, and it was {', '.join(decided.hosts)} when the drill began",
+            f"the target changed from {', '.join(decided.hosts)} to {', '.join(now.hosts)} since the drill began",
             hint="run it again",
         )
 
@@ -222,12 +222,12 @@ OUTCOMES = {
     Verdict.NOT_MEASURED: "failed",
     Verdict.CUT_SHORT: "interrupted",
 }
-"""Verdicts in the words of the hosts' journals."""
+"""The journal outcome for each verdict."""
 
 
 @contextmanager
-def _journalled(ground: Ground, story: Story) -> Iterator[None]:
-    """Notes on every host that a drill began, and its verdict: one that never ended is a drill that was cut short."""
+def _record_in_journals(ground: Ground, story: Story) -> Iterator[None]:
+    """Record the drill's start and verdict in every host's journal. A missing end indicates an interrupted drill."""
     began = time.monotonic()
     owner = ground.owner
     entry = Entry(owner.run, now(), owner.who, owner.command, "started", 1)

@@ -1,4 +1,4 @@
-"""The steady state: what must hold before a drill and again after it. `status` and the playbooks use the same."""
+"""The steady state that must hold before and after a drill. `status` and the playbooks use the same criteria."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -15,46 +15,46 @@ from kbootstrap.workflows.status.diagnosis import degraded
 from kbootstrap.workflows.status.status import Status, status_through
 
 CHECKED = ("etcd-in-step", "nodes-ready", "dns-ready")
-"""The checks that look at the whole cluster; the rest of the steady state is what `status` reads of each host."""
+"""The cluster-wide checks. The rest of the steady state is what `status` reads from each host."""
 
 LOOK_PAUSE = 0.5
 CALM_PAUSE = 0.5
 
 GENTLE = 1
-"""How many hosts are looked at at once while probes measure: a look takes each some 0.2 s of a processor, and where
-hosts share processors, those of all at once would be an outage of the drill's own making."""
+"""The number of hosts queried in parallel while probes run. A query takes about 0.2 s of CPU per host, so querying all
+at once would itself cause an outage if the hosts share CPUs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Steadiness:
-    """How a cluster is; `troubles` says in words what keeps it from being steady."""
+    """The state of a cluster. `troubles` describes why it is not steady."""
 
     status: Status
     troubles: tuple[str, ...]
 
 
 def status_now(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[str, ...]:
-    """What `status` says now that is not as it should be."""
+    """Return the problems that `status` currently reports."""
     status = status_through(cluster, connections)
     return tuple(f"{trouble.where}: {trouble.what}" for trouble in degraded(status, cluster.settings))
 
 
 def look(cluster: Cluster, connections: Mapping[str, Connection], at_once: int = MAX_PARALLEL) -> Steadiness:
-    """One look at all hosts, at so many at once."""
+    """Check the steady state once, on `at_once` hosts in parallel."""
     status = status_through(cluster, connections, at_once=at_once)
-    found = [f"{trouble.where}: {trouble.what}" for trouble in degraded(status, cluster.settings)]
-    found += _misplaced(cluster, status)
-    found += [
+    problems = [f"{trouble.where}: {trouble.what}" for trouble in degraded(status, cluster.settings)]
+    problems += _misplaced(cluster, status)
+    problems += [
         f"the apiserver {one.server} is {one.state} for the proxies of {', '.join(one.hosts)}: {one.reason}"
         for one in status.passed_over
     ]
-    return Steadiness(status, tuple(found) or _checked(cluster, connections, at_once))
+    return Steadiness(status, tuple(problems) or _run_cluster_checks(cluster, connections, at_once))
 
 
 def _misplaced(cluster: Cluster, status: Status) -> list[str]:
-    """The VIP on another load balancer than the one that takes it back: it would move in the middle of the next drill.
+    """Report a VIP that is not on the preferred load balancer: it would move during the next drill.
 
-    That exactly one has it is what `status` looks at.
+    `status` checks that exactly one host holds it.
     """
     preferred = cluster.settings.load_balancer.preferred
     if preferred is None or not status.vip_holders or preferred in status.vip_holders:
@@ -62,23 +62,23 @@ def _misplaced(cluster: Cluster, status: Status) -> list[str]:
     return [f"the VIP is on {', '.join(status.vip_holders)}, and {preferred} is about to take it back"]
 
 
-def _checked(cluster: Cluster, connections: Mapping[str, Connection], at_once: int) -> tuple[str, ...]:
-    """What the checks say that are about all hosts together; each is asked once."""
+def _run_cluster_checks(cluster: Cluster, connections: Mapping[str, Connection], at_once: int) -> tuple[str, ...]:
+    """Run each cluster-wide check once and return the failures."""
     asked = next(host for host in cluster.control_planes if host.name in connections)
     scope = Scope(cluster, asked, cluster.hosts)
 
-    def ask(name: str, _: str) -> str:
+    def run_check(name: str, _: str) -> str:
         check = CHECKS[name](scope)
-        who = next((host for host in check.asked if host in connections), asked.name)
+        runner = next((host for host in check.asked if host in connections), asked.name)
         probe = f"remaining() {{ echo 1; }}\n( {check.probe}\n) 2>&1"
-        said = connections[who].run_script(probe, timeout=30)
-        return "" if said.ok else f"{name}: {said.text[-300:] or 'no'}"
+        result = connections[runner].run_script(probe, timeout=30)
+        return "" if result.ok else f"{name}: {result.text[-300:] or 'no'}"
 
-    return tuple(said for said in on_all({name: name for name in CHECKED}, ask, at_once).values() if said)
+    return tuple(result for result in on_all({name: name for name in CHECKED}, run_check, at_once).values() if result)
 
 
 def wait_until_steady(look_now: Callable[[], Steadiness], deadline: float) -> Steadiness:
-    """The first look that finds no troubles, or the last before the deadline. Raises what that one could not do."""
+    """Poll until there are no problems or the deadline passes. Return the last result, or raise its error."""
     while True:
         late = time.monotonic() > deadline
         try:
@@ -92,7 +92,7 @@ def wait_until_steady(look_now: Callable[[], Steadiness], deadline: float) -> St
 
 
 def wait_until_calm(recording: Recording, seconds: float, deadline: float) -> list[str]:
-    """Until no request has failed for so many seconds; what did fail when that does not come before the deadline."""
+    """Wait until no request has failed for `seconds`. Return the failures if the deadline passes first."""
     since = time.monotonic()
     while True:
         time.sleep(max(0.0, min(since + seconds, deadline) - time.monotonic()))

@@ -1,4 +1,4 @@
-"""What is known of a drill while it goes on, and the verdict at its end."""
+"""The state of a running drill, and its final verdict."""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -19,7 +19,7 @@ from kbootstrap.probes.summary import resolution
 
 @dataclass(slots=True)
 class Story:
-    """What is known so far."""
+    """The state collected so far during a drill."""
 
     drill: Drill
     cluster: Cluster
@@ -38,7 +38,7 @@ class Story:
     kept_until: float | None = None
     seen: Observation | None = None
     verdict: Verdict | None = None
-    """None until it is judged."""
+    """None until the drill is evaluated."""
 
     def result(self, verdict: Verdict, measured: Sequence[Measured] = (), before: Sequence[Jitter] = ()) -> DrillResult:
         return DrillResult(
@@ -62,31 +62,31 @@ class Story:
 
 
 def judged(story: Story) -> DrillResult:
-    """The verdict, from everything that was seen."""
+    """Evaluate the observations and return the result with its verdict."""
     seen, drill = story.seen, story.drill
     if seen is None:
-        raise AssertionError("a drill that was not refused was observed")
+        raise AssertionError("a drill that was not refused must have an observation")
     course = Course(story.chronicle.moments(), seen, story.reached, story.waiting)
     measured = [rule.measure(rule.limit, course) for rule in drill.budget(story.cluster)]
     unsent = [one for one in measured if one.limit.probes == EDGE and one.seconds is None and not sent(seen, EDGE)]
-    story.remarks += [f"{one.limit.what}: not measured, for none of them answered before" for one in unsent]
+    story.remarks += [f"{one.limit.what}: not measured, because none responded before the fault" for one in unsent]
     measured = [one for one in measured if one not in unsent]
     exceeded = [one for one in measured if not one.within]
-    over = [_over(one) for one in exceeded]
+    over = [_describe_violation(one) for one in exceeded]
     story.problems += losses(seen, story.kept_until)
     if (watch := watched(seen, story.kept_until)) is not None:
         story.notes.append(watch.said)
         if watch.missing:
             first = ", ".join(watch.missing[:3])
-            story.problems.append(f"a watch never told of {len(watch.missing):,} acknowledged writes, such as {first}")
+            story.problems.append(f"a watch missed {len(watch.missing):,} acknowledged writes, such as {first}")
     if seen.account.problem:
-        story.problems.append(f"the measurement is not whole: {seen.account.problem}")
-    before = _before(story.chronicle, seen)
+        story.problems.append(f"the measurement is incomplete: {seen.account.problem}")
+    before = _baseline_jitter(story.chronicle, seen)
     if seen.account.unsent:
-        story.remarks.append(f"{seen.account.unsent:,} requests were never sent: this machine held the prober up")
+        story.remarks.append(f"{seen.account.unsent:,} requests were never sent: this machine delayed the prober")
     if over and (load := local_load()):
         story.remarks.append(f"the outage may be longer than it would be otherwise{load}")
-    unclear = bool(over) and not story.problems and held_up(seen) and _may_be_ours(exceeded, seen.account.late)
+    unclear = bool(over) and not story.problems and held_up(seen) and _may_be_local_delay(exceeded, seen.account.late)
     story.problems = [*over, *story.problems, *([f"not measured: {HELD_UP}"] if unclear else [])]
     worst = Verdict.NOT_MEASURED if unclear else Verdict.FAILED if story.problems else Verdict.PASSED
     story.verdict = Verdict.CUT_SHORT if story.cut else worst
@@ -99,33 +99,33 @@ def judged(story: Story) -> DrillResult:
     )
 
 
-def _may_be_ours(exceeded: Sequence[Measured], late: float) -> bool:
-    """Whether all that took too long might have been in time if this machine had not held its requests up.
+def _may_be_local_delay(exceeded: Sequence[Measured], late: float) -> bool:
+    """Whether every exceeded limit might have been met if this machine had not delayed its requests.
 
-    After a long outage it does so by itself: all clients that have waited are answered at once.
+    A long outage causes such a delay by itself, because all waiting clients get their responses at once.
     """
     return all(one.seconds is None or one.seconds - late <= one.limit.seconds for one in exceeded)
 
 
-def _before(chronicle: Chronicle, seen: Observation) -> tuple[Jitter, ...]:
-    """How the probes fared in the steady state before the fault."""
+def _baseline_jitter(chronicle: Chronicle, seen: Observation) -> tuple[Jitter, ...]:
+    """Return the probes' latency in the steady state before the fault."""
     steady, fault = chronicle.first(Kind.STEADY), chronicle.first(Kind.FAULT)
     if steady is None or fault is None:
         return ()
     return jitter(seen.samples.tracks, steady - BASELINE_SECONDS, fault)
 
 
-def _over(measured: Measured) -> str:
+def _describe_violation(measured: Measured) -> str:
     limit = measured.limit
     if limit.is_demand:
-        return f"{limit.what}: not so: {measured.detail}"
-    missing = "no number" if limit.probes else "did not come about"
+        return f"{limit.what}: violated: {measured.detail}"
+    missing = "no measurement" if limit.probes else "did not happen"
     what = missing if measured.seconds is None else f"{measured.seconds:.2f} s"
     allowed = "none may fail" if limit.probes and not limit.seconds else f"{limit.seconds:g} s are allowed"
     return ": ".join(part for part in (f"{limit.what}: {what}, and {allowed}", measured.detail) if part)
 
 
 def said(error: KbootstrapError) -> str:
-    """An error in words, with what was printed; of several hosts, each one's."""
+    """Format an error with its command output, including each host's error if several failed."""
     failures = error.failures if isinstance(error, HostsFailed) else ()
     return "\n".join(part for part in (str(error), error.output, *map(said, failures)) if part)

@@ -1,1 +1,1 @@
-"""What hosts bring along that people have: those of a cloud, of an installer, and used ones."""
+"""Lab hosts that imitate real ones: cloud images, installer setups and previously used hosts."""

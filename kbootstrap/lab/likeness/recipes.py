@@ -1,4 +1,4 @@
-"""The base roots of hosts that people have: a bare one, and what comes with such a host."""
+"""Recipes for base roots that imitate real hosts: a bare root plus the software typical of each kind."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -11,12 +11,12 @@ from kbootstrap.lab.spec import Like
 _PACKAGES: Mapping[Like, tuple[str, ...]] = {
     "cloud": ("systemd-resolved", "dnsmasq", "ca-certificates", "curl", "dbus"),
     "installer": ("ufw", "ca-certificates", "dbus"),
-    "used": ("docker.io", "?exact-name(docker-cli)", "busybox-static"),  # a package of its own since Debian 13
+    "used": ("docker.io", "?exact-name(docker-cli)", "busybox-static"),  # a separate package since Debian 13
 }
 
 
 def recipe(bare: Recipe, like: Like) -> Recipe:
-    """Of the base root of hosts `like` these; `bare` is that of clean ones."""
+    """Return the base root recipe for the kind `like`, extending `bare`, the recipe for clean hosts."""
     if like == "clean":
         return bare
     packages = f"packages='{' '.join(wanted.ALL)}'\n" if like == "cloud" else ""

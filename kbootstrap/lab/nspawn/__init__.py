@@ -1,1 +1,1 @@
-"""Hosts as systemd containers on this machine: quick, and enough for Kubernetes."""
+"""Lab hosts as systemd containers on this machine: fast, and sufficient for Kubernetes."""

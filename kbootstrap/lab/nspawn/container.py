@@ -1,4 +1,4 @@
-"""A host that is a systemd container on overlayfs, with a network namespace of its own."""
+"""A lab host that is a systemd container on overlayfs, with its own network namespace."""
 
 import platform
 from dataclasses import dataclass
@@ -11,35 +11,35 @@ from kbootstrap.lab.contents import Content
 from kbootstrap.lab.host import Boot, Host
 
 _REAL = ("containerd", "kubelet", "etcd")
-"""Folders of /var/lib that are real ones, not overlayfs: containerd's own overlay cannot lie on another."""
+"""Directories in /var/lib that are not on overlayfs, because containerd's overlay cannot be stacked on another."""
 
 _OWN_DISK = "etcd"
-"""Which of them is a disk of the host's own: it can be full when no other host's is, and no host waits for the writes
-of another, as five etcd on one disk would."""
+"""The directory that is a dedicated disk. It can fill up without affecting other hosts, and no host waits for the
+writes of another, as five etcd members on one disk would."""
 
 _SERVICES = PurePosixPath("etc/systemd/system/system.slice.d/lab.conf")
 
 _VAR = ("var", "var/upper", "var/work")
-"""Of a host whose /var is a file system of its own."""
+"""The directories of a host whose /var is a separate file system."""
 
 
 def recipe() -> Recipe:
-    """Of the base that containers on this machine share: it knows the machine's kernel."""
+    """Return the base root recipe for containers, which depends on this machine's kernel."""
     customize = files(__package__) / "customize.sh"
     return Recipe("container", after_install=customize.read_text(), depends_on=platform.release())
 
 
 @dataclass(frozen=True, slots=True)
 class Container(Host):
-    """A container; `base` is the root below its own files."""
+    """A container. `base` is the lower layer of its root file system."""
 
     base: Path
 
     def make_disk(self) -> None:
-        """Folders: overlayfs is mounted when it boots.
+        """Create the host's directories; overlayfs is mounted at boot.
 
-        Its services are limited, and its pods are not: cgroup v1 refuses a pod whose own limit is higher than that of a
-        group around it.
+        The CPU limit applies to its services but not its pods: cgroup v1 rejects a pod whose limit is higher than that
+        of a parent group.
         """
         self.add(
             Content(
@@ -51,12 +51,12 @@ class Container(Host):
             (self.folder / folder).mkdir()
 
     def power_on(self, lock: int) -> None:
-        """Boot, with its disks."""
+        """Attach the disks and boot."""
         disks.attach(self.folder / _OWN_DISK)
         Host.power_on(self, lock)
 
     def boot(self) -> Boot:
-        """In a new network namespace and new mounts, each time."""
+        """Return the boot settings. Each boot gets a new network namespace and new mounts."""
         lab, second = self.lab.name, self.lab.second_address(self.name)
         environment = {
             "LAB_ADDRESS": self.address,

@@ -1,1 +1,1 @@
-"""Hosts as virtual machines: a kernel of their own, with modules that this machine's may not have."""
+"""Lab hosts as virtual machines, with their own kernel and modules that this machine's kernel may lack."""

@@ -1,4 +1,4 @@
-"""What runs a virtual machine's instructions: the processor (KVM) where it can, otherwise a translator (TCG)."""
+"""Select the QEMU accelerator: hardware virtualization (KVM) if it works, otherwise emulation (TCG)."""
 
 from contextlib import suppress
 from pathlib import Path
@@ -8,21 +8,21 @@ from kbootstrap.lab.command import run
 
 KVM = "kvm"
 TCG = "tcg,thread=multi,tb-size=512"
-"""With room for 512 MiB of translated code; only what is used takes memory. A control plane does not fit into 128 MiB
-(17 octets for each of its own): all was thrown away and translated anew 155 times in ten minutes of an `up`."""
+"""Emulation with a 512 MiB translation cache, allocated on demand. A control plane does not fit into 128 MiB (17 bytes
+per byte of guest code): the cache was flushed 155 times in ten minutes of an `up`."""
 
 _DEVICE = Path("/dev/kvm")
 _PROBE_SECONDS = 10
-"""A kernel that runs takes less than 2 s to find that it has no root."""
-_LAST_WORDS = "Unable to mount root fs"
+"""Timeout for the KVM test. A working kernel takes less than 2 s to find that it has no root file system."""
+_NO_ROOT_PANIC = "Unable to mount root fs"
 
 
 def accelerator(kernel: Path) -> str:
-    """As qemu's `-accel` names it. /dev/kvm may be there and still not run a stock kernel: it is tried."""
-    said = ""
+    """Return the value for QEMU's `-accel`. KVM is tested, because /dev/kvm may exist but not run a stock kernel."""
+    output = ""
     if _DEVICE.exists():
         with suppress(LabError):
-            said = run(
+            output = run(
                 [
                     *("qemu-system-x86_64", "-nodefaults", "-no-user-config", "-display", "none", "-serial", "stdio"),
                     *("-accel", KVM, "-cpu", "max", "-m", "256", "-no-reboot"),
@@ -30,4 +30,4 @@ def accelerator(kernel: Path) -> str:
                 ],
                 timeout=_PROBE_SECONDS,
             )
-    return KVM if _LAST_WORDS in said else TCG
+    return KVM if _NO_ROOT_PANIC in output else TCG

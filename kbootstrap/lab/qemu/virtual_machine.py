@@ -1,4 +1,4 @@
-"""A host that is a virtual machine, with a disk and a port at the lab's bridge."""
+"""A lab host that is a virtual machine, with a disk and a port on the lab's bridge."""
 
 import platform
 from dataclasses import dataclass
@@ -15,47 +15,47 @@ from kbootstrap.lab.spec import Hardware
 
 _KERNEL = "linux-image-cloud-amd64"
 _DISK = "8G"
-"""Of which the machine's disk has what was written."""
+"""The disk size. The image is sparse, so only written data takes space."""
 _DISK_SECONDS = 300
 _EMULATED_WEIGHT = 4
-"""Times as much processor time as other hosts: for the same work an emulated one takes ten times as long or more."""
+"""The CPU weight relative to other hosts: an emulated host takes at least ten times as long for the same work."""
 _EMULATED_PROCESSOR = "max,-erms,-la57,-smap,-smep,-umip"
-"""Without what makes a real one faster or safer, but an emulated one slower: to copy byte by byte (erms) takes it three
-times as long, and a fifth level of page tables (la57) is one more to look through. It boots in 27.6 s, not 30.9 s."""
+"""The CPU model, without speed or security features that slow emulation: byte-wise copying (erms) takes three times as
+long, and la57 adds a fifth page-table level to walk. Booting takes 27.6 s instead of 30.9 s."""
 
 _NETWORK = PurePosixPath("etc/systemd/network/eth0.network")
 
 
 def recipe() -> Recipe:
-    """Of the base that virtual machines share. `LabError` where this machine's release has no kernel for them."""
+    """Return the base root recipe for virtual machines. Raises `LabError` if this system has no kernel for them."""
     if platform.machine() != "x86_64" or platform.freedesktop_os_release().get("ID") != "debian":
-        raise LabError("virtual machines in a lab need Debian on x86_64", hint="containers do without: no --vm")
+        raise LabError("virtual machines in a lab need Debian on x86_64", hint="omit --vm to use containers")
     before_install = files(__package__) / "before_install.sh"
     return Recipe("vm", packages=("udev", "initramfs-tools", _KERNEL), before_install=before_install.read_text())
 
 
 def kernel(base: Path) -> Path:
-    """The kernel in a base root; `LabError` if there is none."""
+    """Return the kernel in a base root. Raises `LabError` if there is none."""
     return _only(base, "vmlinuz-*")
 
 
 def _only(base: Path, pattern: str) -> Path:
     found = sorted((base / "boot").glob(pattern))
     if not found:
-        raise LabError(f"there is no {pattern} in {base}/boot", hint="remove that folder: it is built anew")
+        raise LabError(f"there is no {pattern} in {base}/boot", hint="remove that directory so that it is rebuilt")
     return found[-1]
 
 
 @dataclass(frozen=True, slots=True)
 class VirtualMachine(Host):
-    """A virtual machine whose disk is made from `base`."""
+    """A virtual machine whose disk is created from `base`."""
 
     base: Path
     accelerator: str
     hardware: Hardware
 
     def make_disk(self) -> None:
-        """An ext4 image. The default route leads nowhere (nobody answers ARP for it), as containers have one."""
+        """Create an ext4 image. Like containers, it has a default route that leads nowhere (ARP gets no reply)."""
         self.add(
             Content(
                 _NETWORK,
@@ -75,7 +75,7 @@ class VirtualMachine(Host):
             )
 
     def boot(self) -> Boot:
-        """The kernel from outside its disk, so that there is no boot loader to wait for."""
+        """Return the boot settings. The kernel is loaded directly, to skip the boot loader."""
         emulated = self.accelerator != KVM
         return Boot(
             __package__,
