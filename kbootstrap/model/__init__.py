@@ -1,1 +1,1 @@
-"""What the user wrote, and what it means. No I/O besides reading the inventory's file."""
+"""The inventory: parsing, validation and resolution. No I/O besides reading the inventory file."""

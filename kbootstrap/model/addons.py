@@ -1,6 +1,6 @@
-"""Add-ons: each is a folder with manifests, and with a file that says what it takes, and what can be set.
+"""Add-ons: each is a directory with manifests and a file that declares its requirements and settings.
 
-The inventory's section `addons` is made from those files, so that a new add-on is only another folder.
+The inventory's `addons` section is generated from those files, so a new add-on needs only a new directory.
 """
 
 import re
@@ -29,7 +29,7 @@ INGRESS_PORTS = {"http": 8000, "https": 8443}
 """The container ports of ingress controllers that are add-ons."""
 
 MAX_INSTANCE_NAME = 40
-"""With the add-on's name before it, it is the name of a namespace, which may have 63 characters."""
+"""Keeps the namespace name ADDON-INSTANCE within the limit of 63 characters."""
 
 
 def _secret_key(text: str) -> str:
@@ -58,13 +58,13 @@ Minor = Annotated[str, Field(pattern=r"^\d+\.\d+$")]
 
 
 class Fit(Section):
-    """The Kubernetes versions that an add-on runs on: from one minor release to another, or to all that follow."""
+    """The range of Kubernetes minor versions that an add-on supports; open-ended without `until`."""
 
     since: Minor
     until: Minor | None = None
 
     def includes(self, version: Version) -> bool:
-        """Whether it runs on a version."""
+        """Whether the version is in the range."""
         minor = (version.major, version.minor)
         return _numbers(self.since) <= minor and (self.until is None or minor <= _numbers(self.until))
 
@@ -73,18 +73,18 @@ class Fit(Section):
 
 
 class Setting(Section):
-    """A key that an add-on has in the inventory; without a `default` it must be there, and `null` is none."""
+    """An inventory key of an add-on. It is required without a `default`, and optional with `default: null`."""
 
     type: str = Field(description="a key of _TYPES")
     default: bool | int | str | tuple[str, ...] | None = None
     description: str
     minimum: int | None = None
-    needs: tuple[str, ...] = Field((), description="the keys that must be there when this one is")
-    excludes: tuple[str, ...] = Field((), description="the keys that must not be there when this one is")
+    needs: tuple[str, ...] = Field((), description="keys that are required when this one is set")
+    excludes: tuple[str, ...] = Field((), description="keys that are not allowed when this one is set")
 
     @property
     def value(self) -> Any:  # noqa: ANN401 - a type that is chosen by data
-        """The type of what the inventory may say."""
+        """The type of the setting's value."""
         kind = _TYPES[self.type]
         return kind | None if self.default is None and "default" in self.model_fields_set else kind
 
@@ -94,36 +94,36 @@ class Page(Section):
 
     description: str
     service: str = Field(description="the Service in the add-on's namespace")
-    port: int = Field(description="of the Service")
+    port: int = Field(description="port of the Service")
     path: str = "/"
     viewer: str | None = Field(None, description="the ServiceAccount whose token logs in, if the page has a login")
     admin: str | None = Field(None, description="the ServiceAccount whose token logs in with --admin")
 
 
 class Addon(Section):
-    """What an add-on takes. Its pods have the label PART_OF with its name."""
+    """The declaration of an add-on. Its pods have the PART_OF label, with the add-on's name as the value."""
 
-    name: str = Field(description="that of its folder")
+    name: str = Field(description="name of the add-on's directory")
     description: str
     kubernetes: Fit
-    images: tuple[str, ...] = Field((), description="by their names in the catalogue")
-    programs: tuple[str, ...] = Field((), description="that run on every host, by their names in the catalogue")
-    packages: tuple[str, ...] = Field((), description="of the operating system, that every host needs for it")
+    images: tuple[str, ...] = Field((), description="images, by catalog name")
+    programs: tuple[str, ...] = Field((), description="binaries that run on every host, by catalog name")
+    packages: tuple[str, ...] = Field((), description="OS packages required on every host")
     namespace: str
-    ready: tuple[str, ...] = Field((), description="what must run, each as deployments/NAME")
-    service: str | None = Field(None, description="what runs on each node instead, as a unit of systemd")
-    apis: tuple[str, ...] = Field((), description="the APIServices that it answers for")
-    ingress: str | None = Field(None, description="of an ingress controller: the setting with its NodePort for HTTP")
-    ingress_tls: str | None = Field(None, description="the same for HTTPS")
-    storage_class: str | None = Field(None, description="the StorageClass that it makes volumes for")
-    volumes: bool = Field(default=False, description="whether it needs volumes, of the default class")
-    issuer: str | None = Field(None, description="the ClusterIssuer that needs nobody outside to give certificates")
-    enforces_policies: bool = Field(default=False, description="whether NetworkPolicies hold with it")
-    private: bool = Field(default=False, description="whether it serves data without a login")
-    chart: Chart | None = Field(None, description="a Helm chart that it brings; values.yaml.j2 has the values")
-    pages: dict[str, Page] = Field({}, description="by the names that `kbootstrap open` takes")
-    settings: dict[str, Setting] = Field({}, description="by the keys that the inventory has for it")
-    instances: dict[str, Setting] = Field({}, description="the settings of further instances, where there may be some")
+    ready: tuple[str, ...] = Field((), description="workloads that must be ready, each as deployments/NAME")
+    service: str | None = Field(None, description="systemd unit that runs on each node instead of pods")
+    apis: tuple[str, ...] = Field((), description="APIServices that it serves")
+    ingress: str | None = Field(None, description="for an ingress controller: the setting with its HTTP NodePort")
+    ingress_tls: str | None = Field(None, description="for an ingress controller: the setting with its HTTPS NodePort")
+    storage_class: str | None = Field(None, description="StorageClass that it provisions volumes for")
+    volumes: bool = Field(default=False, description="whether it needs volumes of the default StorageClass")
+    issuer: str | None = Field(None, description="ClusterIssuer that issues certificates without an external service")
+    enforces_policies: bool = Field(default=False, description="whether it enforces NetworkPolicies")
+    private: bool = Field(default=False, description="whether it serves data without authentication")
+    chart: Chart | None = Field(None, description="Helm chart that it installs, with values from values.yaml.j2")
+    pages: dict[str, Page] = Field({}, description="web pages, by the names that `kbootstrap open` accepts")
+    settings: dict[str, Setting] = Field({}, description="settings, by inventory key")
+    instances: dict[str, Setting] = Field({}, description="settings of additional instances, if it supports them")
 
 
 def _numbers(minor: str) -> tuple[int, int]:
@@ -133,7 +133,7 @@ def _numbers(minor: str) -> tuple[int, int]:
 
 @cache
 def known_addons() -> Mapping[str, Addon]:
-    """Those that come with the package, by name."""
+    """Return the add-ons that ship with the package, by name."""
     files = sorted(folder(FOLDER).glob(f"*/{FILE}"))
     return {
         file.parent.name: Addon(name=file.parent.name, **yaml.load(file.read_bytes(), Loader=yaml.CSafeLoader))
@@ -142,16 +142,16 @@ def known_addons() -> Mapping[str, Addon]:
 
 
 def is_service(name: str) -> bool:
-    """Whether an add-on runs as a service of each node, and has no pods. Further instances have some."""
+    """Whether an add-on runs as a systemd service on each node instead of as pods. False for additional instances."""
     return name in known_addons() and known_addons()[name].service is not None
 
 
 class _Entries(Section):
-    """An add-on without settings may be a key alone."""
+    """Base of the `addons` section: a key without a value enables the add-on with its defaults."""
 
     @model_validator(mode="before")
     @classmethod
-    def _nothing_is_all_defaults(cls, written: object) -> object:
+    def _default_empty_entries(cls, written: object) -> object:
         if not isinstance(written, dict):
             return written
         return {name: {} if value is None else value for name, value in written.items()}
@@ -169,9 +169,9 @@ InstanceName = Annotated[DnsLabel, AfterValidator(_instance_name)]
 def _settings(name: str, addon: Addon) -> Any:  # noqa: ANN401 - a model that is made here
     if not addon.instances:
         return _section(name, addon.description, addon.settings)
-    one = _section(f"{name}-instance", f"One more {name}, beside the first.", addon.instances)
+    one = _section(f"{name}-instance", f"An additional instance of {name}.", addon.instances)
     by_name = GenericAlias(dict, (InstanceName, one))
-    about = f"more of them; NAME is {name}-NAME in the cluster"
+    about = f"additional instances; NAME is called {name}-NAME in the cluster"
     return _section(name, addon.description, addon.settings, instances=(by_name, Field({}, description=about)))
 
 
@@ -188,9 +188,9 @@ def _section(name: str, description: str, settings: Mapping[str, Setting], **mor
         )
         for key, one in settings.items()
     }
-    made = create_model(name, __base__=Section, __module__=__name__, __doc__=description, **fields, **more)
-    globals()[name] = made  # pickle finds it there: settings are handed to other processes
-    return made
+    model = create_model(name, __base__=Section, __module__=__name__, __doc__=description, **fields, **more)
+    globals()[name] = model  # so that pickle finds the class: settings are sent to other processes
+    return model
 
 
 if TYPE_CHECKING:
@@ -200,7 +200,7 @@ else:
         "Addons",
         __base__=_Entries,
         __module__=__name__,
-        __doc__="What is installed in the cluster beside DNS; nothing, unless it is named here.",
+        __doc__="Add-ons to install in addition to cluster DNS. None is installed by default.",
         **{
             name: (_settings(name, addon) | None, Field(None, description=addon.description))
             for name, addon in known_addons().items()
@@ -209,18 +209,18 @@ else:
 
 
 class Chosen(NamedTuple):
-    """An add-on that an inventory names, or a further instance of one."""
+    """An add-on that is enabled in an inventory, or an additional instance of one."""
 
     name: str
-    """In the cluster, and for applications."""
+    """The name used in the cluster and by applications."""
     addon: Addon
     settings: Section
     place: Location
-    """Where the inventory has the settings."""
+    """The location of the settings in the inventory."""
 
 
 def chosen(addons: Addons) -> Iterator[Chosen]:
-    """What an inventory names. Each further instance is an add-on in a namespace of its own."""
+    """Yield the enabled add-ons. Each additional instance counts as an add-on in its own namespace."""
     for name, settings in addons:
         if settings is None:
             continue
@@ -233,32 +233,32 @@ def chosen(addons: Addons) -> Iterator[Chosen]:
 
 
 def images(addons: Addons) -> tuple[str, ...]:
-    """What they run, by the names of the catalogue."""
+    """Return the catalog names of the images that the enabled add-ons run."""
     return tuple(dict.fromkeys(image for one in chosen(addons) for image in one.addon.images))
 
 
 def settings_of(addons: Addons, name: str) -> Section | None:
-    """What the inventory says of an add-on; nothing when it does not have it."""
+    """Return an add-on's settings, or None if it is not enabled."""
     return next((one.settings for one in chosen(addons) if one.name == name), None)
 
 
 def replicas(settings: Section, nodes: int) -> int:
-    """How many pods an add-on has of what several nodes may have; no setting means one."""
+    """Return an add-on's replica count: its `replicas` setting (default 1), at most the number of nodes."""
     return min(getattr(settings, "replicas", 1), nodes)
 
 
 def programs(addons: Addons) -> tuple[str, ...]:
-    """What they run on hosts, by the names of the catalogue."""
+    """Return the catalog names of the binaries that the enabled add-ons run on hosts."""
     return tuple(dict.fromkeys(program for one in chosen(addons) for program in one.addon.programs))
 
 
 def packages(addons: Addons) -> tuple[str, ...]:
-    """What they need from the hosts' distribution."""
+    """Return the OS packages that the enabled add-ons need."""
     return tuple(dict.fromkeys(package for one in chosen(addons) for package in one.addon.packages))
 
 
 def ingress_controllers(addons: Addons) -> Mapping[str, IngressController]:
-    """Those that applications may be behind, by name."""
+    """Return the ingress controllers among the enabled add-ons, by name."""
     return {
         one.name: IngressController(
             node_port=getattr(one.settings, one.addon.ingress),
@@ -270,23 +270,23 @@ def ingress_controllers(addons: Addons) -> Mapping[str, IngressController]:
 
 
 def open_controllers(addons: Addons) -> Mapping[str, IngressController]:
-    """The same of those that serve all namespaces."""
+    """Return the add-on ingress controllers that serve all namespaces, by name."""
     limited = {one.name for one in chosen(addons) if getattr(one.settings, "namespaces", ())}
     return {name: one for name, one in ingress_controllers(addons).items() if name not in limited}
 
 
 def storage_classes(addons: Addons) -> tuple[str, ...]:
-    """Those that add-ons make volumes for."""
+    """Return the StorageClasses that the enabled add-ons provide."""
     return tuple(one.addon.storage_class for one in chosen(addons) if one.addon.storage_class is not None)
 
 
 def issuers(addons: Addons) -> tuple[str, ...]:
-    """The ClusterIssuers that give certificates at once."""
+    """Return the add-ons' ClusterIssuers that issue certificates immediately."""
     return tuple(one.addon.issuer for one in chosen(addons) if one.addon.issuer is not None)
 
 
 def enforce_policies(addons: Addons) -> bool:
-    """Whether NetworkPolicies hold with them."""
+    """Whether an enabled add-on enforces NetworkPolicies."""
     return any(one.addon.enforces_policies for one in chosen(addons))
 
 
@@ -296,7 +296,7 @@ def serve_gateways(addons: Addons) -> bool:
 
 
 def node_ports(addons: Addons) -> Iterator[tuple[Location, str, int]]:
-    """The NodePorts that they have, each with its place in the inventory, and with whose it is."""
+    """Yield the inventory location, owner and number of each NodePort of the enabled add-ons."""
     return (
         ((*one.place, key), f"the add-on {one.name} ({key})", getattr(one.settings, key))
         for one in chosen(addons)
@@ -306,12 +306,12 @@ def node_ports(addons: Addons) -> Iterator[tuple[Location, str, int]]:
 
 
 def files(addons: Addons, kind: str = "_file") -> Iterator[tuple[str, str, Path]]:
-    """The add-on, key and path of each file on the control machine whose type ends in `kind`. Instances take none."""
+    """Yield the add-on, key and local path of each setting whose type ends in `kind`. Instances have no files."""
     return _values(addons, kind)
 
 
 def secrets(addons: Addons) -> Iterator[tuple[Location, StoredPassword]]:
-    """The sources of the secrets that add-ons take, each with its place in the inventory."""
+    """Yield the inventory location and source of each add-on secret."""
     for name, key, sources in _values(addons, "secrets"):
         yield from ((("addons", name, key, secret), source) for secret, source in sources.items())
 
@@ -326,7 +326,7 @@ def _values(addons: Addons, kind: str) -> Iterator[tuple[str, str, Any]]:
 
 
 def located(addons: Addons, place: Callable[[Path], Path]) -> Addons:
-    """The add-ons with `place` applied to the path of each file."""
+    """Return the add-ons with `place` applied to each file path."""
     values: list[tuple[str, str, object]] = [(name, key, place(path)) for name, key, path in files(addons)]
     for name, key, sources in _values(addons, "secrets"):
         placed = {one: at.model_copy(update={"file": at.file and place(at.file)}) for one, at in sources.items()}
@@ -338,6 +338,6 @@ def located(addons: Addons, place: Callable[[Path], Path]) -> Addons:
 
 
 def misfits(addons: Addons, version: Version) -> Iterator[tuple[str, str]]:
-    """Those that do not run on a version of Kubernetes, and on which they do."""
+    """Yield each enabled add-on that does not support a Kubernetes version, with the versions that it supports."""
     named = {one.addon.name: one.addon.kubernetes for one in chosen(addons)}
     return ((name, str(fit)) for name, fit in named.items() if not fit.includes(version))

@@ -1,4 +1,4 @@
-"""Checks an Alertmanager configuration against the inventory around it. Alertmanager itself checks the rest."""
+"""Checks of an Alertmanager configuration against the inventory. Alertmanager itself checks the rest."""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
@@ -16,9 +16,9 @@ _EXAMPLE = "see the example in docs/monitoring.md"
 
 
 def alertmanager_findings(where: Location, text: bytes, secrets: Collection[str], *, proxy: bool) -> Iterator[Finding]:
-    """What would keep Alertmanager from starting, or a notification from arriving. No finding quotes a secret."""
+    """Check for errors that would stop Alertmanager from starting or notifying. No finding quotes a secret."""
     try:
-        config = yaml.load(text, Loader=yaml.CBaseLoader)  # noqa: S506 - it makes only text, lists and mappings
+        config = yaml.load(text, Loader=yaml.CBaseLoader)  # noqa: S506 - it creates only strings, lists and mappings
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         yield Finding(where, f"the file is not valid YAML{f' at line {mark.line + 1}' if mark else ''}", _EXAMPLE)
@@ -45,7 +45,7 @@ def alertmanager_findings(where: Location, text: bytes, secrets: Collection[str]
 
 
 def _scalars(node: Any, key: str = "") -> Iterator[tuple[str, str]]:  # noqa: ANN401 - parsed YAML
-    """Every scalar at any depth, with the nearest key above it."""
+    """Yield every scalar at any depth, with the nearest key above it."""
     if isinstance(node, Mapping):
         for inner, value in node.items():
             yield from _scalars(value, inner)

@@ -1,4 +1,4 @@
-"""Whether the applications of an inventory go together: names, ports, and who makes them reachable."""
+"""Consistency checks for an inventory's applications: names, ports, load balancers and ingress controllers."""
 
 from collections.abc import Iterator
 
@@ -15,27 +15,27 @@ _NONE = "`addons: {traefik: {}}` installs one"
 
 
 def edge(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """There are hosts that make them reachable."""
+    """Check that there are load balancers to expose the applications."""
     if cluster.settings.applications and not cluster.load_balancers:
         hint = "two hosts with roles: [load-balancer], and cluster: {endpoint: {mode: external, vip: ADDRESS}}"
-        yield Finding((_APPLICATIONS,), "no host has the role load-balancer, to make applications reachable", hint)
+        yield Finding((_APPLICATIONS,), "no host has the role load-balancer to expose applications", hint)
 
 
 def server_names(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """A name leads to one application."""
+    """Check that each server name belongs to one application."""
     owners: dict[str, str] = {}
     for name, application in cluster.settings.applications.items():
         for index, server_name in enumerate(application.server_names):
             owner = owners.setdefault(server_name, name)
             where = (_APPLICATIONS, name, "server_names", index)
             if owner != name:
-                yield Finding(where, f"{server_name} leads to {owner} already", "a name leads to one application")
+                yield Finding(where, f"{server_name} is already used by {owner}", "a name belongs to one application")
             elif server_name in application.server_names[:index]:
-                yield Finding(where, f"{server_name} is here for the second time", "leave one of them out")
+                yield Finding(where, f"{server_name} is listed twice", "remove one of them")
 
 
 def controllers(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Applications are behind ingress controllers that the inventory names."""
+    """Check that applications use ingress controllers that the inventory defines."""
     known = cluster.ingress_controllers
     for name, application in cluster.settings.applications.items():
         if application.ingress is None:
@@ -43,26 +43,26 @@ def controllers(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
         controller = known.get(application.ingress)
         if controller is None:
             better = did_you_mean(application.ingress, known)
-            hint = f"did you mean {better!r}?" if better else f"there are: {', '.join(known)}" if known else _NONE
+            hint = f"did you mean {better!r}?" if better else f"available: {', '.join(known)}" if known else _NONE
             where = (_APPLICATIONS, name, "ingress")
-            yield Finding(where, f"{application.ingress!r} is no ingress controller of this inventory", hint)
+            yield Finding(where, f"{application.ingress!r} is not an ingress controller in this inventory", hint)
         elif application.protocol == "tls" and controller.takes_tls is None:
             message = f"the ingress controller {application.ingress} has no NodePort for TLS"
             yield Finding((_CONTROLLERS, application.ingress), message, "tls_node_port: …")
 
 
 def node_ports(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Each NodePort is the cluster's to give, and somebody's alone."""
+    """Check that each NodePort is unique and within the cluster's range."""
     written = cluster.settings.network.node_ports
     first, last = (int(part) for part in written.split("-"))
     owners: dict[int, str] = {}
     for where, owner, port in _node_ports(cluster):
         if not first <= port <= last:
-            yield Finding(where, f"{port} lies outside network.node_ports {written}", "the range of the cluster")
+            yield Finding(where, f"{port} is outside network.node_ports {written}", "use a port in that range")
         known = owners.setdefault(port, owner)
         if known != owner:
-            hint = "another port; applications behind one ingress controller say `ingress`, not `node_port`"
-            yield Finding(where, f"{port} is the NodePort of {known} already", hint)
+            hint = "use another port; applications that share an ingress controller set `ingress`, not `node_port`"
+            yield Finding(where, f"{port} is already the NodePort of {known}", hint)
 
 
 def _node_ports(cluster: Cluster) -> Iterator[tuple[Location, str, int]]:
@@ -77,7 +77,7 @@ def _node_ports(cluster: Cluster) -> Iterator[tuple[Location, str, int]]:
 
 
 def ports(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Each port of the load balancers is somebody's alone."""
+    """Check that each port on the load balancers has one owner."""
     owners = {host.ssh.port: "sshd" for host in cluster.load_balancers}
     owners |= {HTTP_PORT: "http", HTTPS_PORT: "https", cluster.settings.endpoint.port: "the API"}
     for name, application in cluster.settings.applications.items():
@@ -86,11 +86,11 @@ def ports(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
         owner = owners.setdefault(application.port, name)
         if owner != name:
             where = (_APPLICATIONS, name, "port")
-            yield Finding(where, f"{application.port} is the port of {owner} already", "another port")
+            yield Finding(where, f"{application.port} is already the port of {owner}", "use another port")
 
 
 def api_port(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """The API is not where applications are."""
+    """Check that the API does not use the applications' HTTP or HTTPS port."""
     settings = cluster.settings
     if settings.endpoint.port in (HTTP_PORT, HTTPS_PORT) and settings.applications:
         where = ("cluster", "endpoint", "port")

@@ -1,4 +1,4 @@
-"""The sections of an inventory about what clients outside reach through the load balancers."""
+"""The inventory sections for applications that the load balancers expose."""
 
 import re
 from pathlib import Path
@@ -19,30 +19,30 @@ _SOLVER = re.compile(r"([a-z0-9]([a-z0-9.-]*[a-z0-9])?):(\d{1,5})")
 
 
 def server_name(text: str) -> str:
-    """A name that clients ask for; `*.` in front stands for any one label."""
+    """Validate a server name; a leading `*.` matches any one label."""
     dns_name(text.removeprefix("*."))
     return text
 
 
 def header_name(text: str) -> str:
-    """The name of a header of HTTP."""
+    """Validate an HTTP header name."""
     if _HEADER.fullmatch(text) is None:
-        raise Refused(f"{text!r} is no header", "letters, digits and '-', such as X-Frame-Options")
+        raise Refused(f"{text!r} is not a header name", "letters, digits and '-', such as X-Frame-Options")
     return text
 
 
 def header_value(text: str) -> str:
-    """What a header says, on one line. Nginx's variables would be expanded, and its quoting ended."""
+    """Validate a single-line header value. Reject characters that would expand Nginx variables or end its quoting."""
     if not text.isprintable() or any(char in text for char in "\\$"):
-        raise Refused(f"{text!r} cannot be a header's value", "printable, without '$' and '\\'")
+        raise Refused(f"{text!r} is not a valid header value", "printable, without '$' and '\\'")
     return text
 
 
 def host_and_port(text: str) -> str:
-    """Where something listens: `host:port`."""
+    """Validate a `host:port` address."""
     match = _SOLVER.fullmatch(text)
     if match is None or not 1 <= int(match[3]) <= 65535:
-        raise Refused(f"{text!r} is no place to ask", "write host:port, such as 198.18.0.5:8080")
+        raise Refused(f"{text!r} is not a host and port", "write host:port, such as 198.18.0.5:8080")
     return text
 
 
@@ -63,54 +63,54 @@ BodySize = Annotated[
 
 
 class IngressController(Section):
-    """An ingress controller that you run in the cluster, at a NodePort of its own: one for all, or one a namespace."""
+    """An ingress controller that you run in the cluster on its own NodePort, cluster-wide or per namespace."""
 
-    node_port: Port = Field(description="of its Service, inside network.node_ports")
-    protocol: Literal["http", "https"] = Field("http", description="what it speaks there")
-    tls_node_port: Port | None = Field(None, description="for TLS, where node_port speaks http; protocol tls needs it")
+    node_port: Port = Field(description="NodePort of its Service, within network.node_ports")
+    protocol: Literal["http", "https"] = Field("http", description="protocol on node_port")
+    tls_node_port: Port | None = Field(None, description="TLS NodePort if node_port is http; needed for protocol tls")
 
     @property
     def takes_tls(self) -> Port | None:
-        """The NodePort where it ends TLS with certificates of its own."""
+        """The NodePort on which it terminates TLS with its own certificates."""
         return self.node_port if self.protocol == "https" else self.tls_node_port
 
 
 class Application(Section):
-    """What clients outside reach at the load balancers' virtual IPs, and where it is in the cluster."""
+    """An application exposed on the load balancers' virtual IPs, and its backend in the cluster."""
 
     protocol: Literal["https", "http", "tls", "tcp"] = Field(
-        "https", description="towards clients; tls: the application, or its ingress controller, has the certificate"
+        "https", description="client-facing protocol; tls: the application or its ingress controller terminates TLS"
     )
-    server_names: tuple[ServerName, ...] = Field((), description="names that clients ask for; *.NAME is for any label")
-    certificate: Path | None = Field(None, description="PEM on the control machine: its own, then those in between")
-    key: Path | None = Field(None, description="PEM on the control machine, which only you can read")
-    port: Port | None = Field(None, description="where clients find it; only for tcp")
-    node_port: Port | None = Field(None, description="of its Service, inside network.node_ports")
+    server_names: tuple[ServerName, ...] = Field((), description="hostnames to serve; *.NAME matches any label")
+    certificate: Path | None = Field(None, description="PEM file on the control machine: leaf, then intermediates")
+    key: Path | None = Field(None, description="PEM file on the control machine, readable only by you")
+    port: Port | None = Field(None, description="client-facing port; tcp only")
+    node_port: Port | None = Field(None, description="NodePort of its Service, within network.node_ports")
     ingress: DnsLabel | None = Field(
         None, description="instead of node_port: the add-on traefik or traefik-NAME, or a name in ingress_controllers"
     )
-    backend: Literal["http", "https"] = Field("http", description="what it speaks at its node_port")
-    redirect: bool = Field(True, description="from http to https")
-    websockets: bool = Field(True, description="connections may be upgraded")
-    body_size: BodySize = Field("10m", description="the largest request, as Nginx writes it; 0: any")
+    backend: Literal["http", "https"] = Field("http", description="protocol on node_port")
+    redirect: bool = Field(True, description="redirect http to https")
+    websockets: bool = Field(True, description="allow WebSocket upgrades")
+    body_size: BodySize = Field("10m", description="maximum request size, in Nginx syntax; 0: unlimited")
     timeout_seconds: Annotated[int, Field(ge=1)] = Field(
-        60, description="silence after which a request, a WebSocket or a tcp connection is given up"
+        60, description="idle timeout for requests, WebSockets and tcp connections"
     )
-    allowed_sources: tuple[AddressRange, ...] = Field((), description="who may come; default: everybody")
-    headers: dict[HeaderName, HeaderValue] = Field({}, description="added to answers; an empty one takes a default out")
+    allowed_sources: tuple[AddressRange, ...] = Field((), description="client CIDRs to allow; default: all")
+    headers: dict[HeaderName, HeaderValue] = Field({}, description="response headers; an empty value removes a default")
     acme_solver: Annotated[str, AfterValidator(host_and_port)] | None = Field(
-        None, description="host:port that answers /.well-known/acme-challenge/ on port 80"
+        None, description="host:port that serves /.well-known/acme-challenge/ for port 80"
     )
 
     @model_validator(mode="after")
-    def _fits_its_protocol(self) -> Self:
+    def _validate_protocol(self) -> Self:
         needed = {
             "https": ("server_names", "certificate", "key"),
             "http": ("server_names",),
             "tls": ("server_names",),
             "tcp": ("port",),
         }[self.protocol]
-        of_others = {
+        forbidden = {
             "https": ("port",),
             "http": ("port", "certificate", "key"),
             "tls": ("port", "certificate", "key", "headers"),
@@ -119,9 +119,9 @@ class Application(Section):
         for key in needed:
             if not getattr(self, key):
                 raise Refused(f"protocol {self.protocol} needs {key!r}", "docs/load-balancers.md has examples")
-        for key in of_others:
+        for key in forbidden:
             if getattr(self, key):
-                raise Refused(f"{key!r} does not go with protocol {self.protocol}", "leave it out")
+                raise Refused(f"{key!r} is not allowed with protocol {self.protocol}", "remove it")
         if (self.node_port is None) == (self.ingress is None):
-            raise Refused("an application is behind a node_port or an ingress", "say one of the two")
+            raise Refused("an application needs either a node_port or an ingress", "set exactly one of the two")
         return self

@@ -1,4 +1,4 @@
-"""When something is done by itself: a calendar event of systemd's, or the same as people know it from cron."""
+"""Schedules: systemd calendar events, and cron expressions converted to them."""
 
 import re
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ _DAY, _NUMBERS, _ZONE = r"(mon|tue|wed|thu|fri|sat|sun)[a-z]*", r"[\d*][\d*,./~:
 _EVENT = re.compile(
     rf"([a-z-]+ly|{_DAY}((\.\.|[,-]){_DAY})*,?|{_NUMBERS})( +{_NUMBERS}){{0,2}}( +{_ZONE})?", re.IGNORECASE
 )
-"""The shape of an event: `daily`, or days of the week, date and time; the program itself knows the rest."""
+"""The rough syntax of an event: `daily`, or weekdays, date and time. systemd validates the details."""
 _ITEM = re.compile(r"(?:\*|(?P<first>\w+)(?:-(?P<last>\w+))?)(?:/(?P<step>[1-9]\d*))?")
 _MONTHS = ("", "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _DAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
@@ -27,40 +27,40 @@ _HINT = "such as '*-*-* 00/6:00:00' (man systemd.time), or '0 */6 * * *' as in a
 
 
 def calendar(text: str) -> str:
-    """A calendar event as systemd writes it. Whether systemd understands it, it says itself. Raises Refused."""
+    """Convert a schedule to a systemd calendar event; full validation is left to systemd. Raises Refused."""
     fields = _NICKNAMES.get(text.strip().lower(), text).split()
     if len(fields) == _CRON_FIELDS:
         return _from_cron(text, fields)
     if _EVENT.fullmatch(text.strip()) is None:
-        raise Refused(f"{text!r} is no calendar event", _HINT)
+        raise Refused(f"{text!r} is not a calendar event", _HINT)
     return text.strip()
 
 
 def _from_cron(text: str, fields: Sequence[str]) -> str:
-    """The same times as a crontab's; `fields` are minute, hour, day, month and day of the week."""
+    """Convert a cron expression to a calendar event; `fields` are minute, hour, day, month and weekday."""
     minute, hour, day, month, weekday = fields
     if not day.startswith("*") and not weekday.startswith("*"):
-        hint = "cron would run it on both, the days of the month and those of the week: say one of them"
-        raise Refused(f"{text!r} has two kinds of days", hint)
+        hint = "cron would run it when either matches: set only one of them"
+        raise Refused(f"{text!r} has both a day of the month and a weekday", hint)
     try:
         days = sorted({number % len(_DAYS) for number in _numbers(weekday, 0, 7, _DAYS)})
         date = f"*-{_listed(month, 1, 12, _MONTHS)}-{_listed(day, 1, 31)}"
         time = f"{_listed(hour, 0, 23)}:{_listed(minute, 0, 59)}:00"
     except ValueError:
         raise Refused(
-            f"{text!r} is no line of a crontab", "minute hour day month weekday, such as '0 2 * * *'"
+            f"{text!r} is not a cron expression", "minute hour day month weekday, such as '0 2 * * *'"
         ) from None
     names = ",".join(_DAYS[number].capitalize() for number in days)
     return f"{date} {time}" if len(days) == len(_DAYS) else f"{names} {date} {time}"
 
 
 def _listed(field: str, least: int, most: int, names: Sequence[str] = ()) -> str:
-    """A field as systemd writes it."""
+    """Convert a cron field to systemd syntax."""
     return "*" if field == "*" else ",".join(f"{number:02}" for number in _numbers(field, least, most, names))
 
 
 def _numbers(field: str, least: int, most: int, names: Sequence[str] = ()) -> list[int]:
-    """All numbers that a field stands for. Raises ValueError."""
+    """Return all numbers that a cron field matches. Raises ValueError."""
     found: set[int] = set()
     for item in field.lower().split(","):
         match = _ITEM.fullmatch(item)

@@ -1,4 +1,4 @@
-"""What can be told of a chart from its files alone: before Helm is asked, and without it."""
+"""Checks of a chart's files that work without Helm."""
 
 import json
 import re
@@ -15,14 +15,14 @@ from kbootstrap.model.manifests import RELATIVE, syntax_problems
 from kbootstrap.model.nodes import Malformed, MapNode, ScalarNode, parse_all
 
 _CHART_FILE = "Chart.yaml"
-_PACK = "`helm package FOLDER` makes one"
+_PACK = "`helm package DIRECTORY` creates one"
 _ESCAPE = re.compile(r"(\\ud[89ab]..\\ud[c-f]..)|\\.")
 """An escape sequence of JSON; the group is a surrogate pair."""
 
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """A packed chart. `files` are by their paths in it."""
+    """A packaged chart. `files` is indexed by path within the archive."""
 
     name: str
     version: str
@@ -31,10 +31,10 @@ class Archive:
 
 
 def mistakes(chart: Chart, is_checked: Callable[[Path], bool] = lambda _: True) -> Iterator[Problem]:
-    """What is wrong with the files of a chart, and with those of its values."""
+    """Yield the problems in a chart's files and values files."""
     try:
         if not chart.is_remote and is_checked(chart.path):
-            _look_at(chart.path)
+            _validate_chart(chart.path)
     except InvalidInput as error:
         yield from error.problems
     for path in filter(is_checked, chart.values_files):
@@ -45,14 +45,14 @@ def mistakes(chart: Chart, is_checked: Callable[[Path], bool] = lambda _: True) 
 
 
 def values_text(path: Path) -> str:
-    """A file with values, as Helm reads it. Raises InvalidInput."""
+    """Read a values file and check that Helm can parse it. Raises InvalidInput."""
     text = read_text(path, if_missing=RELATIVE)
     _documents(text, path)
     return text
 
 
 def inline_values_text(values: Mapping[str, object]) -> str:
-    """The inventory's `values` as a file for Helm: JSON, except for surrogate pairs, which Helm's YAML refuses."""
+    """Serialize inline `values` for Helm: JSON, but without surrogate pairs, which Helm's YAML parser rejects."""
 
     def for_yaml(escape: re.Match[str]) -> str:
         character: str | None = escape[1] and json.loads(f'"{escape[1]}"')
@@ -62,52 +62,50 @@ def inline_values_text(values: Mapping[str, object]) -> str:
 
 
 def read_archive(path: Path) -> Archive:
-    """A packed chart. Raises InvalidInput."""
+    """Read a packaged chart. Raises InvalidInput."""
     try:
         content = path.read_bytes()
         with tarfile.open(fileobj=BytesIO(content), mode="r:gz") as archive:
             opened = {member.name: archive.extractfile(member) for member in archive if member.isfile()}
             files = {name: file.read() for name, file in opened.items() if file is not None}
     except (tarfile.TarError, OSError, EOFError, ValueError) as error:
-        raise _refusal(path, f"this is no packed chart: {error}", _PACK) from None
+        raise _refusal(path, f"this is not a packaged chart: {error}", _PACK) from None
     for name, file in files.items():
         if PurePosixPath(name).parts[1:] == (_CHART_FILE,):
-            return Archive(*_about(file.decode("utf-8-sig", errors="replace"), path / name), content, files)
+            return Archive(*_name_and_version(file.decode("utf-8-sig", errors="replace"), path / name), content, files)
     raise _refusal(path, f"there is no {_CHART_FILE} in this archive", _PACK)
 
 
-def _look_at(path: Path) -> None:
-    """A folder or an archive. Raises InvalidInput."""
+def _validate_chart(path: Path) -> None:
+    """Validate a chart directory or archive. Raises InvalidInput."""
     if not path.exists():
-        raise _refusal(
-            path, "there is no such folder or archive", f"{RELATIVE}; a chart from elsewhere needs `repository`"
-        )
+        raise _refusal(path, "there is no such directory or archive", f"{RELATIVE}; a remote chart needs `repository`")
     if not path.is_dir():
         read_archive(path)
     elif (file := path / _CHART_FILE).exists():
-        _about(read_text(file), file)
+        _name_and_version(read_text(file), file)
     else:
-        raise _refusal(path, f"this folder has no {_CHART_FILE}, so it is no chart", "`helm create` makes one")
+        raise _refusal(path, f"this directory has no {_CHART_FILE}, so it is not a chart", "`helm create` creates one")
 
 
-def _about(text: str, file: Path) -> tuple[str, str]:
-    """The name and the version of a chart that can be installed. Raises InvalidInput."""
-    said = {
+def _name_and_version(text: str, file: Path) -> tuple[str, str]:
+    """Return the name and version of an installable chart. Raises InvalidInput."""
+    metadata = {
         key: str(node.text)
         for document in _documents(text, file)[:1]
         for key, (_, node) in document.entries.items()
         if isinstance(node, ScalarNode) and node.text is not None
     }
-    if said.get("type") == "library":
-        raise _refusal(file, "this chart is a library for others: it cannot be installed")
-    name, version = said.get("name"), said.get("version")
+    if metadata.get("type") == "library":
+        raise _refusal(file, "this is a library chart: it cannot be installed")
+    name, version = metadata.get("name"), metadata.get("version")
     if name is None or version is None:
-        raise _refusal(file, "a chart has a 'name' and a 'version'")
+        raise _refusal(file, "a chart needs a 'name' and a 'version'")
     return name, version
 
 
 def _documents(text: str, file: Path) -> list[MapNode]:
-    """The mappings in a YAML file; Helm merges those of a values file. Raises InvalidInput."""
+    """Parse the mappings in a YAML file; Helm merges those of a values file. Raises InvalidInput."""
     try:
         documents = parse_all(text, str(file))
     except Malformed as error:

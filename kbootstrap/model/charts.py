@@ -1,4 +1,4 @@
-"""Helm charts that an inventory puts into the cluster."""
+"""Helm charts that an inventory installs."""
 
 import re
 from pathlib import Path
@@ -12,7 +12,7 @@ from kbootstrap.model.section import Section
 
 OCI = "oci://"
 MAX_NAME = 53
-"""Charts call their objects by the release's name with up to ten characters more (Helm's maxReleaseNameLen)."""
+"""Helm's maxReleaseNameLen: charts append up to ten characters to the release name to name their objects."""
 
 _NUMBER = r"(?:0|[1-9]\d*)"
 _VERSION = re.compile(rf"v?{_NUMBER}\.{_NUMBER}\.{_NUMBER}(?:-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?")
@@ -34,8 +34,8 @@ def _repository(text: str) -> str:
 def _version(text: str) -> str:
     if _VERSION.fullmatch(text) is None:
         raise Refused(
-            f"{text!r} is no version of a chart",
-            "three numbers such as 1.19.1; of a range, another day would install another chart",
+            f"{text!r} is not a chart version",
+            "pin a version such as 1.19.1: ranges are not reproducible",
         )
     return text
 
@@ -44,35 +44,35 @@ ReleaseName = Annotated[DnsLabel, AfterValidator(_release_name)]
 
 
 class Chart(Section):
-    """A Helm chart, installed as a release of the entry's name."""
+    """A Helm chart; the entry's name is the release name."""
 
-    chart: NonEmpty = Field(description="a folder or an archive, oci://HOST/PATH, or a name in `repository`")
+    chart: NonEmpty = Field(description="a directory or an archive, oci://HOST/PATH, or a name in `repository`")
     repository: Annotated[str, AfterValidator(_repository)] | None = Field(
-        None, description="address of the repository that has the chart: https://… or oci://…"
+        None, description="URL of the chart repository: https://… or oci://…"
     )
     version: Annotated[str, AfterValidator(_version)] | None = Field(
-        None, description="of the chart; needed unless it is a folder or an archive"
+        None, description="chart version; required unless the chart is a directory or an archive"
     )
-    namespace: DnsLabel = Field("default", description="made if it is not there")
+    namespace: DnsLabel = Field("default", description="namespace of the release; created if missing")
     values: Annotated[dict[str, Any], free_form(resolved)] = Field(
-        {}, description="the chart's settings; they count more than `values_files`"
+        {}, description="chart values; they override `values_files`"
     )
-    values_files: tuple[Path, ...] = Field((), description="files with settings; the last one counts most")
-    wait: bool = Field(True, description="until everything in the chart is ready")
-    timeout_seconds: Annotated[int, Field(ge=1)] = Field(300, description="for each thing that Helm waits for")
+    values_files: tuple[Path, ...] = Field((), description="values files; later files override earlier ones")
+    wait: bool = Field(True, description="wait until all of the chart's resources are ready")
+    timeout_seconds: Annotated[int, Field(ge=1)] = Field(300, description="timeout for each Helm operation")
 
     @model_validator(mode="after")
-    def _has_one_place(self) -> Self:
+    def _validate_source(self) -> Self:
         if self.repository is not None and self.chart.startswith(OCI):
-            raise Refused("'repository' does not go with a chart that is an address", "leave one out")
+            raise Refused("'repository' is not allowed with a chart URL", "remove one of the two")
         if self.chart.startswith(OCI):
             _repository(self.chart)
         elif "://" in self.chart:
-            raise Refused("this is an address, not a chart", "repository: ADDRESS, chart: NAME, version: NUMBER")
+            raise Refused("this is a URL, not a chart", "repository: ADDRESS, chart: NAME, version: NUMBER")
         if self.is_remote and self.version is None:
-            raise Refused("a chart from elsewhere needs 'version'", "`helm show chart` tells the newest")
+            raise Refused("a remote chart needs 'version'", "`helm show chart` prints the latest version")
         if not self.is_remote and self.version is not None:
-            raise Refused("'version' does not go with a folder or an archive", "its Chart.yaml has the version")
+            raise Refused("'version' is not allowed with a directory or an archive", "its Chart.yaml has the version")
         return self
 
     @property
@@ -82,5 +82,5 @@ class Chart(Section):
 
     @property
     def path(self) -> Path:
-        """Where a chart that is not remote lies."""
+        """The path of a local chart."""
         return Path(self.chart)

@@ -1,4 +1,4 @@
-"""The cluster that an inventory means: every host resolved, every default filled in."""
+"""The resolved cluster: an inventory with every host resolved and every default applied."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
@@ -16,11 +16,11 @@ from kbootstrap.model.settings import Settings
 from kbootstrap.model.versions import Version
 
 TRIED_WORKERS = 30
-"""Workers that a check tries from one host: all pairs of a thousand hosts are a million."""
+"""Workers that a check probes from each host. Probing all pairs of 1,000 hosts would take a million probes."""
 
 
 class Role(StrEnum):
-    """What a host is for."""
+    """The role of a host."""
 
     CONTROL_PLANE = "control-plane"
     ETCD = "etcd"
@@ -29,14 +29,14 @@ class Role(StrEnum):
 
 
 class HostKeys(StrEnum):
-    """What to do with a host key that is not known yet. A key that has changed is always refused."""
+    """The policy for unknown host keys. A changed key is always rejected."""
 
     STRICT = "strict"
     ACCEPT_NEW = "accept-new"
 
 
 class Sudo(StrEnum):
-    """How a login becomes root."""
+    """How the SSH user becomes root."""
 
     NONE = "none"
     NOPASSWD = "nopasswd"
@@ -57,7 +57,7 @@ class PasswordSource:
 
     kind: PasswordKind = PasswordKind.PROMPT
     name: str = ""
-    """The environment variable's name, or the file's path. The file's last line break does not count."""
+    """The environment variable's name, or the file's path. A trailing newline in the file is ignored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,11 +71,11 @@ class Ssh:
     config_file: Path | None = None
     known_hosts: Path | None = None
     host_keys: HostKeys | None = None
-    """None: as the OpenSSH configuration says, or else strict."""
+    """None: use the OpenSSH configuration, falling back to strict."""
     jump: tuple[str, ...] = ()
-    """Hosts to go through, outermost first, each `[user@]host[:port]`."""
+    """Jump hosts, outermost first, each `[user@]host[:port]`."""
     gates: Mapping[str, "Host"] = field(default_factory=dict, repr=False, compare=False)
-    """The inventory's hosts as `jump` has them: their own settings hold for them there, too."""
+    """The inventory hosts that appear in `jump`. Their own SSH settings also apply when they act as jump hosts."""
     sudo: Sudo = Sudo.NONE
     sudo_password: PasswordSource | None = None
     """Set exactly when `sudo` is PASSWORD."""
@@ -95,18 +95,18 @@ class Taint:
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """One machine: its name in the cluster, its address towards the other hosts, and how to log in to it."""
+    """A machine: its name in the cluster, the address that other hosts use, and its SSH settings."""
 
     name: str
     address: IPv4Address
     roles: frozenset[Role]
     ssh: Ssh = Ssh()
     ssh_address: str | None = None
-    """Where SSH finds it, when that is not `address`."""
+    """The address for SSH, if it differs from `address`."""
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: tuple[Taint, ...] = ()
     variables: Mapping[str, object] = field(default_factory=dict)
-    """The user's own values, for the templates of the user's own playbooks."""
+    """User-defined variables for playbook templates."""
 
     @property
     def is_control_plane(self) -> bool:
@@ -123,7 +123,7 @@ class Host:
 
     @property
     def is_load_balancer(self) -> bool:
-        """Whether it holds virtual IPs in front of the cluster, and gives their connections to it."""
+        """Whether it holds virtual IPs and forwards their connections to the cluster."""
         return Role.LOAD_BALANCER in self.roles
 
     @property
@@ -133,16 +133,16 @@ class Host:
 
     @property
     def is_only_worker(self) -> bool:
-        """Whether it runs applications, and nothing that other hosts need."""
+        """Whether worker is its only role."""
         return self.roles == {Role.WORKER}
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """What should be. `hosts` is in the inventory's order; names and addresses are unique.
+    """The desired state of a cluster. `hosts` is in inventory order; names and addresses are unique.
 
-    When no host of the inventory has the etcd role, the control-plane hosts have it. Who has which role is asked
-    several times for each host, and looked up once.
+    If no host has the etcd role, the control-plane hosts run etcd. Lookups by role are cached, because they are
+    needed several times for each host.
     """
 
     name: str
@@ -150,46 +150,46 @@ class Cluster:
     hosts: tuple[Host, ...]
     settings: Settings = field(default_factory=Settings)
     certificates_since: datetime | None = None
-    """Certificates that were issued earlier are issued anew; None: only those that run out."""
+    """Certificates issued before this time are reissued. None: only expiring certificates are."""
     inventory: str = field(default="", repr=False, compare=False)
-    """The text that it was read from, kept so that it can be kept with backups; no secrets are in it."""
+    """The inventory's source text, which is stored with backups. It contains no secrets."""
     all_pairs: bool = field(default=False, compare=False)
-    """Whether checks try all hosts from each, however many there are."""
+    """Whether checks probe every pair of hosts, regardless of cluster size."""
 
     def __getstate__(self) -> dict[str, object]:
-        """For other processes, without what was looked up: a thread may add to that while this is being pickled."""
+        """Omit cached properties from the pickle: another thread may add one during pickling."""
         return {one.name: getattr(self, one.name) for one in fields(self)}
 
     def host(self, name: str) -> Host:
-        """The host of that name; raises KeyError."""
+        """Return the host with this name. Raises KeyError."""
         return self._by_name[name]
 
     def peers(self, host: Host) -> tuple[Host, ...]:
-        """The other hosts that checks try from this one: all, but only TRIED_WORKERS of the plain workers.
+        """Return the hosts that checks probe from `host`: all others, but at most TRIED_WORKERS worker-only hosts.
 
-        Those that follow in the inventory come first, then those from its beginning. So every host is tried.
+        The order is the inventory's, starting after `host` and wrapping around, so every host gets probed.
         """
-        start, total = self._places[host.name], len(self.hosts)
+        start, total = self._positions[host.name], len(self.hosts)
         following = (self.hosts[(start + step) % total] for step in range(1, total))
         workers = islice(
             (other for other in following if other.is_only_worker), None if self.all_pairs else TRIED_WORKERS
         )
         needed = (*self.control_planes, *self.etcd_members, *self.load_balancers)
         names = {other.name for other in (*workers, *needed)} - {host.name}
-        return tuple(map(self.host, sorted(names, key=lambda name: (self._places[name] - start) % total)))
+        return tuple(map(self.host, sorted(names, key=lambda name: (self._positions[name] - start) % total)))
 
     def around(self, host: Host) -> "Cluster":
-        """With only the host and its peers: what checks of one host need, of a size that does not grow."""
-        hosts = sorted((host, *self.peers(host)), key=lambda one: self._places[one.name])
+        """Return the cluster reduced to a host and its peers: what that host's checks need, with a bounded size."""
+        hosts = sorted((host, *self.peers(host)), key=lambda one: self._positions[one.name])
         return replace(self, hosts=tuple(hosts), inventory="")
 
     @cached_property
-    def _places(self) -> Mapping[str, int]:
+    def _positions(self) -> Mapping[str, int]:
         return {host.name: place for place, host in enumerate(self.hosts)}
 
     @cached_property
     def host_lines(self) -> str:
-        """The hosts' addresses and names, as /etc/hosts has them."""
+        """The hosts' addresses and names in /etc/hosts format."""
         return "".join(f"{host.address} {host.name}\n" for host in self.hosts)
 
     @cached_property
@@ -214,29 +214,29 @@ class Cluster:
 
     @property
     def vip_hosts(self) -> tuple[Host, ...]:
-        """The hosts one of which holds each virtual IP; none where there is none."""
+        """The hosts that can hold a virtual IP; empty if the cluster has no virtual IP."""
         if not self.vips:
             return ()
         return self.load_balancers if self.settings.endpoint.has_tier else self.control_planes
 
     @property
     def named_applications(self) -> Mapping[str, Application]:
-        """The applications that clients ask for by name, at load balancers."""
+        """The applications that load balancers route by server name."""
         return {name: one for name, one in self.settings.applications.items() if one.server_names}
 
     @property
     def ingress_controllers(self) -> Mapping[str, IngressController]:
-        """Those that applications may be behind: the inventory's own, and add-ons."""
+        """The ingress controllers available to applications: user-declared ones and add-ons."""
         return {**addons.ingress_controllers(self.settings.addons), **self.settings.ingress_controllers}
 
     @property
     def enforces_policies(self) -> bool:
-        """Whether NetworkPolicies hold: by an add-on, or by a network plugin of people's own."""
+        """Whether an add-on or the user's own network plugin enforces NetworkPolicies."""
         return self.settings.network.enforces_policies or addons.enforce_policies(self.settings.addons)
 
     @property
     def vips(self) -> tuple[IPv4Address, ...]:
-        """All virtual IPs: the endpoint's, further ones, and those that the endpoint had before."""
+        """All virtual IPs: the endpoint's, additional ones, and the endpoint's former ones."""
         endpoint, further = self.settings.endpoint, self.settings.load_balancer.instances.values()
         now = () if endpoint.vip is None else (endpoint.vip, *(instance.vip for instance in further))
         return (*now, *endpoint.former_vips)
@@ -248,15 +248,15 @@ class Cluster:
 
     @property
     def router_ids(self) -> tuple[int, ...]:
-        """VRRP's, one for each of `vips`."""
-        said = {one.vip: one.router_id for one in self.settings.load_balancer.instances.values()}
+        """The VRRP router ID of each of `vips`."""
+        configured = {one.vip: one.router_id for one in self.settings.load_balancer.instances.values()}
         if self.settings.endpoint.vip is not None:
-            said[self.settings.endpoint.vip] = self.settings.keepalived.router_id
-        return tuple(said.get(vip) or router_id(vip) for vip in self.vips)
+            configured[self.settings.endpoint.vip] = self.settings.keepalived.router_id
+        return tuple(configured.get(vip) or router_id(vip) for vip in self.vips)
 
     @property
     def endpoint_host(self) -> str:
-        """Where clients outside the cluster find the API: VIP, load balancer, or the first apiserver."""
+        """The API's address for external clients: the VIP, the load balancer, or the first apiserver."""
         endpoint = self.settings.endpoint
         if endpoint.vip is not None:
             return str(endpoint.vip)
@@ -265,27 +265,27 @@ class Cluster:
         return str(self.control_planes[0].address)
 
     def api_server_for(self, host: Host) -> str:
-        """`host:port` of the API for the daemons of `host` (kubelet, kube-proxy, flannel)."""
+        """Return the API's `host:port` for the daemons on `host` (kubelet, kube-proxy, flannel)."""
         endpoint = self.settings.endpoint
         return f"{'127.0.0.1' if endpoint.mode == 'local' else self.endpoint_host}:{endpoint.port}"
 
     @property
     def api_vips(self) -> tuple[IPv4Address, ...]:
-        """The virtual IPs at which the API answers: the endpoint's, and those that it had before."""
+        """The virtual IPs that serve the API: the endpoint's current and former ones."""
         endpoint = self.settings.endpoint
         return (*(() if endpoint.vip is None else (endpoint.vip,)), *endpoint.former_vips)
 
     @property
     def registry_address(self) -> str:
-        """`host:port` of the cluster's own image registry for clients outside: beside the API, where a proxy of ours
-        answers there, else at the first control-plane host."""
+        """The `host:port` of the built-in image registry for external clients: the API endpoint if a managed proxy
+        listens there, otherwise the first control-plane host."""
         behind_endpoint = self.settings.endpoint.vip is not None and self.lvs is None
         host = self.endpoint_host if behind_endpoint else self.control_planes[0].address
         return f"{host}:{self.settings.registry.port}"
 
     @property
     def registry_names(self) -> tuple[str, ...]:
-        """All addresses of the image registry that images may be named after."""
+        """All registry addresses that image names may use."""
         return (*(f"{vip}:{self.settings.registry.port}" for vip in self.api_vips), *self.registries)
 
     @property
@@ -295,20 +295,20 @@ class Cluster:
 
     @property
     def domains(self) -> tuple[str, ...]:
-        """The cluster's own domain, and those that it had before."""
+        """The cluster's current and former DNS domains."""
         return (self.settings.network.domain, *self.settings.network.former_domains)
 
     @property
     def service_ranges(self) -> tuple[IPv4Network, ...]:
-        """The range of Services, and those that they had before."""
+        """The current and former Service CIDRs."""
         return (self.settings.network.services, *self.settings.network.former_services)
 
     @property
     def service_addresses(self) -> tuple[IPv4Address, ...]:
-        """The `kubernetes` Service: the first address of each of `service_ranges`."""
+        """The addresses of the `kubernetes` Service: the first address of each of `service_ranges`."""
         return tuple(dict.fromkeys(one[1] for one in self.service_ranges))
 
     @property
     def dns_addresses(self) -> tuple[IPv4Address, ...]:
-        """The cluster DNS: the tenth address of each of `service_ranges`, by custom."""
+        """The cluster DNS addresses: by convention the tenth address of each of `service_ranges`."""
         return tuple(dict.fromkeys(one[10] for one in self.service_ranges))

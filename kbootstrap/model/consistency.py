@@ -1,4 +1,4 @@
-"""Whether a well-formed inventory makes sense: every check there is, and which parts of the file each one needs."""
+"""The consistency checks for a well-formed inventory, and the sections that each depends on."""
 
 from collections.abc import Callable, Collection, Iterator
 
@@ -79,13 +79,13 @@ CHECKS: tuple[tuple[Check, frozenset[str]], ...] = (
     (tenant_checks.defaults, frozenset()),
     (tenant_checks.isolation, frozenset(("network",))),
 )
-"""Each check with the parts of the file it relies on: with one of these malformed, it would say what is not so."""
+"""Each check with the sections it depends on. If one is malformed, the check is skipped to avoid false findings."""
 
 
 def findings(
     inventory: Inventory, cluster: Cluster, *, known: Collection[str] | None, malformed: Collection[str] = ()
 ) -> Iterator[Finding]:
-    """What is wrong or unwise, as far as can be told when some parts of the file are malformed."""
+    """Yield the errors and warnings of all checks that do not depend on a malformed section."""
     checks = CHECKS
     if known is not None:
         checks = (*checks, (settings_checks.version(known), frozenset(("cluster",))))

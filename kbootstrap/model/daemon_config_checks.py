@@ -1,4 +1,4 @@
-"""Checks `kubelet.config` and `kube_proxy.config`: errors where the daemon would exit, else warnings."""
+"""Checks of `kubelet.config` and `kube_proxy.config`: errors if the daemon would exit, otherwise warnings."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -17,16 +17,16 @@ _RESERVABLE = ("cpu", "memory", "ephemeral-storage", "pid")
 _EXPECTED = {
     "mapping": "a mapping (key: value)",
     "list": "a list",
-    "string": "text",
+    "string": "a string",
     "duration": "a duration with a unit, such as 30s or 1h30m",
     "boolean": "true or false",
-    "integer": "a whole number",
+    "integer": "an integer",
     "number": "a number",
 }
 
 
 def keys_and_types(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Every key is one that this Kubernetes version knows, with a value of its type."""
+    """Check that every key exists in this Kubernetes version and that its value has the right type."""
     settings = cluster.settings
     for section, kind, config in (
         ("kubelet", KUBELET, settings.kubelet.config),
@@ -64,7 +64,7 @@ def _has_type(value: object, wanted: str) -> bool:
 
 
 def reservations(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Reserved resources are ones that the kubelet can reserve, in amounts that it can parse."""
+    """Check that the kubelet can reserve the listed resources and parse their quantities."""
     for key in ("systemReserved", "kubeReserved"):
         reserved = cluster.settings.kubelet.config.get(key)
         for resource, amount in reserved.items() if isinstance(reserved, Mapping) else ():

@@ -24,13 +24,13 @@ class ConfigKey:
     children: dict[str, "ConfigKey"]
 
     def child(self, name: str | int) -> "ConfigKey | None":
-        """The key or list item below this one; None if the daemon does not know it."""
+        """Return the key or list item below this one, or None if the daemon does not know it."""
         return self if self.type == "any" else self.children.get(_ITEMS) or self.children.get(str(name))
 
 
 @cache
 def configurations() -> Mapping[str, ConfigKey]:
-    """The top-level key of each configuration, by its kind."""
+    """Return the top-level key of each configuration, by kind."""
     roots: dict[str, ConfigKey] = {}
     for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
         if line.startswith((KUBELET, KUBE_PROXY)):
@@ -44,7 +44,7 @@ def configurations() -> Mapping[str, ConfigKey]:
 
 
 def typed_as(kind: str) -> BeforeValidator:
-    """Gives each scalar the type that the daemon decodes there: `cpu: 1` becomes "1", `maxPods: "50"` becomes 50."""
+    """Return a validator that casts scalars to the daemon's types: `cpu: 1` to "1", `maxPods: "50"` to 50."""
     return BeforeValidator(lambda value: _typed(value, configurations()[kind]))
 
 

@@ -1,4 +1,4 @@
-"""An inventory's file: read within bounds, and asked for the place of anything in it."""
+"""An inventory file: read within size limits, with the source position of every value."""
 
 import codecs
 import re
@@ -12,13 +12,13 @@ from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.nodes import ListNode, Malformed, MapNode, Mark, Node, parse, plain_value
 
 MAX_BYTES = 2 * 2**20
-"""Size of a file: a thousand hosts with labels of their own take about 0.3 MiB."""
+"""The file size limit: a thousand hosts with their own labels take about 0.3 MiB."""
 
 EXCERPT_WIDTH = 100
 """Characters of a line shown in an error."""
 
 _OTHER_BLANKS = re.compile("[\u00a0\u2000-\u200b\u202f\u3000]")
-_HOW_TO_NAME = "name it with -i, or write one with kbootstrap init"
+_HOW_TO_NAME = "specify it with -i, or create one with kbootstrap init"
 BYTE_ORDER_MARK = "\ufeff"
 
 Location = Sequence[str | int]
@@ -31,7 +31,7 @@ _SECRET = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Document:
-    """The content of one YAML file and where each part of it stands. Its root is a mapping."""
+    """The content of a YAML file, with source positions. Its root is a mapping."""
 
     path: Path
     lines: tuple[str, ...]
@@ -39,13 +39,13 @@ class Document:
 
     @property
     def value(self) -> dict[str, object]:
-        """The content as dictionaries, lists and text."""
+        """The content as dictionaries, lists and strings."""
         return {str(key): plain_value(node) for key, (_, node) in self.root.entries.items()}
 
     def place(self, location: Location, *, of_key: bool = False) -> Mark:
-        """Where `location` stands, or the nearest thing around it that exists.
+        """Return the position of `location`, or of its nearest existing ancestor.
 
-        A single value is where it begins; a mapping or list where its key is, as is anything with `of_key`.
+        For a scalar this is where the value begins. For a mapping or list, or with `of_key`, it is the key's position.
         """
         node: Node = self.root
         mark = Mark(1, 1)
@@ -60,7 +60,7 @@ class Document:
         return mark if of_key or isinstance(node, MapNode | ListNode) else node.mark
 
     def problem(self, location: Location, message: str, hint: str | None = None, *, of_key: bool = False) -> Problem:
-        """A problem with what is at `location`."""
+        """Create a problem for the value at `location`."""
         mark = self.place(location, of_key=of_key)
         text = f"{'.'.join(str(step) for step in location)}: {message}" if location else message
         problem = Problem(text, str(self.path), mark.line, mark.column, hint)
@@ -68,12 +68,12 @@ class Document:
 
 
 def is_secret(location: Location) -> bool:
-    """Whether what is there may be a secret that somebody put into the file by mistake."""
+    """Whether the value at `location` may be a secret that was put in the file by mistake."""
     return any(_SECRET.search(str(step)) for step in location)
 
 
 def with_excerpt(problem: Problem, lines: Sequence[str]) -> Problem:
-    """The problem with the line it is in, unless that line looks as if it held a secret."""
+    """Add the source line to a problem, unless the line appears to contain a secret."""
     if problem.line is None or not 1 <= problem.line <= len(lines) or _SECRET.search(lines[problem.line - 1]):
         return problem
     column = problem.column or 1
@@ -84,12 +84,12 @@ def with_excerpt(problem: Problem, lines: Sequence[str]) -> Problem:
 
 
 def read_document(path: Path) -> Document:
-    """The YAML file at `path`; raises InvalidInput when it cannot be read, is no YAML or holds no mapping."""
+    """Read a YAML file. Raises InvalidInput if it is unreadable, is not YAML or does not hold a mapping."""
     return parse_document(read_text(path), path)
 
 
 def parse_document(text: str, path: Path, *, any_tag: bool = False) -> Document:
-    """The document in `text`, which is or will be at `path`; raises InvalidInput. `any_tag` ignores tags."""
+    """Parse `text` as the content of `path`, ignoring tags if `any_tag` is set. Raises InvalidInput."""
     lines = tuple(text.split("\n"))
     try:
         root = parse(text, str(path), any_tag=any_tag)
@@ -105,17 +105,17 @@ def parse_document(text: str, path: Path, *, any_tag: bool = False) -> Document:
 
 
 def of_syntax(problem: Problem, lines: Sequence[str]) -> Problem:
-    """The problem with its line, and with a hint at what comes along when text is copied from a page."""
+    """Add the source line to a problem, and a hint about artifacts of copying text from a web page."""
     first = max(0, (problem.line or 1) - 2)
     around = lines[first : problem.line]
     hint = next(filter(None, map(other_blank, range(first + 1, first + 1 + len(around)), around)), None)
     if hint is None and any(line.startswith("```") for line in around):
-        hint = "leave out the lines with ```"
+        hint = "remove the lines with ```"
     return with_excerpt(replace(problem, hint=hint or problem.hint), lines)
 
 
 def other_blank(number: int, line: str) -> str | None:
-    """What to do about a blank in a line of this number that is no space."""
+    """Return a hint if the line contains a Unicode space other than the normal one; `number` is its line number."""
     blank = _OTHER_BLANKS.search(line)
     if blank is None:
         return None
@@ -124,16 +124,16 @@ def other_blank(number: int, line: str) -> str | None:
 
 
 def read_text(path: Path, *, at_most: int = MAX_BYTES, if_missing: str = _HOW_TO_NAME) -> str:
-    """The text of a user's file of `at_most` so many bytes; raises InvalidInput for anything else."""
+    """Read a user's text file of up to `at_most` bytes. Raises InvalidInput for anything else."""
     try:
         if not stat.S_ISREG(path.stat().st_mode):
-            raise _unreadable(path, "it is a directory" if path.is_dir() else "it is no regular file")
+            raise _unreadable(path, "it is a directory" if path.is_dir() else "it is not a regular file")
         with path.open("rb") as file:
             raw = file.read(at_most + 1)
     except FileNotFoundError:
         raise _unreadable(path, "there is no such file", if_missing) from None
     except PermissionError:
-        raise _unreadable(path, "permission denied", f"look at its mode and owner: ls -l {path}") from None
+        raise _unreadable(path, "permission denied", f"check its mode and owner: ls -l {path}") from None
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else str(error)
         raise _unreadable(path, f"{reason}") from None
@@ -152,7 +152,7 @@ def read_text(path: Path, *, at_most: int = MAX_BYTES, if_missing: str = _HOW_TO
 
 
 def encoding_of(raw: bytes) -> str:
-    """UTF-8, or the UTF-16 that a byte-order mark tells: Windows writes that, and YAML allows it."""
+    """Return UTF-8, or UTF-16 if a byte-order mark indicates it: Windows writes that, and YAML allows it."""
     return {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}.get(raw[:2], "utf-8")
 
 

@@ -1,4 +1,4 @@
-"""What an inventory says of drills: whether the cluster may be hurt, and how its hosts lose their power."""
+"""Inventory settings for drills: whether faults may be injected, and how to power hosts off and on."""
 
 import shlex
 from typing import Annotated, Self
@@ -9,17 +9,17 @@ from kbootstrap.model.fields import NonEmpty, Refused
 from kbootstrap.model.section import Section
 
 PLACES = ("{host}", "{address}")
-"""What is put into a command: the host's name in the inventory, and its address."""
+"""Placeholders in a power command: the host's inventory name and its address."""
 
 
 def power_command(text: str) -> str:
-    """A command line that names the host. Raises Refused."""
+    """Validate a command line that contains a host placeholder. Raises Refused."""
     try:
         words = shlex.split(text)
     except ValueError as error:
-        raise Refused(f"{text!r} is no command line: {error}") from error
+        raise Refused(f"{text!r} is not a valid command line: {error}") from error
     if not any(place in word for word in words for place in PLACES):
-        raise Refused("the command names no host", "such as: fence-host --off {host}, or {address}")
+        raise Refused("the command does not name the host", "such as: fence-host --off {host}, or {address}")
     return text
 
 
@@ -27,36 +27,36 @@ PowerCommand = Annotated[NonEmpty, AfterValidator(power_command)]
 
 
 class Power(Section):
-    """How hosts lose their power and get it back: commands of this machine (IPMI, Redfish, a cloud's), no shell."""
+    """How to power hosts off and on: commands (IPMI, Redfish, a cloud CLI) run on this machine without a shell."""
 
     turn_off: PowerCommand | None = Field(
-        None, description="cuts a host's power at once; {host} and {address} are replaced; no passwords in it"
+        None, description="command that cuts power immediately; {host} and {address} are replaced; no passwords in it"
     )
-    turn_on: PowerCommand | None = Field(None, description="gives it back; ends well also for a host that has it")
+    turn_on: PowerCommand | None = Field(None, description="command that restores power; must succeed if already on")
     sysrq: bool = Field(
-        False, description="without such commands: the kernel crashes the host (SysRq b), and it boots by itself"
+        False, description="instead of commands: crash the host through the kernel (SysRq b); it reboots by itself"
     )
 
     @property
     def known(self) -> bool:
-        """Whether there is a way to cut it."""
+        """Whether a way to cut power is configured."""
         return self.turn_off is not None or self.sysrq
 
     @model_validator(mode="after")
-    def _both_ways(self) -> Self:
+    def _validate_commands(self) -> Self:
         if (self.turn_off is None) != (self.turn_on is None):
-            raise Refused("a host that is switched off must be switched on again", "write both, turn_off and turn_on")
+            raise Refused("a host that is powered off must be powered on again", "set both turn_off and turn_on")
         if self.sysrq and self.turn_off is not None:
-            raise Refused("commands and sysrq do not go together", "leave one of the two out")
+            raise Refused("power commands and sysrq are mutually exclusive", "remove one of the two")
         return self
 
 
 class ProbeRates(Section):
-    """The most requests a second of each probe in a drill. Probes start low and rise as far as the cluster sustains."""
+    """Maximum requests per second of each drill probe. Probes start slowly and ramp up as the cluster allows."""
 
-    control: float = Field(50.0, ge=1, le=1000, description="from the machine that drills")
+    control: float = Field(50.0, ge=1, le=1000, description="rate from the machine that runs the drill")
     worker: float = Field(
-        10.0, ge=0, le=100, description="from a worker that is not hurt, through SSH to it; 0: from none"
+        10.0, ge=0, le=100, description="rate from an unaffected worker, over SSH; 0 disables this probe"
     )
 
 

@@ -1,4 +1,4 @@
-"""One value of an inventory changed in its file, everything else (comments, order, quotes) left as it is."""
+"""In-place edits of single inventory values that preserve comments, order and quoting."""
 
 import os
 import re
@@ -18,9 +18,9 @@ _SECTION = re.compile(r"backup *:[ \t]*(?:#.*?)?(?P<end>\r?)")
 
 
 def set_version(path: Path, version: Version) -> bool:
-    """Writes the cluster's version into an inventory, atomically; whether that changed it.
+    """Atomically set the Kubernetes version in an inventory file; return whether the file changed.
 
-    Raises InvalidInput when the value does not stand in this file as plain text (an anchor, say).
+    Raises InvalidInput if the value is not plain text in this file (for example, an anchor).
     """
     document = parse_document(read_text(path), path)
     head, lines = as_written(path)
@@ -31,7 +31,7 @@ def set_version(path: Path, version: Version) -> bool:
 
 
 def text_with_version(text: str, version: Version) -> str:
-    """An inventory's text as it is read after `set_version`; unchanged where that fails."""
+    """Return an inventory's text as it would be read after `set_version`, or unchanged if that would fail."""
     try:
         return "\n".join(_set_version(parse_document(text, Path()), text.split("\n"), version))
     except InvalidInput:
@@ -55,36 +55,36 @@ def _set_version(document: Document, lines: list[str], version: Version) -> list
 
 
 def set_schedule(path: Path, schedule: str | None) -> bool:
-    """Writes when backups are made (None: only when asked) into an inventory, atomically; whether that changed it.
+    """Atomically set the backup schedule (None: on demand only) in an inventory file; return whether it changed.
 
-    Raises InvalidInput when the section does not stand there in lines of its own.
+    Raises InvalidInput if the section is not written on separate lines.
     """
     document = parse_document(read_text(path), path)
     section = document.value.get("backup")
     if not isinstance(section, dict) or not section:
-        raise InvalidInput(f"{path} has no section backup", hint="write backup: {recipients: [age1…]}")
+        raise InvalidInput(f"{path} has no backup section", hint="write backup: {recipients: [age1…]}")
     if section.get("schedule") == schedule:
         return False
     head, lines = as_written(path)
     value = "null" if schedule is None else f"'{schedule}'"
     if "schedule" in section:
         number = document.place(("backup", "schedule"), of_key=True).line - 1
-        found = _SCHEDULE.fullmatch(lines[number])
-        changed = [f"{found['key']} {value}{found['rest']}"] if found else []
+        match = _SCHEDULE.fullmatch(lines[number])
+        changed = [f"{match['key']} {value}{match['rest']}"] if match else []
     else:
         number = document.place(("backup",), of_key=True).line - 1
-        found = _SECTION.fullmatch(lines[number])
+        match = _SECTION.fullmatch(lines[number])
         indent = " " * (document.place(("backup", next(iter(section))), of_key=True).column - 1)
-        changed = [lines[number], f"{indent}schedule: {value}{found['end']}"] if found else []
+        changed = [lines[number], f"{indent}schedule: {value}{match['end']}"] if match else []
     if not changed:
-        raise InvalidInput(f"{path} does not have the schedule in a line of its own", hint=f"write schedule: {value}")
+        raise InvalidInput(f"{path} does not have the schedule on its own line", hint=f"write schedule: {value}")
     lines[number : number + 1] = changed
     replace_text(path, head + "\n".join(lines))
     return True
 
 
 def as_written(path: Path) -> tuple[str, list[str]]:
-    """A byte-order mark if there is one, and the lines with the line breaks that a document does not show."""
+    """Return a file's byte-order mark, if any, and its lines with the carriage returns that a Document omits."""
     raw = path.read_bytes()
     text = raw.decode(encoding_of(raw))
     head = BYTE_ORDER_MARK if text.startswith(BYTE_ORDER_MARK) else ""
@@ -92,9 +92,9 @@ def as_written(path: Path) -> tuple[str, list[str]]:
 
 
 def replace_text(path: Path, text: str) -> None:
-    """Nobody sees half a file, and nobody who may not read the file sees what becomes of it.
+    """Replace a file atomically. The new content is never exposed with wider permissions than the old.
 
-    A text that begins with a byte-order mark is written in the encoding that the file has.
+    A text that begins with a byte-order mark is written in the file's current encoding.
     """
     target = path.resolve()
     try:
@@ -103,7 +103,7 @@ def replace_text(path: Path, text: str) -> None:
         with NamedTemporaryFile("wb", dir=target.parent, prefix=f".{target.name}.", delete=False) as file:
             temporary = Path(file.name)
             try:
-                with suppress(PermissionError):  # not everybody may give a file away
+                with suppress(PermissionError):  # not every user may change a file's owner
                     os.fchown(file.fileno(), was.st_uid, was.st_gid)
                 os.fchmod(file.fileno(), was.st_mode & 0o7777)
                 file.write(text.encode(encoding))

@@ -1,4 +1,4 @@
-"""Hosts taken out of an inventory's file, everything else (comments, order, quotes) left as it is."""
+"""Removal of hosts from an inventory file, preserving comments, order and quoting."""
 
 import re
 from collections.abc import Collection, Iterator
@@ -12,9 +12,9 @@ from kbootstrap.model.nodes import ListNode, MapNode, Mark, Node, ScalarNode
 
 
 def without_hosts(path: Path, names: Collection[str]) -> str:
-    """The text of an inventory without these hosts, and without them in its groups.
+    """Return an inventory's text with these hosts removed from `hosts` and from its groups.
 
-    Raises InvalidInput when they do not stand there in lines of their own.
+    Raises InvalidInput if they are not written on separate lines.
     """
     document = parse_document(read_text(path), path)
     head, lines = as_written(path)
@@ -22,7 +22,7 @@ def without_hosts(path: Path, names: Collection[str]) -> str:
 
 
 def text_without_hosts(text: str, names: Collection[str]) -> str:
-    """An inventory's text as it is read after `without_hosts`; unchanged where that fails."""
+    """Return an inventory's text as it would be read after `without_hosts`, or unchanged if that would fail."""
     try:
         return _remove_hosts(parse_document(text, Path()), text.split("\n"), names) if text and names else text
     except InvalidInput:
@@ -33,31 +33,31 @@ def _remove_hosts(document: Document, lines: list[str], names: Collection[str]) 
     path = document.path
     places = [*_entries(document, names), *_items(document, names)]
     for mark, name in sorted(places, key=lambda place: (place[0].line, place[0].column), reverse=True):
-        _take_out(lines, mark, name)
+        _remove_at(lines, mark, name)
     changed = "\n".join(lines)
     try:
         left = parse_document(changed.replace("\r\n", "\n"), path).value
     except InvalidInput:
         left = {}
     if left != _without(document.value, names):
-        raise InvalidInput(f"{path} does not have {', '.join(names)} in lines of their own")
+        raise InvalidInput(f"{path} does not have {', '.join(names)} on separate lines")
     return changed
 
 
 def write_hosts(path: Path, text: str) -> None:
-    """Replaces an inventory with what `without_hosts` made of it, atomically."""
+    """Atomically replace an inventory with the result of `without_hosts`."""
     replace_text(path, text)
 
 
 def _entries(document: Document, names: Collection[str]) -> Iterator[tuple[Mark, str]]:
-    """Where the hosts themselves stand."""
+    """Yield the positions of the hosts' own entries."""
     for name, (mark, _) in _map(document.root, "hosts").items():
         if name in names:
             yield mark, name
 
 
 def _items(document: Document, names: Collection[str]) -> Iterator[tuple[Mark, str]]:
-    """Where groups name them."""
+    """Yield the positions at which groups list the hosts."""
     for _, group in _map(document.root, "groups").values():
         listed = group.entries.get("hosts") if isinstance(group, MapNode) else None
         for item in listed[1].items if listed and isinstance(listed[1], ListNode) else ():
@@ -70,8 +70,8 @@ def _map(root: MapNode, key: str) -> dict[str, tuple[Mark, Node]]:
     return node.entries if isinstance(node, MapNode) else {}
 
 
-def _take_out(lines: list[str], mark: Mark, name: str) -> None:
-    """An entry with its lines, or an item of a list with its comma."""
+def _remove_at(lines: list[str], mark: Mark, name: str) -> None:
+    """Remove an entry with its lines, or a list item with its comma."""
     number, indent = mark.line - 1, mark.column - 1
     before, rest = lines[number][:indent], lines[number][indent:]
     if not before.strip(" -"):
@@ -85,7 +85,7 @@ def _take_out(lines: list[str], mark: Mark, name: str) -> None:
 
 
 def _end(lines: list[str], start: int, indent: int) -> int:
-    """The first line that is not the entry's: comments and blank lines before the next one are the next one's."""
+    """Return the first line after an entry. Comments and blank lines before the next entry belong to that one."""
     end = last = start + 1
     while end < len(lines):
         text = lines[end].strip()
@@ -97,7 +97,7 @@ def _end(lines: list[str], start: int, indent: int) -> int:
 
 
 def _without(value: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
-    """What the inventory has to say afterwards."""
+    """Return the expected content of the inventory after the removal."""
     hosts = {name: host for name, host in value["hosts"].items() if name not in names}
     groups = {
         name: {**group, "hosts": [host for host in group["hosts"] if host not in names]}

@@ -1,4 +1,4 @@
-"""The types of single values in an inventory: what they accept, and what they say when they do not."""
+"""Types of single inventory values, with their validators and error messages."""
 
 import re
 from collections.abc import Callable
@@ -23,7 +23,7 @@ _DURATION = re.compile(r"(\d+(\.\d+)?(ms|s|m|h))+")
 
 
 class Refused(ValueError):
-    """A value that cannot be accepted, with what to write instead."""
+    """An invalid value, with a hint about what to write instead."""
 
     def __init__(self, message: str, hint: str | None = None) -> None:
         super().__init__(message)
@@ -31,27 +31,27 @@ class Refused(ValueError):
 
 
 def dns_label(text: str) -> str:
-    """A name of lower-case letters, digits and hyphens, at most 63 characters (RFC 1123)."""
+    """Validate an RFC 1123 label: lower-case letters, digits and hyphens, at most 63 characters."""
     if _LABEL.fullmatch(text) is None:
         better = re.sub(r"[^a-z0-9]+", "-", text.partition(".")[0].lower()).strip("-")[:63].strip("-")
         raise Refused(
-            f"{text!r} is no DNS label: lower-case letters, digits and hyphens, at most 63",
+            f"{text!r} is not a DNS label: lower-case letters, digits and hyphens, at most 63 characters",
             f"for example {better!r}" if better else None,
         )
     return text
 
 
 def dns_name(text: str) -> str:
-    """A domain name: DNS labels joined by dots, at most 253 characters."""
+    """Validate a domain name: DNS labels joined by dots, at most 253 characters."""
     if len(text) > 253 or not all(_LABEL.fullmatch(part) for part in text.split(".")):
-        raise Refused(f"{text!r} is no domain name", "lower-case labels joined by dots, such as cluster.local")
+        raise Refused(f"{text!r} is not a domain name", "lower-case labels joined by dots, such as cluster.local")
     if _FOUR_NUMBERS.fullmatch(text):
         _address(text)
     return text
 
 
 def label_key(text: str) -> str:
-    """The key of a label or taint: an optional `prefix/` (a domain) and a name."""
+    """Validate the key of a label or taint: an optional `prefix/` (a domain) and a name."""
     prefix, slash, name = text.rpartition("/")
     if slash:
         try:
@@ -59,86 +59,86 @@ def label_key(text: str) -> str:
         except Refused:
             raise Refused(f"{text!r}: the part before '/' must be a domain name", "example.com/name") from None
     if _QUALIFIED_NAME.fullmatch(name) is None:
-        raise Refused(f"{text!r} is no label key", "letters, digits, '-', '_' and '.', at most 63 characters")
+        raise Refused(f"{text!r} is not a label key", "letters, digits, '-', '_' and '.', at most 63 characters")
     return text
 
 
 def label_value(text: str) -> str:
-    """The value of a label or taint; may be empty."""
+    """Validate the value of a label or taint, which may be empty."""
     if _LABEL_VALUE.fullmatch(text) is None:
         hint = "letters, digits, '-', '_' and '.', at most 63, beginning and ending with a letter or digit"
-        raise Refused(f"{text!r} is no label value", hint)
+        raise Refused(f"{text!r} is not a label value", hint)
     return text
 
 
 def jump_host(text: str) -> str:
-    """A host to go through: `[user@]host[:port]`, or the name of a host of the inventory."""
+    """Validate a jump host: `[user@]host[:port]`, or the name of an inventory host."""
     match = _JUMP.fullmatch(text)
     if match is None or (match[1] and not 1 <= int(match[1]) <= 65535):
-        raise Refused(f"{text!r} is no jump host", "write [user@]host[:port]")
+        raise Refused(f"{text!r} is not a jump host", "write [user@]host[:port]")
     return text
 
 
 def duration(text: str) -> str:
-    """A duration as Go writes it; whole days become hours."""
+    """Validate a Go duration, converting whole days to hours."""
     if days := re.fullmatch(r"(\d{1,6})d", text):
         return f"{int(days[1]) * 24}h"
     if _DURATION.fullmatch(text) is None:
-        raise Refused(f"{text!r} is no duration", "a number with ms, s, m, h or d, such as 8h or 30m")
+        raise Refused(f"{text!r} is not a duration", "a number with ms, s, m, h or d, such as 8h or 30m")
     return text
 
 
 def http_address(text: str) -> str:
-    """Where something answers over HTTP: `http://` or `https://`, a host, perhaps a port and a path."""
+    """Validate a URL: `http://` or `https://`, a host, and an optional port and path."""
     try:
         parts = urlsplit(text)
-        _ = parts.port  # raises when it is none
+        _ = parts.port  # raises if the port is invalid
     except ValueError:
-        raise Refused("this is no address") from None
+        raise Refused("this is not a valid URL") from None
     if parts.username is not None:
-        raise Refused("a login does not belong in an address, nor in an inventory")
+        raise Refused("credentials do not belong in a URL or in an inventory")
     plain = text.isascii() and text.isprintable() and not any(char in text for char in " \"'\\?#")
     if not plain or parts.scheme not in ("http", "https") or not parts.hostname:
-        raise Refused(f"{text!r} is no address", "http:// or https://, a host, perhaps a port and a path")
+        raise Refused(f"{text!r} is not a valid URL", "http:// or https://, a host, and an optional port and path")
     return text
 
 
 def email(text: str) -> str:
-    """An address for mail: somebody at a domain."""
+    """Validate an email address."""
     name, at, domain = text.rpartition("@")
     if not at or not re.fullmatch(r"[^@\s]+", name) or not all(map(_LABEL.fullmatch, domain.lower().split("."))):
-        raise Refused(f"{text!r} is no e-mail address", "such as admin@example.com")
+        raise Refused(f"{text!r} is not an email address", "such as admin@example.com")
     return text
 
 
 def download_address(text: str) -> str:
-    """Where files can be fetched from. It may have a login, so it is not repeated."""
+    """Validate a download URL. Errors do not quote it, because it may contain credentials."""
     try:
         parts = urlsplit(text)
-        fits = parts.scheme == "file" or (parts.scheme in ("http", "https") and bool(parts.hostname))
+        valid = parts.scheme == "file" or (parts.scheme in ("http", "https") and bool(parts.hostname))
     except ValueError:
-        fits = False
-    if not fits or not text.isprintable() or " " in text:
-        raise Refused("this is no address", "http://HOST/PATH, https://HOST/PATH or file:///PATH")
+        valid = False
+    if not valid or not text.isprintable() or " " in text:
+        raise Refused("this is not a valid URL", "http://HOST/PATH, https://HOST/PATH or file:///PATH")
     return text
 
 
 def interface(text: str) -> str:
-    """A network interface, as `ip link` names it."""
+    """Validate a network interface name."""
     if _INTERFACE.fullmatch(text) is None:
-        raise Refused(f"{text!r} is not a network interface", "as `ip link` on the host names it, such as eth0")
+        raise Refused(f"{text!r} is not a network interface", "a name from `ip link` on the host, such as eth0")
     return text
 
 
 def flag_name(text: str) -> str:
-    """The name of a command-line flag, without its dashes."""
+    """Validate the name of a command-line flag, without leading dashes."""
     if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", text):
-        raise Refused(f"{text!r} is no flag", f"write {text.lstrip('-').split('=')[0]!r}, without dashes")
+        raise Refused(f"{text!r} is not a flag name", f"write {text.lstrip('-').split('=')[0]!r}, without dashes")
     return text
 
 
 def listed(value: object) -> object:
-    """A list that is written as one text, with commas."""
+    """Split a comma-separated string into a list; return other values unchanged."""
     return [part.strip() for part in value.split(",")] if isinstance(value, str) else value
 
 
@@ -156,7 +156,7 @@ def _address(value: object) -> object:
     except AddressValueError:
         pass
     if "/" in value:
-        raise Refused(f"{value!r} is a range, not an address", f"write {value.split('/')[0]}")
+        raise Refused(f"{value!r} is a CIDR, not an address", f"write {value.split('/')[0]}")
     try:
         IPv6Address(value)
     except AddressValueError:
@@ -174,26 +174,26 @@ def _network(value: object) -> object:
     if not isinstance(value, str):
         return value
     if "/" not in value:
-        raise Refused(f"{value!r} is no address range", f"write its size, such as {value}/16")
+        raise Refused(f"{value!r} is not a CIDR", f"add a prefix length, such as {value}/16")
     try:
         return IPv4Network(value)
     except (AddressValueError, NetmaskValueError):
-        raise Refused(f"{value!r} is no IPv4 address range", "such as 10.244.0.0/16") from None
+        raise Refused(f"{value!r} is not an IPv4 CIDR", "such as 10.244.0.0/16") from None
     except ValueError:
         right = IPv4Network(value, strict=False)
-        raise Refused(f"{value!r} is an address inside a range, not a range", f"write {right}") from None
+        raise Refused(f"{value!r} is not a valid CIDR: it has host bits set", f"write {right}") from None
 
 
 def _version(value: object) -> Version:
     if isinstance(value, Version):
         return value
     if not isinstance(value, str):
-        raise Refused("a version is text", "three numbers such as 1.36.4")
+        raise Refused("a version must be a string", "three numbers such as 1.36.4")
     return Version.parse(value)
 
 
 def free_form(rules: Callable[[Plain], object]) -> BeforeValidator:
-    """Lets these rules say what unquoted text is, at any depth."""
+    """Return a validator that resolves unquoted scalars with `rules`, at any depth."""
 
     def resolved(value: object) -> object:
         if isinstance(value, Plain):
@@ -208,25 +208,25 @@ def free_form(rules: Callable[[Plain], object]) -> BeforeValidator:
 
 
 def one_line(text: str) -> str:
-    """A value that cannot become more than one line of a configuration file."""
+    """Validate that a value fits on one line of a configuration file."""
     if not text.isprintable():
         raise Refused("the value must be one line of text")
     return text
 
 
 def printable_path(path: Path) -> Path:
-    """A path that fits on one line of a configuration file."""
+    """Validate that a path fits on one line of a configuration file."""
     one_line(str(path))
     return path
 
 
 def host_folder(path: Path) -> Path:
-    """A folder on the hosts, where nothing is relative to the inventory."""
+    """Validate a directory on the hosts. It must be absolute: it cannot be relative to the inventory."""
     printable_path(path)
     if not path.is_absolute():
-        raise Refused(f"{str(path)!r} is no absolute path", "it is a folder on the hosts, such as /var/lib/metrics")
+        raise Refused(f"{str(path)!r} is not an absolute path", "a directory on the hosts, such as /var/lib/metrics")
     if path == Path("/"):
-        raise Refused("'/' is the whole host", "a folder of its own, such as /srv/volumes")
+        raise Refused("'/' is the host's root directory", "use a dedicated directory, such as /srv/volumes")
     return path
 
 

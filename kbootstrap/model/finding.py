@@ -1,4 +1,4 @@
-"""What a check of an inventory has to say."""
+"""The result of an inventory check."""
 
 from dataclasses import dataclass
 
@@ -7,7 +7,7 @@ from kbootstrap.model.document import Location
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """Something wrong, or with `warning` only unwise, with what is at `location`."""
+    """An error, or a warning if `warning` is set, about the value at `location`."""
 
     location: Location
     message: str

@@ -1,6 +1,6 @@
-"""Checks `extra_args` against the flags that kbootstrap sets itself.
+"""Checks of `extra_args` against the flags that kbootstrap sets itself.
 
-A flag with which the daemon cannot work is an error. One that may work, but behind kbootstrap's back, is a warning.
+A flag that breaks the daemon is an error. A flag that may work, but that kbootstrap does not account for, is a warning.
 """
 
 from collections.abc import Iterator, Mapping
@@ -34,7 +34,7 @@ _MOUNT = f"mount the disk at {ETCD_DATA} instead: docs/settings.md shows how"
 
 @dataclass(frozen=True, slots=True)
 class _Exclusion:
-    """Flags that a daemon refuses beside our flag `ours`, unless the inventory gives that a value like `lifted_by`."""
+    """Flags that conflict with the managed flag `ours`, unless the inventory sets it to match `lifted_by`."""
 
     pattern: str
     ours: str
@@ -54,7 +54,7 @@ _EXCLUSIONS: Mapping[str, tuple[_Exclusion, ...]] = {
         _Exclusion(
             "anonymous-auth",
             "authentication-config",
-            "leave it out: anonymous requests only reach /livez, /readyz and /healthz, which health checks need",
+            "remove it: anonymous requests only reach /livez, /readyz and /healthz, which health checks need",
             lifted_by="*",
         ),
         _Exclusion(
@@ -63,9 +63,7 @@ _EXCLUSIONS: Mapping[str, tuple[_Exclusion, ...]] = {
             "use authorization-mode: Node,RBAC,Webhook with authorization-webhook-config-file",
         ),
         _Exclusion("admission-control", "enable-admission-plugins", "use enable-admission-plugins"),
-        _Exclusion(
-            "service-account-signing-endpoint", "service-account-signing-key-file", "leave it out", lifted_by=""
-        ),
+        _Exclusion("service-account-signing-endpoint", "service-account-signing-key-file", "remove it", lifted_by=""),
     ),
     "kube_controller_manager": tuple(
         _Exclusion(
@@ -78,8 +76,8 @@ _EXCLUSIONS: Mapping[str, tuple[_Exclusion, ...]] = {
     ),
     "etcd": (
         _Exclusion("initial-cluster", "initial-cluster", "give hosts the role etcd instead"),
-        _Exclusion("initial-cluster-state", "initial-cluster-state", "leave it out: `up` adds members itself"),
-        _Exclusion("initial-cluster-token", "initial-cluster-token", "leave it out: it is cluster.name"),
+        _Exclusion("initial-cluster-state", "initial-cluster-state", "remove it: `up` adds members itself"),
+        _Exclusion("initial-cluster-token", "initial-cluster-token", "remove it: the token is cluster.name"),
         *(
             _Exclusion(flag, "initial-cluster", "give hosts the role etcd instead")
             for flag in ("discovery", "discovery-srv", "discovery-endpoints")
@@ -92,11 +90,11 @@ _ETCD_RENAMED = (
         for flag in ("corrupt-check-time", "watch-progress-notify-interval")
     ),
     *(
-        _Exclusion(f"experimental-{flag}", "feature-gates", "leave it out: this check is on already", lifted_by="*")
+        _Exclusion(f"experimental-{flag}", "feature-gates", "remove it: this check is already enabled", lifted_by="*")
         for flag in ("initial-corrupt-check", "compact-hash-check-enabled")
     ),
 )
-"""Flags of etcd 3.5, as kubeadm sets them, whose successors we set in later versions."""
+"""etcd 3.5 flags, as kubeadm sets them, whose successors kbootstrap sets for later versions."""
 
 _INVENTORY_KEYS = {
     "etcd": {
@@ -124,10 +122,10 @@ _NEEDED_ITEMS = {"enable-admission-plugins": ("NodeRestriction",), "authorizatio
 
 
 def extra_args(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """No flag excludes one of ours, or silently overrides an inventory key."""
+    """Check that no flag conflicts with a managed flag or silently overrides an inventory key."""
     for section in ("etcd", "kube_apiserver", "kube_controller_manager", "kubelet"):
         written = getattr(cluster.settings, section).extra_args
-        # The Kubernetes daemons take underscores for dashes.
+        # The Kubernetes daemons accept underscores in place of dashes.
         flags = {name.replace("_", "-"): value for name, value in written.items()}
         exclusions = _EXCLUSIONS.get(section, ())
         if section == "etcd" and cluster.settings.artifacts.versions.get("etcd", _ETCD_WITH_GATES) >= _ETCD_WITH_GATES:
@@ -140,12 +138,12 @@ def extra_args(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
                     message = f"{daemon} does not start with this flag, because kbootstrap sets --{exclusion.ours}"
                     yield Finding(where, message, exclusion.hint)
             if key := _INVENTORY_KEYS[section].get(flag):
-                message = f"this overrides {key}, which the rest of kbootstrap still goes by"
+                message = f"this overrides {key}, which the rest of kbootstrap still uses"
                 yield Finding(where, message, f"set {key} instead", warning=True)
 
 
 def etcd(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """etcd's data and identity stay where backups, restores and membership changes expect them."""
+    """Check that etcd's data and identity stay where backups, restores and membership changes expect them."""
     settings = cluster.settings.etcd
     given = [(("etcd", "extra_args", flag), flag, value) for flag, value in settings.extra_args.items()]
     for variable, value in settings.environment.items():
@@ -168,12 +166,12 @@ def etcd(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
             hint = "to recover from a lost quorum, see docs/restore.md"
             yield Finding(where, "every member would drop all others at each start", hint)
         elif flag == "config-file" and value:
-            message = "with a configuration file, etcd ignores all flags, also those for TLS and its data"
+            message = "with a configuration file, etcd ignores all flags, including those for TLS and its data"
             yield Finding(where, message, "write its settings into etcd.extra_args", warning=True)
 
 
 def per_host(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """No flag gives all hosts the name or address of one."""
+    """Check that no flag gives all hosts the same name or address."""
     for section, flag, hosts in (
         ("etcd", "name", cluster.etcd_members),
         ("kubelet", "hostname-override", cluster.nodes),
@@ -181,19 +179,19 @@ def per_host(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
         value = getattr(cluster.settings, section).extra_args.get(flag)
         if value and any(host.name != value for host in hosts):
             message = f"every host would be called {value!r}, but its certificates and peers use its own name"
-            yield Finding((section, "extra_args", flag), message, "leave it out: the name is the key under `hosts`")
+            yield Finding((section, "extra_args", flag), message, "remove it: the name is the key under `hosts`")
     for section, flag, hosts in (
         ("etcd", "initial-advertise-peer-urls", cluster.etcd_members),
         ("etcd", "advertise-client-urls", cluster.etcd_members),
         ("kubelet", "node-ip", cluster.nodes),
     ):
         if flag in getattr(cluster.settings, section).extra_args and len(hosts) > 1:
-            hint = "leave it out: it follows from each host's `address`"
+            hint = "remove it: it is derived from each host's `address`"
             yield Finding((section, "extra_args", flag), "every host gets this same value", hint, warning=True)
 
 
 def apiserver(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Replaced lists keep what the cluster needs, and the audit log can be written."""
+    """Check that overridden lists keep the items that the cluster needs, and that the audit log is writable."""
     flags = cluster.settings.kube_apiserver.extra_args
     where = ("kube_apiserver", "extra_args")
     for flag, needed in _NEEDED_ITEMS.items():

@@ -1,4 +1,4 @@
-"""Whether the hosts of an inventory make a cluster: roles, etcd members, addresses, groups, jump hosts."""
+"""Consistency checks for an inventory's hosts: roles, etcd members, addresses, groups and jump hosts."""
 
 from collections.abc import Iterable, Iterator
 
@@ -11,14 +11,14 @@ from kbootstrap.model.ranges import unusable
 from kbootstrap.model.resolve import ALL, JumpLoop, jumps
 
 MOST_ETCD_MEMBERS = 7
-"""etcd's own advice: more make every write slower."""
+"""The maximum that etcd recommends: more members slow down every write."""
 
 _SHOWN = 8
-"""Names in a hint."""
+"""The maximum number of names in a hint."""
 
 
 def roles(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """There is a control plane, and no host without a task."""
+    """Check that there is a control plane and that every host has a role."""
     if not cluster.control_planes:
         hint = "three hosts with roles: [control-plane] survive the loss of any one"
         yield Finding(("hosts",), "no host has the role control-plane", hint)
@@ -29,7 +29,7 @@ def roles(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
 
 
 def etcd_members(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Their number is odd: an even one is more to fail and survives no more."""
+    """Check that the etcd member count is odd: an even count adds a failure source but no fault tolerance."""
     names = [host.name for host in cluster.etcd_members]
     count = len(names)
     survived = (count - 1) // 2
@@ -43,15 +43,15 @@ def etcd_members(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
             f"an even number of etcd members: {count} survive the loss of {survived or 'none'}, "
             f"just like {count - 1}, with one more that can fail"
         )
-        hint = f"{where}: {', '.join(names)}; make it {count - 1} or {count + 1}"
+        hint = f"{where}: {', '.join(names)}; use {count - 1} or {count + 1}"
         yield Finding(("hosts",), reason, hint)
     if count > MOST_ETCD_MEMBERS:
-        hint = f"{MOST_ETCD_MEMBERS} are the most that etcd advises: every write waits for more of them"
-        yield Finding(("hosts",), f"{count} etcd members are many", hint, warning=True)
+        hint = f"etcd recommends at most {MOST_ETCD_MEMBERS}: more members slow down every write"
+        yield Finding(("hosts",), f"{count} etcd members are more than recommended", hint, warning=True)
 
 
 def addresses(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Every host has one of its own that others can reach."""
+    """Check that every host has a unique, usable address."""
     owners: dict[object, str] = {}
     logins: dict[object, str] = {}
     for host in cluster.hosts:
@@ -61,33 +61,33 @@ def addresses(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
             yield Finding(where, f"{host.address} cannot be a host's address: {reason}")
         owner = owners.setdefault(host.address, host.name)
         if owner != host.name:
-            yield Finding(where, f"{host.address} is the address of {owner} already")
+            yield Finding(where, f"{host.address} is already the address of {owner}")
             continue
         login = (host.ssh_address or str(host.address), host.ssh.port, host.ssh.jump)
         owner = logins.setdefault(login, host.name)
         if owner != host.name:
-            message = f"SSH finds {owner} at {login[0]} port {host.ssh.port} already"
+            message = f"{login[0]} port {host.ssh.port} is already the SSH address of {owner}"
             yield Finding(("hosts", host.name, "ssh_address"), message)
 
 
 def names(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """No host is called like what every machine calls itself."""
+    """Check that no host is named localhost."""
     if any(host.name == "localhost" for host in cluster.hosts):
         yield Finding(("hosts", "localhost"), "'localhost' is every machine's own name", "give it another name")
 
 
 def group_members(inventory: Inventory, _cluster: Cluster) -> Iterator[Finding]:
-    """Groups name hosts that exist."""
+    """Check that groups name only existing hosts."""
     for group_name, group in inventory.groups.items():
         where = ("groups", group_name, "hosts")
         if group_name == ALL and group.hosts:
-            yield Finding(where, f"the group {ALL!r} has every host", "leave `hosts` out")
+            yield Finding(where, f"the group {ALL!r} contains every host", "remove `hosts`")
             continue
         for index, pattern in enumerate(group.hosts):
             if pattern not in inventory.hosts and not members([pattern], inventory.hosts):
                 better = did_you_mean(pattern, inventory.hosts)
                 hint = f"did you mean {better!r}?" if better else f"hosts: {_some(inventory.hosts)}"
-                yield Finding((*where, index), f"{pattern!r} is no host of this inventory", hint)
+                yield Finding((*where, index), f"{pattern!r} is not a host in this inventory", hint)
             elif missing := absent(pattern, inventory.hosts):
                 message = f"{pattern!r} includes hosts that are not in this inventory: {_some(missing)}"
                 yield Finding((*where, index), message, "add them under `hosts`, or narrow the range", warning=True)
@@ -96,24 +96,24 @@ def group_members(inventory: Inventory, _cluster: Cluster) -> Iterator[Finding]:
 
 
 def jump_hosts(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """No host is reached through itself."""
+    """Check that no host is reached through itself."""
     by_name = {host.name: host for host in cluster.hosts}
     for host in cluster.hosts:
         try:
             jumps(host, by_name)
         except JumpLoop as loop:
-            message = f"the jump hosts lead in a circle: {loop}"
+            message = f"the jump hosts form a loop: {loop}"
             yield Finding(("hosts", host.name, "ssh", "jump"), message, "one of them must be reached directly")
             return
 
 
 def nodes(inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Labels and taints are for hosts on which a kubelet runs."""
+    """Warn about labels and taints on hosts that run no kubelet."""
     for host in cluster.hosts:
         entry = inventory.hosts[host.name]
         for key in ("labels", "taints"):
             if getattr(entry, key) and host.roles and not host.is_node:
-                hint = f"Kubernetes does not know this host: it has only the role {', '.join(sorted(host.roles))}"
+                hint = f"this host is not a Kubernetes node: it has only the role {', '.join(sorted(host.roles))}"
                 yield Finding(("hosts", host.name, key), f"{key} have no effect here", hint, warning=True)
 
 

@@ -1,4 +1,4 @@
-"""The patterns by which a group names its hosts: wildcards as in a shell, and ranges as in an Ansible inventory."""
+"""Host patterns in groups: shell wildcards and Ansible-style ranges."""
 
 import re
 from collections.abc import Collection, Iterable, Sequence
@@ -8,7 +8,7 @@ from string import ascii_lowercase
 from kbootstrap.model.fields import Refused
 
 MAX_NAMES = 10_000
-"""Names that one pattern may stand for."""
+"""The maximum number of names that a pattern may expand to."""
 
 _RANGE = re.compile(r"\[([^\[\]:]*):([^\[\]:]*)(?::([^\[\]]*))?\]")
 _NUMBER = re.compile(r"[0-9]{1,9}")
@@ -17,12 +17,12 @@ _HINT = "such as w[1:4], w[01:12], w[a:d] or, with a step, w[1:9:2]; both ends a
 
 
 def expand(pattern: str) -> list[str]:
-    """The pattern with its ranges written out: w[1:3] is w1, w2 and w3. Raises Refused."""
+    """Expand the ranges in a pattern: w[1:3] becomes w1, w2 and w3. Raises Refused."""
     names, position = [""], 0
     for match in _RANGE.finditer(pattern):
         items = _items(match)
         if len(names) * len(items) > MAX_NAMES:
-            raise Refused(f"{pattern!r} stands for more than {MAX_NAMES} hosts", "use a wildcard, such as w*")
+            raise Refused(f"{pattern!r} expands to more than {MAX_NAMES} hosts", "use a wildcard, such as w*")
         width = len(match[1]) if match[1].startswith("0") else 0
         names = [f"{name}{pattern[position : match.start()]}{item:0>{width}}" for name in names for item in items]
         position = match.end()
@@ -43,18 +43,18 @@ def _items(match: re.Match[str]) -> Sequence[int | str]:
 
 
 def host_pattern(pattern: str) -> str:
-    """A pattern whose ranges are valid. Raises Refused."""
+    """Validate the ranges in a pattern. Raises Refused."""
     expand(pattern)
     return pattern
 
 
 def members(patterns: Iterable[str], names: Collection[str]) -> set[str]:
-    """Those of `names` that one of the patterns matches."""
+    """Return the names that match any of the patterns."""
     expanded = {one for pattern in patterns for one in expand(pattern)}
     globs = [one for one in expanded if _WILDCARDS.intersection(one)]
     return {name for name in names if name in expanded or any(fnmatchcase(name, glob) for glob in globs)}
 
 
 def absent(pattern: str, names: Collection[str]) -> list[str]:
-    """The names in a pattern's ranges that are not among `names`."""
+    """Return the names in a pattern's ranges that are not among `names`."""
     return [one for one in expand(pattern) if one not in names and not _WILDCARDS.intersection(one)]

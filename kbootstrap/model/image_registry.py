@@ -1,4 +1,4 @@
-"""The section of an inventory about the cluster's own image registry."""
+"""The inventory section for the cluster's built-in image registry."""
 
 import re
 from typing import Annotated
@@ -10,33 +10,33 @@ from kbootstrap.model.passwords import SecretSource
 from kbootstrap.model.section import Section
 
 LONGEST_PASSWORD = 72
-"""Octets: bcrypt, which nginx checks logins with, does not see more."""
+"""In bytes: nginx checks passwords with bcrypt, which ignores the rest."""
 _USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
 
 def user_name(text: str) -> str:
-    """A user's name, as clients can send it and nginx can look it up."""
+    """Validate a user name that clients can send and nginx can look up."""
     if _USER.fullmatch(text) is None:
-        raise Refused(f"{text!r} is no user name", "letters, digits, '.', '_' and '-', at most 64")
+        raise Refused(f"{text!r} is not a user name", "letters, digits, '.', '_' and '-', at most 64")
     return text
 
 
 class Login(SecretSource):
-    """Where a user's password is: in a file on the control machine. Never the password itself."""
+    """The file on the control machine that holds a user's password; never the password itself."""
 
 
 class ImageRegistry(Section):
-    """An image registry on the control-plane hosts; it runs as soon as it has a user."""
+    """An image registry on the control-plane hosts. It is enabled when it has at least one user."""
 
-    port: Port = Field(5000, description="where it answers, beside the API")
+    port: Port = Field(5000, description="port of the registry, on the API's address")
     users: dict[Annotated[str, AfterValidator(user_name)], Login] = Field(
-        {}, description="who may push and pull images, each with a password"
+        {}, description="users who may push and pull images, each with a password"
     )
     backup: bool = Field(
         False, description="copy its images to the targets of `backup` after each backup; they are not encrypted there"
     )
     images: tuple[NonEmpty, ...] = Field(
-        (), description="for bundles: images that no manifest or chart names, such as those that operators start"
+        (), description="extra images for bundles that no manifest or chart names, such as those that operators start"
     )
 
     @property

@@ -1,4 +1,4 @@
-"""The images that objects name, and what their names mean."""
+"""Image names: parsing them, and finding them in Kubernetes objects."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -21,10 +21,10 @@ class ImageName:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads a name as containerd does: short ones are Docker Hub's, and without a tag `latest` is meant."""
+        """Parse a name as containerd does: short names refer to Docker Hub, and the default tag is `latest`."""
         name, _, digest = text.partition("@")
         path, colon, tag = name.rpartition(":")
-        if not colon or "/" in tag:  # the colon is that of a port
+        if not colon or "/" in tag:  # the colon belongs to a port
             path, tag = name, ""
         first, slash, rest = path.partition("/")
         if not slash or not ("." in first or ":" in first or first == "localhost"):
@@ -33,12 +33,12 @@ class ImageName:
 
     @property
     def version(self) -> str:
-        """What tells it from others of its repository."""
+        """The tag, or the digest if there is no tag."""
         return self.tag or self.digest or ""
 
     @property
     def path(self) -> str:
-        """Where it lies in the cluster's own registry: below the name of its own one."""
+        """The image's path in the built-in registry, prefixed with its original registry."""
         return f"{self.registry.replace(':', '_')}/{self.repository}"
 
     def __str__(self) -> str:
@@ -47,7 +47,7 @@ class ImageName:
 
 
 def images_in(objects: Iterable[Any]) -> Iterator[ImageName]:
-    """The images of all pods that the objects describe, wherever these are in them."""
+    """Yield the images of all pod specs in the objects, at any depth."""
     for item in objects:
         if isinstance(item, dict):
             for key, value in item.items():

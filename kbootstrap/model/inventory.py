@@ -1,4 +1,4 @@
-"""The inventory: what the user writes, section by section. What it means is worked out in `resolve`."""
+"""The inventory as the user writes it, section by section. `resolve` turns it into a Cluster."""
 
 from pathlib import Path
 from typing import Annotated, Literal, Self
@@ -28,7 +28,7 @@ from kbootstrap.model.section import Section
 from kbootstrap.model.settings import Endpoint, Tuning
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
-# What the kubelet may say about its own node inside Kubernetes' name spaces (NodeRestriction admission).
+# Labels in Kubernetes' reserved domains that a kubelet may set on its own node (NodeRestriction admission).
 _KUBELET_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 _KUBELET_LABELS = frozenset(
     (
@@ -47,14 +47,14 @@ _KUBELET_LABELS = frozenset(
 
 
 def parse_taint(value: object) -> Taint:
-    """Reads `key=value:Effect` or `key:Effect`, as kubectl writes taints."""
+    """Parse a taint in kubectl syntax: `key=value:Effect` or `key:Effect`."""
     if isinstance(value, Taint):
         return value
     if not isinstance(value, str):
-        raise Refused("a taint is one text", "such as dedicated=gpu:NoSchedule")
+        raise Refused("a taint must be a string", "such as dedicated=gpu:NoSchedule")
     left, colon, effect = value.rpartition(":")
     if not colon or effect not in _EFFECTS:
-        raise Refused(f"{value!r} is no taint", f"key=value:Effect, the effect one of {', '.join(_EFFECTS)}")
+        raise Refused(f"{value!r} is not a taint", f"key=value:Effect, where Effect is one of {', '.join(_EFFECTS)}")
     key, _, text = left.partition("=")
     return Taint(label_key(key), label_value(text), effect)
 
@@ -84,12 +84,12 @@ JumpHosts = Annotated[
 
 
 class SshEntry(Section):
-    """How to log in. What is not said comes from the groups, from `ssh` at the top, or is the default."""
+    """SSH settings. Unset values come from the host's groups, then the top-level `ssh`, then the defaults."""
 
-    user: NonEmpty | None = Field(None, description="who logs in; default: root")
-    port: Port | None = Field(None, description="of sshd; default: 22")
+    user: NonEmpty | None = Field(None, description="SSH user; default: root")
+    port: Port | None = Field(None, description="SSH port; default: 22")
     identity_file: Path | None = Field(
-        None, description="private key, or the public half of one that the agent has; default: your own and the agent's"
+        None, description="private key, or the public key of one in the agent; default: your own keys and the agent's"
     )
     agent: bool | None = Field(None, description="whether the SSH agent's keys are tried; default: true")
     config_file: Path | None = Field(
@@ -100,53 +100,51 @@ class SshEntry(Section):
     )
     host_keys: HostKeys | None = Field(
         None,
-        description="what becomes of unknown host keys: strict refuses, accept-new remembers; "
-        "default: as the OpenSSH configuration says, or else strict",
+        description="policy for unknown host keys: strict rejects them, accept-new records them; "
+        "default: from the OpenSSH configuration, otherwise strict",
     )
     jump: JumpHosts | None = Field(
-        None, description="hosts to go through, outermost first: [user@]host[:port], or an inventory host's name"
+        None, description="jump hosts, outermost first: [user@]host[:port], or the name of an inventory host"
     )
-    sudo: Sudo | None = Field(
-        None, description="how to become root; default: none for root, nopasswd for everybody else"
-    )
+    sudo: Sudo | None = Field(None, description="how to become root; default: none for root, nopasswd for other users")
     sudo_password: PasswordEntry | None = Field(
-        None, description="where sudo's password comes from; implies sudo: password; default: prompt"
+        None, description="source of the sudo password; implies sudo: password; default: prompt"
     )
 
     @model_validator(mode="after")
     def _password_is_used(self) -> Self:
         if self.sudo_password is not None and self.sudo not in (None, Sudo.PASSWORD):
-            raise Refused(f"sudo: {self.sudo} needs no sudo_password", "leave one of the two out")
+            raise Refused(f"sudo: {self.sudo} does not use sudo_password", "remove one of the two")
         return self
 
 
 class HostDefaults(Section):
-    """What a group can say for its hosts and a host for itself."""
+    """Settings that can be given for a group or for a single host."""
 
-    roles: tuple[Role, ...] = Field((), description="added to those of the host's groups")
-    labels: dict[NodeLabelKey, LabelValue] = Field({}, description="of the node in Kubernetes")
-    taints: tuple[TaintText, ...] = Field((), description="of the node, each key=value:Effect")
+    roles: tuple[Role, ...] = Field((), description="roles, added to those of the host's groups")
+    labels: dict[NodeLabelKey, LabelValue] = Field({}, description="Kubernetes node labels")
+    taints: tuple[TaintText, ...] = Field((), description="node taints, each key=value:Effect")
     ssh: SshEntry = SshEntry()
-    vars: FreeForm = Field({}, description="values of your own, for the templates of your playbooks")
+    vars: FreeForm = Field({}, description="your own variables, for playbook templates")
 
 
 class GroupEntry(HostDefaults):
-    """Hosts that have something in common. The group `all` has every host."""
+    """Hosts that share settings. The group `all` contains every host."""
 
     hosts: tuple[Annotated[NonEmpty, AfterValidator(host_pattern)], ...] = Field(
-        (), description="names; `*` and `?` stand for any characters, and w[1:4] for w1 to w4"
+        (), description="hostnames; `*` and `?` are wildcards, and w[1:4] means w1 to w4"
     )
 
 
 class HostEntry(HostDefaults):
     """One machine."""
 
-    address: Address = Field(description="towards the other hosts")
-    ssh_address: DnsName | None = Field(None, description="where SSH finds it; default: address")
+    address: Address = Field(description="IPv4 address that the other hosts use")
+    ssh_address: DnsName | None = Field(None, description="address or name for SSH; default: address")
 
 
 class ClusterEntry(Section):
-    """What the cluster is called, its version, and how clients reach its API."""
+    """The cluster's name, Kubernetes version and API endpoint."""
 
     name: DnsLabel = Field(description="a DNS label")
     kubernetes: ReleasedVersion = Field(description="three numbers such as 1.36.4")
@@ -158,6 +156,6 @@ class Inventory(Tuning):
 
     apiVersion: Literal["kbootstrap/v1"] = Field(description="the format of this file")  # noqa: N815 - the field's own spelling everywhere
     cluster: ClusterEntry
-    ssh: SshEntry = Field(SshEntry(), description="for all hosts")
-    groups: dict[DnsLabel, GroupEntry] = Field({}, description="what hosts have in common, by group name")
+    ssh: SshEntry = Field(SshEntry(), description="SSH settings for all hosts")
+    groups: dict[DnsLabel, GroupEntry] = Field({}, description="settings that hosts share, by group name")
     hosts: dict[DnsLabel, HostEntry] = Field(min_length=1, description="the machines, by name")

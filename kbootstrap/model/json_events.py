@@ -31,7 +31,7 @@ def is_json(text: str) -> bool:
 
 
 def json_events(text: str) -> Iterator[yaml.Event]:
-    """The events, with their positions, of a text for which `is_json` is true."""
+    """Yield YAML events, with their positions, for a text that satisfies `is_json`."""
     line = line_start = 0
     for match in _TOKEN.finditer(text):
         lexeme = match[0]
@@ -51,5 +51,5 @@ def json_events(text: str) -> Iterator[yaml.Event]:
 
 
 def _refuse(constant: str) -> NoReturn:
-    """Rejects NaN and Infinity, which only Python takes for JSON."""
+    """Reject NaN and Infinity, which only Python accepts as JSON."""
     raise ValueError(constant)

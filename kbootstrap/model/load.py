@@ -1,4 +1,4 @@
-"""Reading an inventory: from a path to the cluster it means, or to every problem that it has."""
+"""Loading an inventory: from a path to a Cluster, or to a list of all its problems."""
 
 import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -23,8 +23,8 @@ from kbootstrap.model.text_checks import text_findings
 from kbootstrap.model.versions import API_VERSION
 
 _BY_NAME = ("hosts", "groups", "applications", "ingress_controllers", "manifests", "charts", "tenants")
-_STAND_INS = {"apiVersion": API_VERSION, "cluster": {"name": "unknown", "kubernetes": "0.0.0"}}
-"""Let the rest be checked when these are malformed."""
+_PLACEHOLDERS = {"apiVersion": API_VERSION, "cluster": {"name": "unknown", "kubernetes": "0.0.0"}}
+"""Placeholders for malformed required keys, so that the rest can still be checked."""
 
 
 def load_inventory(
@@ -35,12 +35,11 @@ def load_inventory(
     local: bool = True,
     emit: Sink = ignore,
 ) -> Cluster:
-    """The cluster that the inventory at `path` describes.
+    """Load the inventory at `path` and return its cluster.
 
-    `environ` says what `~` is and which variables are set; `known` are the minor releases of Kubernetes there are,
-    such as `1.36` (None: any will do); `local` is whether the secrets and logins it names must exist on this machine,
-    besides the files of its repository. What is allowed but unwise goes to `emit`. Raises InvalidInput with every
-    problem found.
+    `environ` provides `~` and the environment variables. `known` lists the supported Kubernetes minor releases, such
+    as `1.36` (None: any). With `local`, the referenced secrets and SSH files must exist on this machine, in addition
+    to the repository's files. Warnings go to `emit`. Raises InvalidInput with every problem found.
     """
     return interpret(read_document(path), environ=environ, known=known, local=local, emit=emit)
 
@@ -53,7 +52,7 @@ def interpret(
     local: bool,
     emit: Sink,
 ) -> Cluster:
-    """The same for a document that has been read."""
+    """Validate a parsed document and return its cluster. See `load_inventory` for the arguments and errors."""
     path = document.path
     around = Surroundings(path.absolute().parent, Path(environ.get("HOME", "/")))
     reading = _read(document)
@@ -73,12 +72,12 @@ def interpret(
 
 @dataclass(frozen=True, slots=True)
 class _Reading:
-    """An inventory as far as it is well-formed, and where it is not."""
+    """The well-formed part of an inventory, and the problems with the rest."""
 
     inventory: Inventory | None
     problems: Sequence[Problem] = ()
     malformed: frozenset[str] = frozenset()
-    """Top-level keys that were not read, or (`_BY_NAME`) not with all their entries."""
+    """Top-level keys that were dropped, entirely or (for `_BY_NAME`) in part."""
 
 
 def _read(document: Document) -> _Reading:
@@ -94,16 +93,16 @@ def _read(document: Document) -> _Reading:
         if detail["type"] != "extra_forbidden":
             malformed.add(str(detail["loc"][0]))
     try:
-        rest = Inventory.model_validate(_STAND_INS | value)
+        rest = Inventory.model_validate(_PLACEHOLDERS | value)
     except ValidationError:
         return _Reading(None, problems)
     return _Reading(rest, problems, frozenset(malformed))
 
 
 def _drop(value: dict[str, Any], location: Location, *, only_itself: bool) -> None:
-    """Takes out what is malformed: an unknown key alone, of `_BY_NAME` the entry, else the whole section.
+    """Remove a malformed part: an unknown key alone, the entry of a `_BY_NAME` section, or else the whole section.
 
-    A tenant goes without what is wrong inside it: others may have the same namespaces.
+    A tenant loses only the malformed value, so that its namespaces are still checked against other tenants'.
     """
     if location[0] == "tenants" and len(location) > len(("tenants", "NAME", "KEY")):
         location = tuple(takewhile(lambda step: isinstance(step, str) and step != "[key]", location))
@@ -119,7 +118,7 @@ def _drop(value: dict[str, Any], location: Location, *, only_itself: bool) -> No
 
 
 def _errors(found: Iterable[Finding], document: Document, emit: Sink) -> Iterator[Problem]:
-    """The findings that are errors; warnings go to `emit`."""
+    """Yield the findings that are errors; send warnings to `emit`."""
     for finding in found:
         problem = document.problem(finding.location, finding.message, finding.hint)
         if finding.warning:

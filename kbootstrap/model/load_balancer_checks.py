@@ -1,4 +1,4 @@
-"""Whether the load balancers of an inventory can do what they are there for: roles, virtual IPs, router ids."""
+"""Consistency checks for an inventory's load balancers: roles, virtual IPs and router IDs."""
 
 from collections.abc import Iterator
 from ipaddress import IPv4Address
@@ -15,25 +15,25 @@ _EXTERNAL = "cluster: {endpoint: {mode: external, vip: ADDRESS}}"
 
 
 def role(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Load balancers have that role alone, and a virtual IP to hold; and the other way round."""
+    """Check that load balancers have no other role and have a virtual IP, and that such a VIP has load balancers."""
     endpoint = cluster.settings.endpoint
     for host in cluster.load_balancers:
         others = sorted(host.roles - {Role.LOAD_BALANCER})
         if others:
-            hint = "a host of its own; a VIP on the control-plane hosts themselves is cluster: {endpoint: {vip: …}}"
+            hint = "use a dedicated host; for a VIP on the control-plane hosts, set cluster: {endpoint: {vip: …}}"
             yield Finding(("hosts", host.name), f"a load balancer cannot be {' and '.join(others)} as well", hint)
     if cluster.load_balancers and not endpoint.has_tier:
         first = cluster.load_balancers[0].name
-        yield Finding(_ENDPOINT, f"{first} is a load balancer, and has no virtual IP to hold", _EXTERNAL)
+        yield Finding(_ENDPOINT, f"{first} is a load balancer but has no virtual IP to hold", _EXTERNAL)
     if endpoint.has_tier and not cluster.load_balancers:
-        hint = "roles: [load-balancer] for two hosts; a load balancer that exists already is `address`"
-        yield Finding((*_ENDPOINT, "vip"), "no host has the role load-balancer, to hold this VIP", hint)
+        hint = "roles: [load-balancer] for two hosts; for an existing load balancer, set `address`"
+        yield Finding((*_ENDPOINT, "vip"), "no host has the role load-balancer to hold this VIP", hint)
     if endpoint.has_tier and len(cluster.load_balancers) == 1:
-        yield Finding(("hosts",), "one load balancer alone: with it, the API and all applications are gone", None, True)
+        yield Finding(("hosts",), "only one load balancer: if it fails, so do the API and all applications", None, True)
 
 
 def preferences(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Virtual IPs prefer hosts that may hold them."""
+    """Check that each virtual IP's preferred host is a load balancer."""
     section = cluster.settings.load_balancer
     names = [host.name for host in cluster.load_balancers]
     wanted: list[tuple[Location, str | None]] = [((*_SECTION, "preferred"), section.preferred)]
@@ -42,28 +42,28 @@ def preferences(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
         if name is not None and name not in names:
             better = did_you_mean(name, names)
             hint = f"did you mean {better!r}?" if better else f"load balancers: {', '.join(names) or 'none'}"
-            yield Finding(where, f"{name!r} is no load balancer of this inventory", hint)
+            yield Finding(where, f"{name!r} is not a load balancer in this inventory", hint)
 
 
 def router_ids(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Each virtual IP has a VRRP router id of its own."""
+    """Check that each virtual IP has a unique VRRP router ID."""
     owners: dict[int, IPv4Address] = {}
     names = {one.vip: name for name, one in cluster.settings.load_balancer.instances.items()}
     for vip, number in zip(cluster.vips, cluster.router_ids, strict=True):
         owner = owners.setdefault(number, vip)
         if owner != vip:
             where = (*_SECTION, "instances", names[vip], "router_id") if vip in names else ("keepalived", "router_id")
-            yield Finding(where, f"the VRRP router id {number} is that of {owner} already", "another from 1 to 255")
+            yield Finding(where, f"the VRRP router ID {number} is already used by {owner}", "use another from 1 to 255")
 
 
 def former(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """The kernel forwards what comes to the endpoint's VIP alone."""
+    """Check that there are no former VIPs with LVS, which forwards only the endpoint's VIP."""
     if cluster.lvs is not None and cluster.settings.endpoint.former_vips:
-        hint = "take `load_balancer.lvs` out until the former VIP is gone"
+        hint = "remove `load_balancer.lvs` until the former VIP is gone"
         yield Finding((*_ENDPOINT, "former_vips"), "LVS forwards connections to one VIP only", hint)
 
 
 def unused(inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """The section says something about hosts that are there."""
+    """Warn about a `load_balancer` section without load-balancer hosts."""
     if "load_balancer" in inventory.model_fields_set and not cluster.load_balancers:
-        yield Finding(_SECTION, "no host has the role load-balancer", f"two with it, and {_EXTERNAL}", warning=True)
+        yield Finding(_SECTION, "no host has the role load-balancer", f"add two, and {_EXTERNAL}", warning=True)

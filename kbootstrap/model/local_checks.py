@@ -1,4 +1,4 @@
-"""Checks the files and variables that an inventory names: those of its repository, and this machine's secrets."""
+"""Checks of the files and variables that an inventory references: repository files and this machine's secrets."""
 
 import os
 import shutil
@@ -25,8 +25,8 @@ from kbootstrap.model.resolve import Surroundings
 from kbootstrap.model.served_certificate import UNREADABLE, certificate_faults, certificates, is_due, key_faults
 from kbootstrap.model.settings import Settings
 
-_PATIENCE = 10
-"""Seconds for a program of this machine to answer; without an answer its hosts are asked later."""
+_TIMEOUT = 10
+"""Timeout in seconds for local commands. A check that times out is left to the hosts later."""
 
 _LONG_AGO = "2000-01-01"
 
@@ -34,8 +34,8 @@ _LONG_AGO = "2000-01-01"
 def local_findings(
     inventory: Inventory, cluster: Cluster, around: Surroundings, environ: Mapping[str, str]
 ) -> Iterator[Finding]:
-    """What is missing or wrong among the logins and secrets, which only the machine that applies the inventory has."""
-    # With accept-new, the file of known hosts may still have to be made.
+    """Check the SSH files and secrets, which only the machine that applies the inventory has."""
+    # With accept-new, the known hosts file may not exist yet.
     needed = {host.ssh.known_hosts for host in cluster.hosts if host.ssh.host_keys is not HostKeys.ACCEPT_NEW}
     for where, entry in _logins(inventory):
         yield from _login_files(where, entry, around)
@@ -44,7 +44,7 @@ def local_findings(
             yield from _file((*where, "known_hosts"), around.path(entry.known_hosts))
     yield from _password(("proxy", "password"), inventory.proxy.password, around, environ)
     for place, secret in secrets(inventory.addons):
-        # Only warnings, because `status` and `open` must work without them. `plan` and `up` refuse by themselves.
+        # Only warnings, because `status` and `open` must work without them. `plan` and `up` have their own check.
         yield from (replace(one, warning=True) for one in _password(place, secret, around, environ))
     yield from _registries(inventory, around)
     for name, target in inventory.backup.targets.items():
@@ -58,7 +58,7 @@ def local_findings(
 
 
 def repository_findings(settings: Settings, directory: Path, *, local: bool) -> Iterator[Finding]:
-    """What is wrong with the manifests, charts and certificates of the inventory in `directory`, and its schedule.
+    """Check the manifests, charts, certificates and backup schedule of the inventory in `directory`.
 
     Unless `local`, a file may be absent if a checkout of the repository is not expected to have it.
     """
@@ -74,11 +74,11 @@ def repository_findings(settings: Settings, directory: Path, *, local: bool) -> 
     # Certificates are often kept with their keys, outside of the repository.
     for name, registry in settings.containerd.registries.items():
         if registry.ca_file is not None and (local or _exists(registry.ca_file)):
-            # A warning: where no image comes from that registry, all goes well without.
-            yield from _authority(("containerd", "registries", name, "ca_file"), registry.ca_file, warning=True)
+            # Only a warning: it does no harm if no image is pulled from that registry.
+            yield from _ca_file(("containerd", "registries", name, "ca_file"), registry.ca_file, warning=True)
     for name, key, path in files(settings.addons, "ca_file"):
         if local or _exists(path):
-            yield from _authority(("addons", name, key), path)
+            yield from _ca_file(("addons", name, key), path)
     for name, key, path in files(settings.addons, "alertmanager_file"):
         if is_checked(path):
             yield from _alertmanager(("addons", name, key), path, settings)
@@ -97,11 +97,11 @@ def _is_ignored(path: Path, directory: Path) -> bool:
     git = shutil.which("git")
     if git is None or not str(path).isprintable():
         return False
-    return bool(_asked(git, "-C", str(directory), "check-ignore", "--", str(path), f"{path}/"))
+    return bool(_run_local(git, "-C", str(directory), "check-ignore", "--", str(path), f"{path}/"))
 
 
 def _registries(inventory: Inventory, around: Surroundings) -> Iterator[Finding]:
-    """Those that hosts pull from, and the cluster's own."""
+    """Check the password files of external registries and of the built-in one."""
     for name, registry in inventory.containerd.registries.items():
         place = ("containerd", "registries", name)
         if registry.password_file is not None:
@@ -110,8 +110,8 @@ def _registries(inventory: Inventory, around: Surroundings) -> Iterator[Finding]
         yield from _login(("registry", "users", name, "file"), around.path(login.file))
 
 
-def _authority(place: Location, path: Path, *, warning: bool = False) -> Iterator[Finding]:
-    """What is wrong with a file of certificates that others' certificates are checked with."""
+def _ca_file(place: Location, path: Path, *, warning: bool = False) -> Iterator[Finding]:
+    """Check a file of CA certificates."""
     missing = [*_file(place, path)]
     yield from missing
     if not missing and not certificates(path.read_bytes()):
@@ -125,7 +125,7 @@ def _alertmanager(where: Location, path: Path, settings: Settings) -> Iterator[F
 
 
 def _manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Finding]:
-    """What is wrong with people's own objects. What kustomize builds is known when it has built it."""
+    """Check the user's manifests. Kustomizations are checked only after kustomize has built them."""
     known: Known = {
         ObjectKey("", "Namespace", "", namespace): f"tenants.{name}"
         for name, tenant in settings.tenants.items()
@@ -142,34 +142,34 @@ def _manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterat
 
 
 def _schedule(event: str | None) -> Iterator[Finding]:
-    """What this machine's systemd says of a time, where there is one; the hosts' would say it much later."""
+    """Check a schedule with the local systemd, if there is one; the hosts would report errors much later."""
     program = shutil.which("systemd-analyze")
     if event is None or program is None:
         return
     where, never = ("backup", "schedule"), "Next elapse: never"
-    said = _asked(program, "calendar", "--", event)
-    if said is None:
-        yield Finding(where, f"systemd does not understand {event!r}", "such as '*-*-* 00/6:00:00', every six hours")
-    elif never in said:
-        # A single time that has passed was right once, and every command reads the inventory.
-        has_been = never not in (_asked(program, "calendar", f"--base-time={_LONG_AGO}", "--", event) or "")
-        message = f"{event!r} has passed" if has_been else f"{event!r} never comes"
+    output = _run_local(program, "calendar", "--", event)
+    if output is None:
+        yield Finding(where, f"systemd cannot parse {event!r}", "such as '*-*-* 00/6:00:00', every six hours")
+    elif never in output:
+        # A one-time event in the past is only a warning: it was valid once, and every command loads the inventory.
+        has_been = never not in (_run_local(program, "calendar", f"--base-time={_LONG_AGO}", "--", event) or "")
+        message = f"{event!r} has passed" if has_been else f"{event!r} never occurs"
         yield Finding(where, message, "there would be no backups", warning=has_been)
 
 
-def _asked(*command: str) -> str | None:
-    """What a program of this machine prints: nothing when it does not answer, None when it refuses."""
+def _run_local(*command: str) -> str | None:
+    """Run a local command and return its output: "" if it cannot run or times out, None if it fails."""
     try:
-        said = subprocess.run(
-            command, capture_output=True, text=True, check=False, timeout=_PATIENCE, env={"LC_ALL": "C"}
+        output = subprocess.run(
+            command, capture_output=True, text=True, check=False, timeout=_TIMEOUT, env={"LC_ALL": "C"}
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return said.stdout if said.returncode == 0 else None
+    return output.stdout if output.returncode == 0 else None
 
 
 def _certificate(where: Location, path: Path, server_names: Sequence[str], now: datetime) -> Iterator[Finding]:
-    """What is wrong with an application's certificate."""
+    """Check an application's certificate."""
     missing = [*_file(where, path)]
     yield from missing
     if missing:
@@ -183,7 +183,7 @@ def _certificate(where: Location, path: Path, server_names: Sequence[str], now: 
 
 
 def _key(where: Location, application: Application) -> Iterator[Finding]:
-    """What is wrong with the private key of an application's certificate."""
+    """Check the private key of an application's certificate."""
     if application.certificate is None or application.key is None:
         return
     yield from _file(where, application.key, Privacy.REQUIRED)
@@ -204,7 +204,7 @@ def _login_files(where: tuple[str, ...], entry: SshEntry, around: Surroundings) 
     if entry.config_file is not None:
         yield from _file((*where, "config_file"), around.path(entry.config_file))
     if entry.identity_file is not None:
-        # A public key stands for the private one that the agent has.
+        # A public key selects the matching private key in the agent.
         privacy = Privacy.NO_MATTER if entry.identity_file.suffix == ".pub" else Privacy.ADVISED
         yield from _file((*where, "identity_file"), around.path(entry.identity_file), privacy)
 
@@ -221,15 +221,15 @@ def _password(
 
 
 def _login(where: Location, path: Path) -> Iterator[Finding]:
-    """The password of a user of the image registry."""
+    """Check the password file of an image registry user."""
     missing = [*_file(where, path, Privacy.REQUIRED)]
     yield from missing
     if not missing and not 0 < len(path.read_bytes().rstrip(b"\r\n")) <= LONGEST_PASSWORD:
-        yield Finding(where, f"{path} holds no password that the registry takes", f"1 to {LONGEST_PASSWORD} characters")
+        yield Finding(where, f"{path} does not contain a valid password", f"1 to {LONGEST_PASSWORD} characters")
 
 
 class Privacy(Enum):
-    """Whether only its owner may be able to read a file."""
+    """Whether a file must be readable only by its owner."""
 
     NO_MATTER = 0
     ADVISED = 1
@@ -238,22 +238,22 @@ class Privacy(Enum):
 
 def _file(where: Location, path: Path, privacy: Privacy = Privacy.NO_MATTER) -> Iterator[Finding]:
     try:
-        found = path.stat()
+        status = path.stat()
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else str(error)
         yield Finding(where, f"{path}: {reason}", RELATIVE)
         return
-    if not stat.S_ISREG(found.st_mode):
-        yield Finding(where, f"{path} is {'a folder' if stat.S_ISDIR(found.st_mode) else 'no regular file'}")
+    if not stat.S_ISREG(status.st_mode):
+        yield Finding(where, f"{path} is {'a directory' if stat.S_ISDIR(status.st_mode) else 'not a regular file'}")
     elif not os.access(path, os.R_OK):
-        yield Finding(where, f"{path} cannot be read", f"look at its mode and owner: ls -l {path}")
-    elif privacy is not Privacy.NO_MATTER and _is_open(found):
+        yield Finding(where, f"{path} cannot be read", f"check its mode and owner: ls -l {path}")
+    elif privacy is not Privacy.NO_MATTER and _is_open(status):
         warning = privacy is Privacy.ADVISED
         yield Finding(where, f"{path} can be read by others", f"chmod 600 {path}", warning)
 
 
 def _is_open(file: os.stat_result) -> bool:
-    """Whether others than us can read a file. Somebody else's that we read as its group is meant for us: so Kubernetes
-    mounts a Secret for a user who is not root, whatever mode it is to have."""
+    """Whether other users can read a file. Group access to another user's file is accepted, because Kubernetes mounts
+    Secrets that way for non-root users, regardless of the requested mode."""
     ours = os.getuid() in (0, file.st_uid)
     return bool(file.st_mode & (0o077 if ours else 0o007))

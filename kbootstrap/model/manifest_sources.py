@@ -25,12 +25,12 @@ class ManifestSource(Section):
 
     path: Path | None = Field(None, description="a file, a directory of files or a kustomization")
     url: Annotated[str, AfterValidator(http_address)] | None = Field(
-        None, description="of a file to download, instead of `path`"
+        None, description="URL of a file to download, instead of `path`"
     )
     sha256: Annotated[str, AfterValidator(_sha256)] | None = Field(
         None, description="digest of that file; required with `url`"
     )
-    namespace: DnsLabel | None = Field(None, description="for the objects that name none; created if it is missing")
+    namespace: DnsLabel | None = Field(None, description="namespace for objects without one; created if missing")
 
     @model_validator(mode="before")
     @classmethod
@@ -54,7 +54,7 @@ class ManifestSource(Section):
 
 
 class _OrPath:
-    """Lets the schema take a path, too."""
+    """Extends a JSON schema to also accept a path."""
 
     def __get_pydantic_json_schema__(self, core: CoreSchema, handler: GetJsonSchemaHandler) -> JsonSchemaValue:
         return {"anyOf": [{"type": "string", "format": "path"}, handler(core)]}

@@ -1,4 +1,4 @@
-"""People's own objects for the cluster, as their files have them: read the way Kubernetes reads YAML, and checked."""
+"""The user's Kubernetes manifests: parsed the way Kubernetes parses YAML, and validated."""
 
 import json
 import math
@@ -13,11 +13,11 @@ from kbootstrap.model.document import of_syntax, read_text
 from kbootstrap.model.nodes import ListNode, Malformed, MapNode, Mark, Node, Plain, ScalarNode, is_null, parse_all
 
 KUSTOMIZATIONS = ("kustomization.yaml", "kustomization.yml", "Kustomization")
-"""How kustomize finds one in a folder."""
+"""The file names that mark a directory as a kustomization."""
 SUFFIXES = (".yaml", ".yml", ".json")
-"""The files of a folder that `kubectl apply` reads."""
+"""The suffixes of the files that `kubectl apply` reads from a directory."""
 MAX_BYTES = 16 * 2**20
-"""The definitions of a large operator take 5 MiB."""
+"""The CRDs of a large operator take 5 MiB."""
 
 DEFAULT_NAMESPACE = "default"
 
@@ -44,8 +44,8 @@ CLUSTER_SCOPED = frozenset(
 )
 """Built-in kinds without a namespace. Other such kinds may be given one: the API ignores it."""
 
-RELATIVE = "paths are relative to the inventory; ~ is your home folder"
-"""What to know where there is no file."""
+RELATIVE = "paths are relative to the inventory; ~ is your home directory"
+"""The hint for a missing file."""
 
 _TO_DELETE = "to delete its objects from the cluster, remove the entry from the inventory"
 
@@ -67,7 +67,7 @@ _STRING_MAPS = ("labels", "annotations")
 
 
 class ObjectKey(NamedTuple):
-    """What identifies an object; `namespace` is empty for those of the whole cluster, and in the default one."""
+    """The identity of an object; `namespace` is empty for cluster-scoped objects and for the default namespace."""
 
     group: str
     kind: str
@@ -76,9 +76,9 @@ class ObjectKey(NamedTuple):
 
     @classmethod
     def of(cls, item: Object) -> Self:
-        """The key of an object that has all that it takes."""
+        """Return the key of a valid object."""
         metadata = item["metadata"]
-        # A kind either has namespaces or has none, so both may look alike.
+        # A kind is either namespaced or cluster-scoped, so the two cases cannot collide.
         namespace = metadata.get("namespace") or DEFAULT_NAMESPACE
         return cls(
             group=item["apiVersion"].rpartition("/")[0],
@@ -92,14 +92,14 @@ class ObjectKey(NamedTuple):
 
 
 Known = dict[ObjectKey, str]
-"""Where each object is, over several entries: two of the same would overwrite each other at every run."""
+"""The source location of each object across all entries. Duplicates would overwrite each other on every run."""
 
 
 @dataclass(slots=True)
 class Reading:
-    """The objects of an entry, and everything that is wrong with them.
+    """The objects of a `manifests` entry, and their problems.
 
-    `known` are those of other entries; `namespace` is given to objects that name none.
+    `known` holds the objects of other entries; `namespace` is the default for objects without one.
     """
 
     known: Known = field(default_factory=dict)
@@ -109,7 +109,7 @@ class Reading:
     empty_files: list[Path] = field(default_factory=list)
 
     def read(self, path: Path) -> Self:
-        """Adds a file, or those of a folder."""
+        """Add the objects in a file, or in the files of a directory."""
         try:
             files = _files(path)
         except OSError as error:
@@ -130,14 +130,14 @@ class Reading:
         return self.require_objects(path)
 
     def require_objects(self, place: Path | str) -> Self:
-        """Refuses an entry without objects: a truncated file must not pass for the wish to delete them all."""
+        """Reject an entry without objects: a truncated file must not be taken as a request to delete them all."""
         if not self.objects and not self.problems:
             hint = f"restore its content; {_TO_DELETE}"
             self.problems.append(Problem("there are no Kubernetes objects in it", str(place), hint=hint))
         return self
 
     def take(self, text: str, file: str) -> Self:
-        """Adds the objects in a text that is from `file`."""
+        """Add the objects in `text`, which was read from `file`."""
         try:
             documents = parse_all(text, file, try_json=True)
         except Malformed as error:
@@ -148,7 +148,7 @@ class Reading:
         return self
 
     def _add(self, node: Node, file: str) -> None:
-        """Adds one object."""
+        """Add one object."""
         faults = [*_identity_faults(node), *_metadata_faults(_entry(node, "metadata"))]
         for fault in faults:
             self._refuse(file, *fault)
@@ -160,7 +160,7 @@ class Reading:
         place = f"{file}:{node.mark.line}"
         first = self.known.setdefault(ObjectKey.of(item), place)
         if first is not place:
-            self._refuse(file, node.mark, f"{ObjectKey.of(item)} is in {first} already", "keep one of them")
+            self._refuse(file, node.mark, f"{ObjectKey.of(item)} is already defined in {first}", "keep one of them")
         self.objects.append(item)
 
     def _refuse(self, file: str, mark: Mark, message: str, hint: str | None = None) -> None:
@@ -168,19 +168,19 @@ class Reading:
 
 
 def in_namespace(item: Object, namespace: str) -> Object:
-    """The object in this namespace, unless it names one."""
+    """Return the object with this namespace, unless it already has one."""
     metadata = item["metadata"]
     return {**item, "metadata": {**metadata, "namespace": metadata.get("namespace") or namespace}}
 
 
 def syntax_problems(error: Malformed, text: str) -> list[Problem]:
-    """The reader's problems with hints at copy-and-paste damage, but without excerpts: any line may be a secret."""
+    """Return the parser's problems with copy-and-paste hints, but without excerpts: any line may hold a secret."""
     lines = text.split("\n")
     return [replace(of_syntax(problem, lines), excerpt=None) for problem in error.problems]
 
 
 def rendered_objects(text: str, source: str) -> list[Object]:
-    """The objects that Helm has rendered, as Helm sends them to the API. Raises InvalidInput.
+    """Parse the objects that Helm rendered, as Helm sends them to the API. Raises InvalidInput.
 
     Unlike a manifest, a chart may have an object twice, and hooks with `generateName` instead of a name.
     """
@@ -199,10 +199,10 @@ def rendered_objects(text: str, source: str) -> list[Object]:
 
 
 def is_kustomization(path: Path) -> bool:
-    """Whether a folder is one for kustomize."""
+    """Whether a directory is a kustomization."""
     try:
         return any((path / name).is_file() for name in KUSTOMIZATIONS)
-    except OSError:  # who reads it says why
+    except OSError:  # reported when the directory is read
         return False
 
 
@@ -213,7 +213,7 @@ def _files(path: Path) -> list[Path]:
 
 
 def _flattened(nodes: Iterable[Node]) -> Iterator[Node]:
-    """The nodes, with each `kind: List` replaced by its items."""
+    """Yield the nodes, with each `kind: List` replaced by its items."""
     for node in nodes:
         items = _entry(node, "items")
         has_items = isinstance(node, MapNode) and "items" in node.entries
@@ -229,7 +229,7 @@ _Fault = tuple[Mark, str, str | None]
 
 
 def _identity_faults(node: Node) -> Iterator[_Fault]:
-    """What a node lacks to be an object that the API can create."""
+    """Check that a node has the fields that the API needs to create an object."""
     if not isinstance(node, MapNode):
         yield node.mark, "this is not a Kubernetes object", None
         return
@@ -237,7 +237,7 @@ def _identity_faults(node: Node) -> Iterator[_Fault]:
         yield from _required(node, key, hint)
     metadata = _entry(node, "metadata")
     if not isinstance(metadata, MapNode):
-        yield node.mark, "'metadata' is missing", "its name belongs there"
+        yield node.mark, "'metadata' is missing", "it holds the object's name"
         return
     if not _has_generated_name(metadata):
         yield from _required(metadata, "name", "every object has one; quote a number")
@@ -246,11 +246,11 @@ def _identity_faults(node: Node) -> Iterator[_Fault]:
 
 
 def _metadata_faults(metadata: Node) -> Iterator[_Fault]:
-    """What keeps an object from being applied again and again, and what an apiserver would refuse less clearly."""
+    """Check for metadata that prevents repeated applies, or that an apiserver would reject with a less clear error."""
     if isinstance(metadata, MapNode) and _has_generated_name(metadata):
         yield (
             metadata.entries["generateName"][0],
-            "'generateName' would make another object at every run",
+            "'generateName' would create another object on every run",
             "write 'name'",
         )
     for key in _STRING_MAPS:
@@ -258,7 +258,7 @@ def _metadata_faults(metadata: Node) -> Iterator[_Fault]:
         if isinstance(entries, MapNode):
             for name, (_, value) in entries.entries.items():
                 if not is_null(value):
-                    yield from _text(entries, name, f"values of {key} are text: quote it")
+                    yield from _text(entries, name, f"values of {key} are strings: quote it")
         elif not is_null(entries):
             yield entries.mark, f"{key!r} is not a mapping", "key: value"
 
@@ -268,7 +268,7 @@ def _has_generated_name(metadata: MapNode) -> bool:
 
 
 def _entry(node: Node, key: str) -> Node:
-    """What a mapping has under a key; null where it has nothing, or is not a mapping."""
+    """Return a mapping's value for a key, or null if the key is absent or the node is not a mapping."""
     return node.entries[key][1] if isinstance(node, MapNode) and key in node.entries else ScalarNode(node.mark, None)
 
 
@@ -282,11 +282,11 @@ def _required(node: MapNode, key: str, hint: str) -> Iterator[_Fault]:
 def _text(node: MapNode, key: str, hint: str) -> Iterator[_Fault]:
     mark, value = node.entries[key]
     if not isinstance(_value(value), str):
-        yield mark, f"{key!r} must be text", hint
+        yield mark, f"{key!r} must be a string", hint
 
 
 def _object(node: MapNode, key_of: Callable[[str], str]) -> Object:
-    """A valid object. As for kubectl, a null namespace is the default one, and a null label or annotation is empty."""
+    """Convert a valid object. As in kubectl, a null namespace is the default, and a null label or annotation empty."""
     item: dict[str, Any] = _value(node, key_of)
     metadata = item["metadata"]
     if metadata.get("namespace", "") is None:
@@ -306,15 +306,15 @@ def _value(node: Node, key_of: Callable[[str], str] = str) -> Any:  # noqa: ANN4
 
 
 def _resolved_key(key: str) -> str:
-    """A key as Helm sends it: an unquoted `on` or `y` becomes "true". Manifests keep their keys as written."""
+    """Resolve a key as Helm does: an unquoted `on` or `y` becomes "true". Manifests keep their keys as written."""
     value = resolved(key) if isinstance(key, Plain) else key
     return value if isinstance(value, str) else json.dumps(value)
 
 
 def resolved(text: str) -> object:
-    """What kubectl and Helm take unquoted text for (sigs.k8s.io/yaml): `0o644` is a number, `12:30` is text.
+    """Resolve an unquoted scalar like kubectl and Helm (sigs.k8s.io/yaml): `0o644` is a number, `12:30` a string.
 
-    So is a number beyond the range of a float, such as the commit 1234e567.
+    A number beyond the range of a float, such as the commit 1234e567, is a string too.
     """
     if text.lower() in _BOOLEANS and text in (text.lower(), text.upper(), text.capitalize()):
         return _BOOLEANS[text.lower()]

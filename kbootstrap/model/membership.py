@@ -1,8 +1,8 @@
-"""Who belongs to etcd, and the one safe change that comes next. Pure: decides; touches nothing.
+"""etcd membership, and the next safe change to it. Pure functions without side effects.
 
-Who is lost goes before its replacement comes: etcd counts it for the quorum until then, and takes nobody new where too
-many members are silent. Who comes is a learner until it has caught up, and does not count before that. One change at a
-time: after each, somebody looks again (etcd's documentation, "Runtime reconfiguration").
+A lost member is removed before its replacement is added: until then etcd counts it toward the quorum, and it rejects
+new members while too many are unreachable. A new member is a learner, which does not count, until it has caught up.
+Changes are made one at a time, and the caller checks the state after each (etcd docs, "Runtime reconfiguration").
 """
 
 from collections import Counter
@@ -14,21 +14,21 @@ from kbootstrap.model.versions import Version
 
 
 class Condition(StrEnum):
-    """How a member is, as far as that can be known."""
+    """The observed state of a member."""
 
     WELL = "well"
-    """It answers, and knows a leader."""
+    """Healthy: it responds and has a leader."""
     SILENT = "silent"
-    """It does not answer; its data may be there, so that it may come back."""
+    """Unreachable: its data may still exist, so it may come back."""
     UNSTARTED = "unstarted"
-    """It was added, and has never started."""
+    """Added, but never started."""
     LOST = "lost"
-    """It was started once, and its host has no data of it any more: it must not come back under its old identity."""
+    """It ran before, but its host no longer has its data. It must not rejoin under its old identity."""
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member by etcd's own list, and the host that it belongs to."""
+    """A member in etcd's member list, and its host."""
 
     host: str
     condition: Condition
@@ -56,21 +56,21 @@ NOBODY_LEAVING = Leaving()
 
 
 class Act(StrEnum):
-    """What can be done to the membership."""
+    """A kind of membership change."""
 
     ADD = "add"
-    """As a learner."""
+    """Add as a learner."""
     START = "start"
     PROMOTE = "promote"
-    """From learner to voter."""
+    """Promote a learner to a voter."""
     HAND_OVER = "hand over"
-    """The lead, to this member."""
+    """Transfer leadership to this member."""
     REMOVE = "remove"
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """The next change; `member` is etcd's id, 0 for one that is not in its list yet."""
+    """A membership change; `member` is etcd's member ID, or 0 if it is not in the member list yet."""
 
     act: Act
     host: str
@@ -79,20 +79,20 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Why nothing can be changed safely."""
+    """The reason why no change is safe."""
 
     reason: str
 
 
 def quorum(voters: int) -> int:
-    """How many of so many voters must be well for anything to be written."""
+    """Return how many of the voters must be healthy for writes to succeed."""
     return voters // 2 + 1
 
 
 def astray(lists: Mapping[str, Collection[int]]) -> tuple[str, ...]:
-    """The hosts whose member goes by another list of members than most; `lists` has the members' ids by host.
+    """Return the hosts whose member list differs from the most common one; `lists` has the member IDs by host.
 
-    etcd 3.6 may forget who replaced a member. Such a member leads, and sends to one that is gone.
+    etcd 3.6 can forget that a member was replaced. As the leader, such a member then sends to the removed one.
     """
     known = {host: frozenset(ids) for host, ids in lists.items() if ids}
     usual = Counter(known.values()).most_common(1)
@@ -100,9 +100,9 @@ def astray(lists: Mapping[str, Collection[int]]) -> tuple[str, ...]:
 
 
 def all_must_answer(version: Version) -> bool:
-    """Whether this etcd takes a new member only while all others answer.
+    """Whether this etcd version accepts a new member only while all others are reachable.
 
-    Since 3.5.30 and 3.6.11 a quorum is enough that counts the new one (etcd's server.go, mayAddMember).
+    Since 3.5.30 and 3.6.11, a quorum of the enlarged cluster is enough (etcd's server.go, mayAddMember).
     """
     return version < Version(3, 5, 30) or Version(3, 6, 0) <= version < Version(3, 6, 11)
 
@@ -110,27 +110,27 @@ def all_must_answer(version: Version) -> bool:
 def next_change(
     members: Sequence[Member], wanted: Collection[str], *, all_answer: bool = False
 ) -> Change | Refusal | None:
-    """The next change on the way to a voter on each host of `wanted`, and no others; None when there is none to make.
+    """Return the next change toward having voters on exactly the `wanted` hosts, or None if none is needed.
 
-    A wanted member that is silent is left alone: nobody is removed for not answering. `all_answer`: all must, for a new
-    one to come.
+    A wanted member is never removed for being unreachable. With `all_answer`, a member is added only while all others
+    are reachable.
     """
     voters = [member for member in members if not member.learner]
-    well = [member for member in voters if member.condition is Condition.WELL]
-    if len(well) < quorum(len(voters)):
-        return Refusal(f"{len(well)} of {len(voters)} etcd members are well, and {quorum(len(voters))} are a quorum")
+    healthy = [member for member in voters if member.condition is Condition.WELL]
+    if len(healthy) < quorum(len(voters)):
+        return Refusal(f"{len(healthy)} of {len(voters)} etcd members are healthy; quorum needs {quorum(len(voters))}")
     return (
-        _out(members, wanted)
-        or _on(members, wanted)
-        or _in(members, wanted, len(voters) if all_answer else quorum(len(voters) + 1))
-        or _leaving([member for member in well if member.host not in wanted], voters, well)
+        _remove_failed(members, wanted)
+        or _advance_joining(members, wanted)
+        or _add_missing(members, wanted, len(voters) if all_answer else quorum(len(voters) + 1))
+        or _remove_healthy([member for member in healthy if member.host not in wanted], voters, healthy)
     )
 
 
 def departures(members: Sequence[Member], leaving: Collection[str]) -> tuple[str, ...] | Refusal:
-    """The hosts in the order in which their members can go one by one, with a quorum before and after each.
+    """Return the order in which the hosts' members can be removed one at a time without losing quorum.
 
-    Lost members of other hosts go as well. Who is no member is not in it.
+    Lost members of other hosts are included. Hosts without a member are omitted.
     """
     staying = {member.host for member in members} - {*leaving}
     left, order = [*members], list[str]()
@@ -139,7 +139,7 @@ def departures(members: Sequence[Member], leaving: Collection[str]) -> tuple[str
             case Act.REMOVE:
                 left = [member for member in left if member.id != change.member]
                 order.append(change.host)
-                staying.discard(change.host)  # a lost one need not come back before the next can go
+                staying.discard(change.host)  # a lost member need not rejoin before the next one is removed
             case Act.HAND_OVER:
                 left = [replace(member, leads=member.id == change.member) for member in left]
             case _:
@@ -147,12 +147,12 @@ def departures(members: Sequence[Member], leaving: Collection[str]) -> tuple[str
     if isinstance(change, Refusal):
         return change
     if change is not None and any(member.host in leaving for member in left):
-        return Refusal(f"{change.host} is on its way in: `kbootstrap up` goes on with it")
+        return Refusal(f"{change.host} is still joining etcd: run `kbootstrap up` to finish")
     return tuple(order)
 
 
-def _out(members: Sequence[Member], wanted: Collection[str]) -> Change | None:
-    """Who does not count, or only against the quorum."""
+def _remove_failed(members: Sequence[Member], wanted: Collection[str]) -> Change | None:
+    """Remove a lost member, or an unwanted one that is a learner or unhealthy."""
     for member in sorted(members, key=lambda member: not member.learner):
         unwanted = member.host not in wanted and (member.learner or member.condition is not Condition.WELL)
         if unwanted or member.condition is Condition.LOST:
@@ -160,8 +160,8 @@ def _out(members: Sequence[Member], wanted: Collection[str]) -> Change | None:
     return None
 
 
-def _on(members: Sequence[Member], wanted: Collection[str]) -> Change | None:
-    """Who is on the way in."""
+def _advance_joining(members: Sequence[Member], wanted: Collection[str]) -> Change | None:
+    """Start or promote a member that is joining."""
     for member in members:
         if member.host in wanted and member.condition is not Condition.WELL:
             if member.learner or member.condition is Condition.UNSTARTED:
@@ -171,29 +171,31 @@ def _on(members: Sequence[Member], wanted: Collection[str]) -> Change | None:
     return None
 
 
-def _in(members: Sequence[Member], wanted: Collection[str], needed: int) -> Change | Refusal | None:
-    """Who comes, when so many voters answer; one that is alone always may have company."""
+def _add_missing(members: Sequence[Member], wanted: Collection[str], needed: int) -> Change | Refusal | None:
+    """Add a missing member if `needed` voters are reachable. A single healthy member can always get a second."""
     missing = sorted(set(wanted) - {member.host for member in members})
     if not missing:
         return None
-    silent = [member.host for member in members if member.condition is not Condition.WELL]
-    if silent and len(members) - len(silent) < needed:
+    unreachable = [member.host for member in members if member.condition is not Condition.WELL]
+    if unreachable and len(members) - len(unreachable) < needed:
         return Refusal(
-            f"{', '.join(silent)} does not answer, and etcd takes no new member until {needed} of {len(members)} do"
+            f"{', '.join(unreachable)} is unreachable; etcd adds no member until {needed} of {len(members)} respond"
         )
     return Change(Act.ADD, missing[0])
 
 
-def _leaving(leaving: Sequence[Member], voters: Sequence[Member], well: Sequence[Member]) -> Change | Refusal | None:
-    """Members that are well, and no longer wanted."""
+def _remove_healthy(
+    leaving: Sequence[Member], voters: Sequence[Member], healthy: Sequence[Member]
+) -> Change | Refusal | None:
+    """Remove a healthy member that is no longer wanted, transferring leadership first if necessary."""
     if not leaving:
         return None
     member = min(leaving, key=lambda member: member.leads)
-    staying = [other for other in well if other not in leaving] or [other for other in well if other != member]
+    staying = [other for other in healthy if other not in leaving] or [other for other in healthy if other != member]
     if not staying:
         return Refusal(f"{member.host} has the last etcd member")
-    if len(well) - 1 < quorum(len(voters) - 1):
-        return Refusal(f"without {member.host} {len(well) - 1} of {len(voters) - 1} etcd members would be well")
+    if len(healthy) - 1 < quorum(len(voters) - 1):
+        return Refusal(f"without {member.host}, {len(healthy) - 1} of {len(voters) - 1} etcd members would be healthy")
     if member.leads:
         return Change(Act.HAND_OVER, staying[0].host, staying[0].id)
     return Change(Act.REMOVE, member.host, member.id)

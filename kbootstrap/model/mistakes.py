@@ -1,4 +1,4 @@
-"""What pydantic finds wrong, said so that a person can mend it."""
+"""Translation of pydantic validation errors into actionable messages."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -74,7 +74,7 @@ _ELSEWHERE = {
     ("kube_scheduler", "config"): "name a file on the hosts in extra_args, as the flag config",
     ("artifacts", "versions", "kubernetes"): "it belongs at cluster.kubernetes",
 }
-"""Hints for keys that people look for in a section, by their place in lower case without separators."""
+"""Hints for keys that users expect in a section, by location (lower case, without separators)."""
 
 _MANY_PLACES = 3
 _SHOWN_CHARACTERS = 60
@@ -83,11 +83,11 @@ _WANTED = {
     "model_attributes_type": "a mapping (key: value)",
     "dict_type": "a mapping (key: value)",
     "tuple_type": "a list",
-    "string_type": "text",
-    "int_parsing": "a whole number",
-    "int_from_float": "a whole number",
-    "int_type": "a whole number",
-    "int_parsing_size": "a smaller whole number",
+    "string_type": "a string",
+    "int_parsing": "an integer",
+    "int_from_float": "an integer",
+    "int_type": "an integer",
+    "int_parsing_size": "a smaller integer",
     "float_parsing": "a number",
     "float_type": "a number",
     "finite_number": "a finite number",
@@ -104,12 +104,12 @@ _BOUNDS = {
 
 
 def explain(error: ValidationError, document: Document) -> list[Problem]:
-    """The problems behind a validation error, each with its place, in the file's order."""
+    """Convert a validation error to problems with source positions, in file order."""
     details = error.errors(include_url=False)
     renamed = {
         (*detail["loc"][:-1], better)
         for detail in details
-        if detail["type"] == "extra_forbidden" and (better := _meant(detail["loc"])) is not None
+        if detail["type"] == "extra_forbidden" and (better := _suggest_key(detail["loc"])) is not None
     }
     problems = [
         _problem(detail, document)
@@ -120,7 +120,7 @@ def explain(error: ValidationError, document: Document) -> list[Problem]:
 
 
 def did_you_mean(word: str, known: Iterable[str], *, likeness: float = 0.6) -> str | None:
-    """The known word that was probably meant."""
+    """Return the known word that was probably meant, if any."""
     choices = list(known)
     if _SYNONYMS.get(word.lower()) in choices:
         return _SYNONYMS[word.lower()]
@@ -129,8 +129,8 @@ def did_you_mean(word: str, known: Iterable[str], *, likeness: float = 0.6) -> s
     return folded[close[0]] if close else None
 
 
-def _meant(location: Location) -> str | None:
-    """The key of the same section that was meant. A vague likeness counts less than the same key elsewhere."""
+def _suggest_key(location: Location) -> str | None:
+    """Suggest a key of the same section. An exact match in another section outranks a weak similarity."""
     key = str(location[-1])
     is_elsewhere = next(schema.places_of(key), None) is not None
     return did_you_mean(key, schema.keys_at(location[:-1]), likeness=0.8 if is_elsewhere else 0.6)
@@ -141,7 +141,7 @@ def _folded(key: object) -> str:
 
 
 def _special_hint(location: Location) -> str | None:
-    """Where a setting belongs that is not a key of the inventory at all."""
+    """Return a hint for a setting that is not an inventory key but can be configured in another way."""
     section, key = tuple(map(str, location[:-1])), _folded(location[-1])
     if len(section) == 1 and section[0] in _CONFIGS:
         known = {_folded(name): name for name in configurations()[_CONFIGS[section[0]]].children}
@@ -156,17 +156,17 @@ def _problem(detail: ErrorDetails, document: Document) -> Problem:
     location = [step for step in detail["loc"] if step != "[key]"]
     kind = detail["type"]
     of_key = kind == "extra_forbidden" or "[key]" in detail["loc"]
-    message, hint = _words(kind, location, detail)
+    message, hint = _describe_error(kind, location, detail)
     return document.problem(location, message, hint, of_key=of_key)
 
 
-def _words(kind: str, location: Location, detail: ErrorDetails) -> tuple[str, str | None]:
-    """The message and the hint for one of pydantic's errors."""
+def _describe_error(kind: str, location: Location, detail: ErrorDetails) -> tuple[str, str | None]:
+    """Return the message and hint for a pydantic error."""
     context: dict[str, Any] = detail.get("ctx", {})
     if kind == "extra_forbidden":
         return "unknown key", _unknown_key_hint(location)
     if kind == "missing":
-        return "it is missing", schema.at(location[:-1])["properties"][location[-1]].get("description")
+        return "required key is missing", schema.at(location[:-1])["properties"][location[-1]].get("description")
     refused = context.get("error")
     if isinstance(refused, ValueError):
         return str(refused), refused.hint if isinstance(refused, Refused) else None
@@ -182,7 +182,7 @@ def _wrong_type(kind: str, written: object, shown: str, location: Location) -> t
     if kind == "tuple_type" and isinstance(written, str):
         hint = f"write [{written}]"
     elif written is None:
-        hint = "leave the key out, or write a value after it"
+        hint = "remove the key, or give it a value"
     elif kind.startswith(("int_", "float_")) and (unit := unit_of(str(location[-1]))):
         hint = unit.hint
     return f"expected {_WANTED[kind]}, not {shown}", hint
@@ -212,14 +212,14 @@ def _wrong_value(kind: str, shown: str, context: dict[str, Any], location: Locat
 def _unknown_key_hint(location: Location) -> str | None:
     if special := _special_hint(location):
         return special
-    better = _meant(location)
+    better = _suggest_key(location)
     if better is not None:
         return f"did you mean {better!r}?"
     elsewhere = list(schema.places_of(str(location[-1])))
     if elsewhere:
         return f"it belongs at {_either(elsewhere[:_MANY_PLACES])}"
     known = schema.keys_at(location[:-1])
-    return f"known here: {', '.join(known)}" if known else None
+    return f"valid keys: {', '.join(known)}" if known else None
 
 
 def _shown(written: object) -> str:

@@ -1,11 +1,10 @@
-"""A YAML document as a tree in which everything knows its place.
+"""A YAML document as a tree whose nodes record their source positions.
 
-Scalars stay the text that was written (`1.10` is not 1.1, `no` is not false); the models that read a tree say
-what type each one has. The tree is built from the parser's events, so that nesting, aliases and size are
-bounded before anything is expanded.
+Scalars keep their source text (`1.10` is not 1.1, `no` is not false); the models that read the tree decide their
+types. The tree is built from parser events, so nesting, aliases and size are bounded before anything is expanded.
 
-kbootstrap's own files are read strictly (`parse`). Files for kubectl and Helm are read as their library, go-yaml v2,
-reads them (`parse_all`).
+kbootstrap's own files are parsed strictly (`parse`). Files for kubectl and Helm are parsed like go-yaml v2, the
+library that they use (`parse_all`).
 """
 
 import base64
@@ -27,7 +26,7 @@ MAX_TEXT = 64 * 2**20
 MAX_DEPTH = 32
 """Levels of mappings and lists, aliases expanded."""
 MAX_DEPTH_OF_OBJECTS = 100
-"""The same for objects of Kubernetes: the schema in a CustomResourceDefinition takes 40."""
+"""The depth limit for Kubernetes objects: the schema in a CRD can take 40 levels."""
 MAX_PROBLEMS = 100
 """Problems collected before giving up."""
 
@@ -40,12 +39,12 @@ _MERGE = "<<"
 
 
 class Plain(str):
-    """A scalar written without quotes: its type is still open."""
+    """An unquoted scalar, whose type is not decided yet."""
 
     __slots__ = ()
 
     def resolve(self) -> object:
-        """The value that YAML's own rules give it: a number, a boolean, or its text."""
+        """Return the value under YAML's own rules: a number, a boolean, or a string."""
         try:
             value = yaml.load(str(self), Loader=yaml.CSafeLoader)
         except (yaml.YAMLError, ValueError):
@@ -55,7 +54,7 @@ class Plain(str):
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A place in a file, both 1-based."""
+    """A position in a file; line and column are 1-based."""
 
     line: int
     column: int
@@ -81,7 +80,7 @@ class ListNode:
 
 @dataclass(slots=True)
 class MapNode:
-    """A mapping, each entry with the place of its key. Keys without quotes are Plain."""
+    """A mapping, with the position of each key. Unquoted keys are Plain."""
 
     mark: Mark
     entries: "dict[str, tuple[Mark, Node]]" = field(default_factory=dict)
@@ -92,7 +91,7 @@ Node = ScalarNode | ListNode | MapNode
 
 
 class Malformed(Exception):
-    """The text is no YAML document that can be read at all; carries what was found."""
+    """The text cannot be parsed as YAML; `problems` has the details."""
 
     def __init__(self, problems: list[Problem]) -> None:
         super().__init__("malformed YAML")
@@ -100,9 +99,9 @@ class Malformed(Exception):
 
 
 def parse(text: str, file: str, *, any_tag: bool = False) -> Node | None:
-    """The tree of the one document in `text`, None when there is nothing in it; raises Malformed.
+    """Parse the single document in `text`; return None if it is empty. Raises Malformed.
 
-    Tags other than YAML's own are refused, or ignored with `any_tag`.
+    Non-standard tags are rejected, or ignored with `any_tag`.
     """
     builder = _Builder(file, any_tag=any_tag)
     _feed(builder, yaml.parse(text, Loader=yaml.CSafeLoader))
@@ -110,7 +109,7 @@ def parse(text: str, file: str, *, any_tag: bool = False) -> Node | None:
 
 
 def parse_all(text: str, file: str, *, try_json: bool = False) -> list[Node]:
-    """The trees of all documents in a file for kubectl or Helm, without the empty ones; raises Malformed.
+    """Parse all documents in a file for kubectl or Helm, skipping empty ones. Raises Malformed.
 
     kubectl tries JSON before YAML (`try_json`); Helm reads values as YAML only.
     """
@@ -132,14 +131,14 @@ def _feed(builder: "_Builder", events: Iterable[yaml.Event]) -> None:
         builder.refuse(_mark(error.problem_mark), _syntax(error), _syntax_hint(error))
     except yaml.YAMLError as error:
         builder.refuse(Mark(1, 1), f"this is not YAML: {str(error).splitlines()[0]}")
-    except _GaveUp:
+    except _Aborted:
         pass
     if builder.problems:
         raise Malformed(builder.problems)
 
 
 def plain_value(node: Node) -> object:
-    """The tree as dictionaries, lists, text (unquoted text as Plain) and None."""
+    """Convert a tree to dictionaries, lists, strings (Plain if unquoted) and None."""
     if isinstance(node, MapNode):
         return {str(key): plain_value(child) for key, (_, child) in node.entries.items()}
     if isinstance(node, ListNode):
@@ -168,12 +167,12 @@ def _syntax_hint(error: yaml.MarkedYAMLError) -> str | None:
     return None
 
 
-class _GaveUp(Exception):
-    """Reading on makes no sense."""
+class _Aborted(Exception):
+    """Parsing cannot usefully continue."""
 
 
 class _Size(NamedTuple):
-    """How much a file, or a part of it, holds with its aliases expanded."""
+    """The size of a file or a part of it, with aliases expanded."""
 
     values: int
     text: int
@@ -181,20 +180,20 @@ class _Size(NamedTuple):
 
 @dataclass(slots=True)
 class _Open:
-    """A mapping or list whose end has not come yet."""
+    """A mapping or list that is still being parsed."""
 
     node: MapNode | ListNode
     anchor: str | None
     before: _Size
     """The size of the file up to its start."""
     key: tuple[str, Mark] | None = None
-    """In a mapping: the key that waits for its value."""
+    """In a mapping: the key whose value comes next."""
     written: dict[str, Mark] = field(default_factory=dict)
     """In a mapping: its own keys, without the merged ones."""
 
 
 class _Builder:
-    """Puts the parser's events together; goes on after a problem where that makes sense."""
+    """Builds a tree from parser events, continuing after a problem where possible."""
 
     max_depth = MAX_DEPTH
     max_values = MAX_NODES
@@ -209,18 +208,18 @@ class _Builder:
         self._stack: list[_Open] = []
 
     def refuse(self, mark: Mark, message: str, hint: str | None = None) -> None:
-        """Notes a problem, and gives up when there are too many."""
+        """Record a problem, and abort if there are too many."""
         self.problems.append(Problem(message, self.file, mark.line, mark.column, hint))
         if len(self.problems) >= MAX_PROBLEMS:
-            raise _GaveUp
+            raise _Aborted
 
     def stop(self, mark: Mark, message: str, hint: str | None = None) -> NoReturn:
-        """Notes a problem after which the rest cannot be understood."""
+        """Record a fatal problem and abort."""
         self.refuse(mark, message, hint)
-        raise _GaveUp
+        raise _Aborted
 
     def take(self, event: yaml.Event) -> None:
-        """Adds one event."""
+        """Process one event."""
         if isinstance(event, yaml.ScalarEvent):
             self._scalar(event)
         elif isinstance(event, yaml.CollectionStartEvent):
@@ -234,7 +233,7 @@ class _Builder:
 
     def _document(self, mark: Mark) -> None:
         if self.roots:
-            self.stop(mark, "a second document begins here", "one document a file")
+            self.stop(mark, "a second document begins here", "use one document per file")
 
     @property
     def _wants_key(self) -> bool:
@@ -293,11 +292,11 @@ class _Builder:
         container = self._stack[-1]
         first = container.written.setdefault(key, mark)
         if first is not mark and key != _MERGE:
-            self.refuse(mark, f"{key!r} is here for the second time", f"the first is in line {first.line}")
+            self.refuse(mark, f"duplicate key {key!r}", f"first defined on line {first.line}")
         container.key = (key, mark)
 
     def _finish(self, node: Node) -> None:
-        """Puts a complete value where it belongs."""
+        """Add a complete value to its parent."""
         if not self._stack:
             self.roots.append(node)
             return
@@ -318,7 +317,7 @@ class _Builder:
             self.stop(node.mark, f"nested deeper than {self.max_depth} levels")
 
     def _mappings(self, mark: Mark, node: Node) -> list[MapNode]:
-        """What a merge key may hold: a mapping, or a list of mappings."""
+        """Return the sources of a merge key, which must be a mapping or a list of mappings."""
         candidates = node.items if isinstance(node, ListNode) else [node]
         mappings = [candidate for candidate in candidates if isinstance(candidate, MapNode)]
         if len(mappings) != len(candidates):
@@ -326,12 +325,12 @@ class _Builder:
         return mappings
 
     def _merge(self, target: MapNode, sources: list[MapNode]) -> None:
-        """Adds the entries of `sources` that `target` does not have yet."""
+        """Add the entries of `sources` that `target` does not have yet."""
         for source in sources:
             target.entries = {**source.entries, **target.entries}
 
     def _count(self, mark: Mark, values: int, text: int) -> None:
-        """Charges the budget of the whole file."""
+        """Count values and bytes against the limits for the whole file."""
         self._values += values
         self._text += text
         hint = "an alias counts each time it is used"
@@ -342,11 +341,11 @@ class _Builder:
 
     def _check_tag(self, mark: Mark, tag: str | None) -> None:
         if tag is not None and tag not in _KNOWN_TAGS and not self._any_tag:
-            self.refuse(mark, f"the tag {tag} is not understood", "leave the tag out")
+            self.refuse(mark, f"the tag {tag} is not supported", "remove the tag")
 
 
 class _GoBuilder(_Builder):
-    """Reads as go-yaml v2 does: many documents, any tag, and whatever sets a key last wins, a merge key included."""
+    """Parses like go-yaml v2: multiple documents, any tag, and the last value of a key wins, including merges."""
 
     max_depth = MAX_DEPTH_OF_OBJECTS
     max_values = MAX_NODES_OF_OBJECTS

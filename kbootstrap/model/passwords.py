@@ -1,4 +1,4 @@
-"""Where an inventory says that a password is."""
+"""Password sources in an inventory."""
 
 from pathlib import Path
 from typing import ClassVar, Self
@@ -12,7 +12,7 @@ from kbootstrap.model.section import Section
 
 
 class StoredPassword(Section):
-    """Where a password is: in an environment variable or a file. Never the password itself."""
+    """The source of a password: an environment variable or a file. Never the password itself."""
 
     sources: ClassVar[str] = "write {env: NAME} or {file: PATH}"
 
@@ -29,18 +29,18 @@ class StoredPassword(Section):
     @model_validator(mode="after")
     def _one_source(self) -> Self:
         if (self.env is None) == (self.file is None):
-            raise Refused("a password has one source", self.sources)
+            raise Refused("a password needs exactly one source", self.sources)
         return self
 
 
 class SecretSource(Section):
-    """Where a secret is: in a file on the control machine. Never the secret itself."""
+    """The source of a secret: a file on the control machine. Never the secret itself."""
 
     file: Path = Field(description="a file that only you can read")
 
 
 class PasswordEntry(StoredPassword):
-    """Where a password is: in an environment variable or a file, or asked for. Never the password itself."""
+    """The source of a password: an environment variable, a file or a prompt. Never the password itself."""
 
     sources: ClassVar[str] = "write prompt, {env: NAME} or {file: PATH}"
 
@@ -54,7 +54,7 @@ class PasswordEntry(StoredPassword):
     @model_validator(mode="after")
     def _one_source(self) -> Self:
         if self.env is not None and self.file is not None:
-            raise Refused("a password has one source", self.sources)
+            raise Refused("a password needs exactly one source", self.sources)
         return self
 
     @classmethod
@@ -63,5 +63,5 @@ class PasswordEntry(StoredPassword):
 
     @property
     def asked_for(self) -> bool:
-        """Whether the person at the terminal has it."""
+        """Whether the user is prompted for the password."""
         return self.env is None and self.file is None

@@ -1,4 +1,4 @@
-"""Amounts of resources, as Kubernetes writes them: 8, 500m, 16Gi."""
+"""Kubernetes resource quantities: 8, 500m, 16Gi."""
 
 import re
 from decimal import Decimal
@@ -18,10 +18,10 @@ _QUANTITY = re.compile(r"(\d+(?:\.\d+)?)([A-Za-z]*)")
 
 
 def amount(text: str) -> Decimal:
-    """What a quantity stands for. Raises Refused."""
+    """Parse a quantity into a number. Raises Refused."""
     match = _QUANTITY.fullmatch(text)
     if match is None:
-        raise Refused(f"{text!r} is no quantity", "a number, perhaps with a unit: 8, 500m, 128Mi or 16Gi")
+        raise Refused(f"{text!r} is not a quantity", "a number with an optional unit: 8, 500m, 128Mi or 16Gi")
     number, unit = match.groups()
     if unit not in _UNITS:
         better = f"{unit[0].upper()}i"
@@ -36,4 +36,4 @@ def _quantity(text: str) -> str:
 
 
 Quantity = Annotated[ScalarText, AfterValidator(_quantity)]
-"""An amount that is not negative."""
+"""A non-negative quantity."""

@@ -1,4 +1,4 @@
-"""IPv4 addresses and ranges that are not what they look like."""
+"""Special-purpose IPv4 ranges, and allocation of free subnets."""
 
 from collections.abc import Collection, Iterator
 from ipaddress import IPv4Address, IPv4Network
@@ -13,11 +13,11 @@ _SPECIAL = {
 
 
 def unusable(what: IPv4Address | IPv4Network) -> str | None:
-    """Why an address, or a range that meets such a one, cannot be used between machines; None if it can."""
+    """Return why an address or CIDR cannot be used between machines, or None if it can."""
     wanted = IPv4Network(what)
     return next((reason for special, reason in _SPECIAL.items() if special.overlaps(wanted)), None)
 
 
 def free_parts(whole: IPv4Network, prefix: int, taken: Collection[IPv4Network]) -> Iterator[IPv4Network]:
-    """The parts of a range that overlap none of those `taken`, lowest first."""
+    """Yield the subnets of `whole` that overlap none of `taken`, lowest first."""
     return (part for part in whole.subnets(new_prefix=prefix) if not any(part.overlaps(other) for other in taken))

@@ -1,4 +1,4 @@
-"""The section of an inventory about image registries: what containerd asks, and with which credentials."""
+"""The inventory section for image registries: the mirrors and credentials that containerd uses."""
 
 import re
 from pathlib import Path
@@ -11,12 +11,12 @@ from kbootstrap.model.fields import NonEmpty, Refused, http_address
 from kbootstrap.model.section import Section
 
 EVERY = "_default"
-"""The entry for all registries that have none of their own, as containerd calls it."""
+"""containerd's name for the entry that applies to registries without their own."""
 _LOGIN = re.compile(r"(?<=://)([^/?#]*)@")
 
 
 def split_login(address: str) -> tuple[str, str | None]:
-    """An address without its `user:password@`, and that login, decoded, if it has one."""
+    """Split a URL into the URL without `user:password@` and the decoded credentials, if any."""
     match = _LOGIN.search(address)
     if match is None:
         return address, None
@@ -25,14 +25,14 @@ def split_login(address: str) -> tuple[str, str | None]:
 
 
 def registry_name(text: str) -> str:
-    """The name of an entry, which becomes a directory below /etc/containerd/certs.d."""
+    """Validate the name of an entry, which becomes a directory under /etc/containerd/certs.d."""
     if not text.isprintable() or text.startswith("/") or {".", ".."} & set(text.split("/")) or {"[", "]"} & set(text):
-        raise Refused(f"{text!r} is not a registry", "a host, perhaps with a port, such as docker.io")
+        raise Refused(f"{text!r} is not a registry", "a host with an optional port, such as docker.io")
     return text
 
 
 def mirror(text: str) -> str:
-    """The address of a mirror; without a scheme it is asked by https."""
+    """Validate a mirror URL; the default scheme is https."""
     address = text if "://" in text else f"https://{text}"
     try:
         http_address(split_login(address)[0])
@@ -42,15 +42,15 @@ def mirror(text: str) -> str:
 
 
 class Registry(Section):
-    """One image registry as containerd should see it (becomes a hosts.toml)."""
+    """containerd's configuration for one image registry (rendered as a hosts.toml)."""
 
     mirrors: tuple[Annotated[str, AfterValidator(mirror)], ...] = Field(
         (), description="addresses tried before the registry itself, in this order"
     )
-    ca_file: Path | None = Field(None, description="on the control machine")
-    username: NonEmpty | None = Field(None, description="goes with password_file")
-    password_file: Path | None = Field(None, description="on the control machine")
-    insecure: bool = Field(False, description="do not verify its certificate; it may speak plain HTTP")
+    ca_file: Path | None = Field(None, description="CA certificate file on the control machine")
+    username: NonEmpty | None = Field(None, description="user name; requires password_file")
+    password_file: Path | None = Field(None, description="password file on the control machine")
+    insecure: bool = Field(False, description="skip certificate verification and allow plain HTTP")
 
     @property
     def mirror_hosts(self) -> set[str]:

@@ -1,4 +1,4 @@
-"""Whether registries, their mirrors and their credentials find each other."""
+"""Consistency checks for registries, their mirrors and their credentials."""
 
 import re
 from collections.abc import Iterator
@@ -13,53 +13,53 @@ from kbootstrap.model.registries import EVERY, Registry, split_login
 
 _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?(:\d{1,5})?")
 _DOCKER = ("index.docker.io", "registry.hub.docker.com", "hub.docker.com")
-"""What Docker Hub is called elsewhere; images of its are `docker.io/…` to containerd."""
+"""Other names of Docker Hub; containerd knows its images as `docker.io/…`."""
 _WHERE = ("containerd", "registries")
 
 
 def credentials(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """A user name comes with a password, and both go to servers that were meant."""
+    """Check that credentials are complete and are sent only to the intended servers."""
     for name, registry in cluster.settings.containerd.registries.items():
         where = (*_WHERE, name)
         if (registry.username is None) != (registry.password_file is None):
             yield Finding(where, "a registry needs both username and password_file, or neither")
         elif registry.username is not None and name == EVERY and not registry.mirrors:
             hint = "name the registry that they are for"
-            yield Finding(where, "these credentials would be shown to every registry there is", hint)
+            yield Finding(where, "these credentials would be sent to every registry", hint)
         hosts = registry.mirror_hosts
         if registry.username is not None and len(hosts) > 1:
-            hint = "credentials under the mirror's own name go to no other"
+            hint = "to limit credentials to one mirror, put them under that mirror's own name"
             yield Finding(where, f"{', '.join(sorted(hosts))} all get these credentials", hint, warning=True)
 
 
 def inline_logins(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Passwords belong in files. The first release took them in a mirror's address, so those still work."""
+    """Warn about passwords in mirror URLs. They still work, because the first release accepted them."""
     for name, registry in cluster.settings.containerd.registries.items():
         for index, (address, login) in enumerate(map(split_login, registry.mirrors)):
             if login is not None:
                 hint = f"add an entry {urlsplit(address).netloc} with username and password_file"
-                message = "a login in an address is visible to everyone who reads the inventory"
+                message = "credentials in a URL are visible to everyone who reads the inventory"
                 yield Finding((*_WHERE, name, "mirrors", index), message, hint, warning=True)
 
 
 def unused(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """No entry is called what containerd never asks for."""
+    """Warn about entries whose names containerd never looks up."""
     known = cluster.settings.containerd.registries
     mirrors = {host for registry in known.values() for host in registry.mirror_hosts}
     for name, registry in known.items():
         where = (*_WHERE, name)
         host = urlsplit(name if "//" in name else f"//{name}").netloc
         if host in _DOCKER:
-            yield Finding(where, f"no image is from {name}, so nobody uses this", "write docker.io", warning=True)
+            yield Finding(where, f"unused entry: no image comes from {name}", "write docker.io", warning=True)
         elif name != EVERY and _NAME.fullmatch(name) is None:
-            hint = f"write {host}" if _NAME.fullmatch(host) else "a host, perhaps with a port, as images are called"
-            yield Finding(where, f"no image is from {name}, so nobody uses this", hint, warning=True)
-        elif _says_how(registry) and name not in mirrors:
+            hint = f"write {host}" if _NAME.fullmatch(host) else "a host with an optional port, as in image names"
+            yield Finding(where, f"unused entry: no image comes from {name}", hint, warning=True)
+        elif _has_only_access_settings(registry) and name not in mirrors:
             yield from _other_port(name, mirrors - known.keys())
 
 
 def port(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """The cluster's own registry has a port to itself, wherever it answers."""
+    """Check that the built-in registry's port is free on every host that serves it."""
     settings = cluster.settings
     if not settings.registry.on:
         return
@@ -70,27 +70,27 @@ def port(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
     taken |= {HTTP_PORT: "http", HTTPS_PORT: "https"} if settings.applications else {}
     owner = taken.get(number) or ("NodePorts" if first <= number <= last else None)
     if owner:
-        yield Finding(("registry", "port"), f"{number} is the port of {owner} already", "such as 5000")
+        yield Finding(("registry", "port"), f"{number} is already the port of {owner}", "such as 5000")
 
 
 def copies(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """What the registry's images are copied to is there, and so is what copies them."""
+    """Check that registry backups have a target, and a host with the images that takes backups."""
     if not cluster.settings.registry.backed_up:
         return
     where = ("registry", "backup")
     if not (cluster.settings.backup.on and cluster.settings.backup.targets):
-        yield Finding(where, "there is no target to copy images to", "recipients and targets in the section backup")
+        yield Finding(where, "there is no target to copy images to", "set recipients and targets under `backup`")
     elif not any(host.is_etcd for host in cluster.control_planes):
-        yield Finding(where, "backups are made on etcd hosts, and these have no images", "copy them by other means")
+        yield Finding(where, "backups run on etcd hosts, which have no images", "copy the images by other means")
 
 
-def _says_how(registry: Registry) -> bool:
+def _has_only_access_settings(registry: Registry) -> bool:
     return not registry.mirrors and bool(registry.username or registry.ca_file or registry.insecure)
 
 
 def _other_port(name: str, mirrors: set[str]) -> Iterator[Finding]:
-    """An entry that was probably meant for a mirror."""
+    """Warn about an entry that was probably meant for a mirror on another port."""
     for mirror in sorted(mirrors):
         if mirror.partition(":")[0] == name.partition(":")[0]:
-            message = f"the mirror {mirror} does not get what is said here"
+            message = f"these settings do not apply to the mirror {mirror}"
             yield Finding((*_WHERE, name), message, f"for the mirror, write '{mirror}'", warning=True)

@@ -1,8 +1,8 @@
-"""From what the user wrote to what it means: groups merged into hosts, defaults filled in, paths made absolute.
+"""Resolution of an inventory into a Cluster: groups merged into hosts, defaults applied, paths made absolute.
 
-The order is the same for everything: the top level, the group `all`, the other groups as they stand in the file,
-the host itself. Of single values the last one counts; labels and variables are merged key by key; roles and
-taints add up (a taint with the same key and effect is replaced).
+Settings are always merged in this order: the top level, the group `all`, the other groups in file order, the host
+itself. For single values the last one wins; labels and variables are merged key by key; roles and taints accumulate
+(a taint with the same key and effect is replaced).
 """
 
 from collections.abc import Iterable, Mapping
@@ -46,12 +46,12 @@ class Surroundings:
     """What an inventory's paths are relative to."""
 
     directory: Path
-    """Where the inventory is."""
+    """The directory of the inventory."""
     home: Path
-    """What `~` stands for."""
+    """The directory that `~` expands to."""
 
     def path(self, written: Path) -> Path:
-        """`written` with `~` replaced, and relative to the inventory."""
+        """Expand `~` in `written`, or resolve it relative to the inventory."""
         parts = written.parts
         if parts and parts[0] == "~":
             return self.home.joinpath(*parts[1:])
@@ -59,9 +59,9 @@ class Surroundings:
 
 
 def resolve(inventory: Inventory, around: Surroundings) -> Cluster:
-    """The cluster that a well-formed inventory means; whether it makes sense is for `consistency` to say.
+    """Resolve a well-formed inventory into a cluster. The `consistency` module validates the result.
 
-    Jump hosts are still as written: see `route_jumps`.
+    Jump hosts are not resolved yet: see `route_jumps`.
     """
     groups = _memberships(inventory)
     hosts = [_host(name, entry, groups[name], inventory.ssh, around) for name, entry in inventory.hosts.items()]
@@ -76,39 +76,39 @@ def resolve(inventory: Inventory, around: Surroundings) -> Cluster:
 
 
 def route_jumps(cluster: Cluster) -> Cluster:
-    """The cluster with every jump through a host of its own written out; raises JumpLoop."""
+    """Return the cluster with jumps through inventory hosts expanded. Raises JumpLoop."""
     by_name = {host.name: host for host in cluster.hosts}
-    gates = {_place(host): host for host in cluster.hosts}
+    gates = {_ssh_destination(host): host for host in cluster.hosts}
     hosts = (replace(host, ssh=replace(host.ssh, jump=jumps(host, by_name), gates=gates)) for host in cluster.hosts)
     return replace(cluster, hosts=tuple(hosts))
 
 
 def jumps(host: Host, by_name: Mapping[str, Host], behind: frozenset[str] = frozenset()) -> tuple[str, ...]:
-    """The way to a host as `[user@]host[:port]`, outermost first; raises JumpLoop.
+    """Return a host's jump hosts as `[user@]host[:port]`, outermost first. Raises JumpLoop.
 
-    A host that stands in its own list is the way in for the others: it is reached by what is before it.
+    A host that appears in its own list is the jump host for the others: it is reached through the hops before it.
     """
-    way: list[str] = []
+    route: list[str] = []
     for hop in host.ssh.jump:
         if hop == host.name:
             break
         through = by_name.get(hop)
         if through is None:
-            way.append(hop)
+            route.append(hop)
             continue
         if hop in behind:
             raise JumpLoop(hop)
-        way += jumps(through, by_name, behind | {host.name})
-        way.append(_place(through))
-    return tuple(dict.fromkeys(way))
+        route += jumps(through, by_name, behind | {host.name})
+        route.append(_ssh_destination(through))
+    return tuple(dict.fromkeys(route))
 
 
-def _place(host: Host) -> str:
+def _ssh_destination(host: Host) -> str:
     return f"{host.ssh.user}@{host.ssh_address or host.address}:{host.ssh.port}"
 
 
 def _memberships(inventory: Inventory) -> dict[str, list[HostDefaults]]:
-    """Each host's groups, the most general first."""
+    """Return each host's groups, the most general first."""
     groups: dict[str, list[HostDefaults]] = {
         name: [inventory.groups[ALL]] if ALL in inventory.groups else [] for name in inventory.hosts
     }
@@ -140,18 +140,18 @@ def _taints(taints: Iterable[Taint]) -> tuple[Taint, ...]:
 
 
 def _ssh(layers: Iterable[SshEntry], around: Surroundings) -> Ssh:
-    said: dict[str, Any] = {}
+    merged: dict[str, Any] = {}
     for layer in layers:
-        said |= {key: value for key, value in layer if value is not None}
+        merged |= {key: value for key, value in layer if value is not None}
         if layer.sudo_password is not None and layer.sudo is None:
-            said["sudo"] = Sudo.PASSWORD
+            merged["sudo"] = Sudo.PASSWORD
     for key in ("identity_file", "config_file", "known_hosts"):
-        if key in said:
-            said[key] = around.path(said[key])
-    default = Sudo.NONE if said.get("user", _SSH.user) == "root" else Sudo.NOPASSWD
-    sudo = said.setdefault("sudo", default)
-    source = said.pop("sudo_password", PasswordEntry())
-    return Ssh(**said, sudo_password=_password(source, around) if sudo is Sudo.PASSWORD else None)
+        if key in merged:
+            merged[key] = around.path(merged[key])
+    default = Sudo.NONE if merged.get("user", _SSH.user) == "root" else Sudo.NOPASSWD
+    sudo = merged.setdefault("sudo", default)
+    source = merged.pop("sudo_password", PasswordEntry())
+    return Ssh(**merged, sudo_password=_password(source, around) if sudo is Sudo.PASSWORD else None)
 
 
 def _password(source: PasswordEntry, around: Surroundings) -> PasswordSource:

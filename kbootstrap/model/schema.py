@@ -1,4 +1,4 @@
-"""The JSON Schema of an inventory: published for editors, and asked for what is known at a place."""
+"""The inventory's JSON Schema: published for editors, and used to look up the valid keys at a location."""
 
 from collections.abc import Iterator, Sequence
 from functools import cache
@@ -14,7 +14,7 @@ Schema = dict[str, Any]
 
 @cache
 def inventory_schema() -> Schema:
-    """The schema of the whole file. Not to be changed by its callers."""
+    """Return the schema of the whole file. Callers must not modify it."""
     schema = _without_noise(Inventory.model_json_schema())
     for section in schema["$defs"].values():
         for key, inner in section.get("properties", {}).items():
@@ -26,7 +26,7 @@ def inventory_schema() -> Schema:
 
 
 def _without_noise(schema: Any) -> Any:  # noqa: ANN401 - any part of a JSON document
-    """Drops what repeats elsewhere: titles made of names, and the defaults of whole sections."""
+    """Drop redundant entries: titles generated from names, and the defaults of whole sections."""
     if isinstance(schema, list):
         return [_without_noise(item) for item in schema]
     if not isinstance(schema, dict):
@@ -41,7 +41,7 @@ def _without_noise(schema: Any) -> Any:  # noqa: ANN401 - any part of a JSON doc
 
 
 def at(location: Sequence[str | int]) -> Schema:
-    """The schema of what may stand at a place; empty where everything may."""
+    """Return the schema at a location; empty if any value is allowed."""
     schema = inventory_schema()
     for step in location:
         schema = _object_in(schema)
@@ -57,12 +57,12 @@ def at(location: Sequence[str | int]) -> Schema:
 
 
 def keys_at(location: Sequence[str | int]) -> list[str]:
-    """The keys that a mapping at a place may have; empty where they are the user's choice."""
+    """Return the valid keys of the mapping at a location; empty if the user chooses them."""
     return list(at(location).get("properties", {}))
 
 
 def places_of(key: str) -> Iterator[str]:
-    """Where in an inventory a key belongs, as dotted paths; `*` stands for a name of the user's choice."""
+    """Yield the dotted paths at which a key is valid; `*` stands for a user-chosen name."""
     yield from _places(inventory_schema(), key, ())
 
 
@@ -78,7 +78,7 @@ def _places(schema: Schema, key: str, path: tuple[str, ...]) -> Iterator[str]:
 
 
 def resolved(schema: Schema) -> Schema:
-    """The schema itself, or what it refers to."""
+    """Return the schema that `$ref` points to, or the schema itself."""
     if "$ref" not in schema:
         return schema
     definition: Schema = inventory_schema()["$defs"][schema["$ref"].rpartition("/")[2]]
@@ -86,7 +86,7 @@ def resolved(schema: Schema) -> Schema:
 
 
 def _object_in(schema: Schema) -> Schema:
-    """The schema that is meant; of alternatives the one that is a mapping or a list."""
+    """Resolve a schema; among alternatives, choose the mapping or list."""
     schema = resolved(schema)
     options = [_object_in(option) for option in schema.get("anyOf", ())]
     return next((option for option in options if option.get("type") in ("object", "array")), schema)

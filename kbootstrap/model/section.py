@@ -1,4 +1,4 @@
-"""What every section of an inventory, and every part of a playbook, is made of."""
+"""The base model of inventory sections and playbook parts."""
 
 from pydantic import BaseModel, ConfigDict, ValidationInfo, field_validator, model_validator
 
@@ -6,13 +6,13 @@ from kbootstrap.model.units import unit_of
 
 
 class Section(BaseModel):
-    """A part of a file: unknown keys are refused, values never change; an empty one is all defaults."""
+    """An immutable part of a file. Unknown keys are rejected; an empty section uses all defaults."""
 
     model_config = ConfigDict(extra="forbid", frozen=True, allow_inf_nan=False)
 
     @model_validator(mode="before")
     @classmethod
-    def _accept_nothing(cls, written: object) -> object:
+    def _accept_null(cls, written: object) -> object:
         return {} if written is None else written
 
     @field_validator("*", mode="before")

@@ -1,4 +1,4 @@
-"""Whether a certificate that somebody else has issued can be served: its key, its names, its chain, its time."""
+"""Checks of externally issued server certificates: key, names, chain and validity period."""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
@@ -9,15 +9,15 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_private_key
 
 SOON = timedelta(days=14)
-"""Less than this is worth a warning: certificates of ACME are renewed when a third of their 90 days is left."""
+"""The threshold for expiry warnings. ACME certificates are renewed when a third of their 90 days remains."""
 
 
-UNREADABLE = ("there is no certificate in it that can be read", "PEM: -----BEGIN CERTIFICATE----- …")
-"""What is wrong with such a file, and what it should be."""
+UNREADABLE = ("it contains no readable certificate", "PEM: -----BEGIN CERTIFICATE----- …")
+"""The message and hint for a file without a valid certificate."""
 
 
 def certificates(pem: bytes) -> Sequence[x509.Certificate]:
-    """Those in a file: none when one of them cannot be read."""
+    """Parse the certificates in a PEM file; return none if any of them is invalid."""
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError:
@@ -25,7 +25,7 @@ def certificates(pem: bytes) -> Sequence[x509.Certificate]:
 
 
 def certificate_faults(pem: bytes, names: Sequence[str], now: datetime) -> Iterator[tuple[str, str]]:
-    """What is wrong with the certificates in `pem` for these server names, each with what to do."""
+    """Yield a message and hint for each problem with serving the certificates in `pem` for these names."""
     chain = certificates(pem)
     if not chain:
         yield UNREADABLE
@@ -33,50 +33,50 @@ def certificate_faults(pem: bytes, names: Sequence[str], now: datetime) -> Itera
     for number, one in enumerate(chain, 1):
         which = "it" if number == 1 else f"its certificate {number} ({one.subject.rfc4514_string()})"
         if one.not_valid_after_utc <= now:
-            yield f"{which} expired on {one.not_valid_after_utc:%Y-%m-%d}", "put the renewed one there"
+            yield f"{which} expired on {one.not_valid_after_utc:%Y-%m-%d}", "replace it with a renewed one"
         if one.not_valid_before_utc > now:
             since = f"{one.not_valid_before_utc:%Y-%m-%d %H:%M} UTC"
-            yield f"{which} is not valid before {since}", "is this machine's clock right?"
+            yield f"{which} is not valid before {since}", "check this machine's clock"
     own = _names(chain[0])
     missing = [name for name in names if not any(covers(pattern, name) for pattern in own)]
     if missing:
-        said = f"it is for {', '.join(own)}" if own else "it has no DNS names"
-        yield f"it is not for {', '.join(missing)}", f"{said}: take another certificate, or correct server_names"
+        coverage = f"it is for {', '.join(own)}" if own else "it has no DNS names"
+        yield f"it is not for {', '.join(missing)}", f"{coverage}: use another certificate, or correct server_names"
     for number, (one, issuer) in enumerate(pairwise(chain), 2):
         if not _issued(one, issuer):
             yield (
-                f"its certificate {number} has not issued the one before",
-                "first the server's own, then each one's issuer; the root is not needed",
+                f"its certificate {number} is not the issuer of the previous one",
+                "put the server certificate first, then each issuer in turn; the root is not needed",
             )
 
 
 def is_due(pem: bytes, now: datetime) -> int | None:
-    """Days left of a valid certificate that should be renewed soon, or of one in its chain; None when there is time."""
+    """Return the days until the first certificate in the chain expires, if that is soon; otherwise None."""
     left = min((one.not_valid_after_utc - now for one in certificates(pem)), default=SOON)
     return left.days if timedelta(0) < left < SOON else None
 
 
 def key_faults(pem: bytes, certificate: bytes) -> Iterator[tuple[str, str]]:
-    """What is wrong with a private key for that certificate, each with what to do."""
+    """Yield a message and hint for each problem with a certificate's private key."""
     try:
         key = load_pem_private_key(pem, password=None).public_key()
     except TypeError:
         yield "the key is encrypted, and Nginx could not read it", "openssl pkey -in FILE -out FILE"
         return
     except (ValueError, UnsupportedAlgorithm):
-        yield "there is no private key in it that can be read", "PEM: -----BEGIN PRIVATE KEY----- …"
+        yield "it contains no readable private key", "PEM: -----BEGIN PRIVATE KEY----- …"
         return
     try:
         certified = x509.load_pem_x509_certificate(certificate).public_key()
     except ValueError:
-        return  # said of the certificate
+        return  # reported for the certificate
     form = (Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
     if key.public_bytes(*form) != certified.public_bytes(*form):
-        yield "the key belongs to another certificate", "name the key that the certificate was asked for with"
+        yield "the key belongs to another certificate", "use the key that the certificate was requested with"
 
 
 def covers(pattern: str, name: str) -> bool:
-    """Whether a name of a certificate is good for a server's name (RFC 6125: `*` is one whole label, the first)."""
+    """Whether a name in a certificate matches a server name (RFC 6125: `*` is the whole first label)."""
     if pattern.lower() == name:
         return True
     return pattern.startswith("*.") and not name.startswith("*.") and pattern[2:].lower() == name.partition(".")[2]

@@ -1,7 +1,7 @@
 """The sections of an inventory that tune what gets installed, with their defaults.
 
-Each is optional in the inventory. Defaults are for production on hosts with systemd; where a default is a
-measured or published figure, its source stands beside it.
+All sections are optional. Defaults target production on hosts with systemd. Where a default is a measured or
+published figure, its source is noted next to it.
 """
 
 import re
@@ -59,11 +59,11 @@ def _batch_size(written: object) -> int | str:
 
 
 Serial = Annotated[int | str, PlainValidator(_batch_size)]
-"""So many at a time: a number, or a percentage."""
+"""A batch size: a number or a percentage."""
 
 
 def _sizes(written: object) -> object:
-    """One size, or several, also written as `1,10%`."""
+    """Accept one size, a list of sizes, or a comma-separated string such as `1,10%`."""
     parts = listed(written) if isinstance(written, str) else written
     return parts if isinstance(parts, list | tuple) else (parts,)
 
@@ -74,24 +74,24 @@ Batches = Annotated[
     Field(min_length=1),
     WithJsonSchema({"type": ["integer", "string", "array"], "items": {"type": ["integer", "string"]}}),
 ]
-"""The sizes of batches, one after another; the last one holds for all that follow."""
+"""The sizes of successive batches; the last size applies to all remaining batches."""
 
 
 class Endpoint(Section):
-    """How clients reach the API: a VIP on the control-plane hosts or in front of them, a proxy on every host, or one
-    address that exists already.
+    """How clients reach the API: a VIP on or in front of the control-plane hosts, a proxy on every host, or an
+    existing load balancer.
     """
 
     mode: Literal["vip", "local", "external"] = Field(
-        "local", description="default: vip with a vip, external with an address, else local"
+        "local", description="default: vip if `vip` is set, external if `address` is set, otherwise local"
     )
     vip: Address | None = Field(
-        None, description="virtual IP, held by a control-plane host, in mode external by a load-balancer host"
+        None, description="virtual IP, held by a control-plane host (in mode external, by a load-balancer host)"
     )
-    address: DnsName | None = Field(None, description="name or address of a load balancer that exists already")
-    port: Port = Field(6443, description="of the API, for clients")
+    address: DnsName | None = Field(None, description="name or address of an existing load balancer")
+    port: Port = Field(6443, description="API port for clients")
     former_vips: tuple[Address, ...] = Field(
-        (), description="virtual IPs that the API had before: it answers there too, until no client uses them"
+        (), description="previous virtual IPs, which keep serving the API until no client uses them"
     )
 
     @model_validator(mode="before")
@@ -104,13 +104,13 @@ class Endpoint(Section):
         return {**written, "mode": "external"} if written.get("address") is not None else written
 
     @model_validator(mode="after")
-    def _fits_its_mode(self) -> Self:
+    def _validate_mode(self) -> Self:
         allowed = {"vip": ("vip",), "external": ("address", "vip"), "local": ()}[self.mode]
-        said = [key for key in ("vip", "address") if getattr(self, key) is not None]
-        for key in said:
-            if key not in allowed or len(said) > 1:
-                raise Refused(f"{key!r} does not go with mode {self.mode}", "say 'vip' or 'address', not both")
-        if allowed and not said:
+        given = [key for key in ("vip", "address") if getattr(self, key) is not None]
+        for key in given:
+            if key not in allowed or len(given) > 1:
+                raise Refused(f"{key!r} is not allowed with mode {self.mode}", "set 'vip' or 'address', not both")
+        if allowed and not given:
             hint = f"{allowed[0]}: the address that clients use"
             raise Refused(f"mode {self.mode} needs {allowed[0]!r}", hint)
         return self
@@ -122,107 +122,110 @@ class Endpoint(Section):
 
 
 class Keepalived(Section):
-    """VRRP between the hosts that may have the VIP. Defaults: a power cut is survived in 0.8 s (median, measured)."""
+    """VRRP between the hosts that can hold the VIP. With the defaults, failover after a power cut takes 0.8 s
+    (measured median).
+    """
 
-    router_id: Annotated[int, Field(ge=1, le=255)] | None = Field(None, description="default: from the VIP")
-    advert_interval: Annotated[float, Field(ge=0.05, le=10)] = Field(0.25, description="seconds")
-    interface: Interface | None = Field(None, description="default: the one with the host's address")
+    router_id: Annotated[int, Field(ge=1, le=255)] | None = Field(None, description="default: derived from the VIP")
+    advert_interval: Annotated[float, Field(ge=0.05, le=10)] = Field(0.25, description="seconds between advertisements")
+    interface: Interface | None = Field(None, description="default: the interface with the host's address")
 
 
 class Network(Section):
-    """Address ranges inside the cluster, and what joins them."""
+    """The cluster's CIDRs, DNS domain and pod network."""
 
     hosts: tuple[AddressRange, ...] = Field(
-        (), description="subnets of the hosts and the VIP; default: not checked beyond plausibility"
+        (), description="subnets of the hosts and the VIP; default: only a plausibility check"
     )
-    pods: AddressRange = Field(IPv4Network("10.244.0.0/16"), description="addresses of pods")
+    pods: AddressRange = Field(IPv4Network("10.244.0.0/16"), description="pod CIDR")
     former_pods: tuple[AddressRange, ...] = Field(
-        (), description="ranges that pods had before: `up` moves nodes out of them, one after another"
+        (), description="previous pod CIDRs: `up` migrates nodes out of them, one at a time"
     )
     services: AddressRange = Field(
-        IPv4Network("10.96.0.0/16"), description="addresses of Services: the first is the API's, the tenth DNS's"
+        IPv4Network("10.96.0.0/16"), description="Service CIDR: the API gets the first address, DNS the tenth"
     )
     former_services: tuple[AddressRange, ...] = Field(
-        (), description="ranges that Services had before: they keep their addresses, until none has one there"
+        (), description="previous Service CIDRs: existing Services keep their addresses; list each until it is unused"
     )
-    node_prefix: Annotated[int, Field(ge=16, le=30)] = Field(24, description="size of each node's pod range")
-    domain: DnsName = Field("cluster.local", description="of the cluster's own DNS names")
+    node_prefix: Annotated[int, Field(ge=16, le=30)] = Field(24, description="prefix length of each node's pod CIDR")
+    domain: DnsName = Field("cluster.local", description="cluster DNS domain")
     former_domains: tuple[DnsName, ...] = Field(
-        (), description="domains that the cluster had before: their names and tokens work, until no pod uses them"
+        (), description="previous cluster domains: their names and tokens keep working until no pod uses them"
     )
     cni: Literal["flannel", "none"] = Field("flannel", description="pod network; none: install your own")
     former_cni: Literal["flannel"] | None = Field(
         None,
-        description="pod network that the cluster had before: `up` moves the pods of one node after another to yours",
+        description="previous pod network: `up` migrates pods to your own plugin, one node at a time",
     )
     node_ports: Annotated[str, Field(pattern=r"^\d+-\d+$"), BeforeValidator(_without_spaces)] = Field(
-        "30000-32767", description="ports of Services of type NodePort"
+        "30000-32767", description="port range for NodePort Services"
     )
     enforces_policies: bool = Field(
-        False, description="a network plugin that you run enforces NetworkPolicies; flannel alone does not"
+        False, description="whether your own network plugin enforces NetworkPolicies; flannel alone does not"
     )
 
     @property
     def has_flannel(self) -> bool:
-        """Whether flannel runs on the nodes: for all pods, or for those that have not left it yet."""
+        """Whether flannel runs on the nodes, either as the pod network or during a migration away from it."""
         return "flannel" in (self.cni, self.former_cni)
 
 
 class Flannel(Section):
-    """The pod network of flannel."""
+    """The flannel pod network."""
 
     backend: Literal["vxlan", "host-gw"] = Field(
         "vxlan", description="host-gw: plain routes, when all hosts are in one subnet"
     )
-    port: Port = Field(8472, description="UDP, for vxlan")
+    port: Port = Field(8472, description="UDP port for vxlan")
 
 
 class Etcd(Section):
-    """etcd, where the cluster's state is.
+    """etcd, which stores the cluster's state.
 
-    Heartbeat and election: a killed leader costs 0.5 s of writes (measured; 1.3 s at etcd's defaults).
+    With the default heartbeat and election timeout, killing the leader blocks writes for 0.5 s (measured; 1.3 s with
+    etcd's own defaults).
     """
 
     heartbeat_ms: Annotated[int, Field(ge=10, le=10_000)] = Field(
-        100, description="about the round-trip time between members, or more"
+        100, description="heartbeat interval; at least about the round-trip time between members"
     )
     election_ms: Annotated[int, Field(ge=50, le=50_000)] = Field(
-        500, description="silence after which another leader is elected; at least five heartbeats"
+        500, description="election timeout; at least five heartbeat intervals"
     )
     quota_bytes: Annotated[int, Field(ge=64 * 2**20)] = Field(
-        8 * 2**30, description="size of the database at which writes are refused"
+        8 * 2**30, description="database size at which writes are rejected"
     )
     auto_compaction: Duration = Field(
-        "8h", description="history that etcd keeps; apiservers leave 5 minutes of it, unless told otherwise"
+        "8h", description="history that etcd retains; by default the apiservers compact it to 5 minutes"
     )
-    extra_args: Args = Field({}, description="further flags, without dashes")
-    environment: Environment = Field({}, description="of the process, e.g. GOGC: 200 for less work and more memory")
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
+    environment: Environment = Field({}, description="environment variables, e.g. GOGC: 200 for less CPU, more memory")
 
 
 class ApiServer(Section):
     """kube-apiserver."""
 
-    extra_sans: tuple[DnsName, ...] = Field((), description="further names and addresses in its certificate")
-    extra_args: Args = Field({}, description="further flags, without dashes")
-    environment: Environment = Field({}, description="of the process, e.g. GOGC: 200 for less work and more memory")
-    audit_log_days: Annotated[int, Field(ge=0)] = Field(30, description="0 turns the audit log off")
-    encryption: Literal["secretbox", "none"] = Field("secretbox", description="of Secrets at rest")
+    extra_sans: tuple[DnsName, ...] = Field((), description="additional names and addresses in its certificate")
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
+    environment: Environment = Field({}, description="environment variables, e.g. GOGC: 200 for less CPU, more memory")
+    audit_log_days: Annotated[int, Field(ge=0)] = Field(30, description="audit log retention; 0 disables the audit log")
+    encryption: Literal["secretbox", "none"] = Field("secretbox", description="encryption of Secrets at rest")
     shutdown_delay_seconds: Annotated[int, Field(ge=0, le=120)] = Field(
-        10, description="how long it serves on after it has said that it is going to stop"
+        10, description="how long it keeps serving after announcing its shutdown"
     )
 
 
 class Component(Section):
-    """A daemon with nothing to tune but its flags."""
+    """A daemon that is configured only through flags."""
 
-    extra_args: Args = Field({}, description="further flags, without dashes")
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
 
 
 class Kubelet(Section):
     """kubelet; `config` is merged over the KubeletConfiguration."""
 
     config: Annotated[dict[str, Any], typed_as(KUBELET)] = Field({}, description="keys of the KubeletConfiguration")
-    extra_args: Args = Field({}, description="further flags, without dashes")
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
 
 
 class KubeProxy(Section):
@@ -238,7 +241,7 @@ class Containerd(Section):
     """containerd."""
 
     registries: dict[Annotated[NonEmpty, AfterValidator(registry_name)], Registry] = Field(
-        {}, description="by registry host, e.g. docker.io; _default: all that have no entry"
+        {}, description="settings by registry host, e.g. docker.io; _default applies to registries without an entry"
     )
     restrict_oom_score_adj: bool = Field(False, description="for hosts that may not lower oom_score_adj")
 
@@ -270,87 +273,87 @@ Companion = Literal[
     "helm",
     "crane",
 ]
-"""What is installed beside Kubernetes, by the catalogue's names."""
+"""The components installed alongside Kubernetes, by catalog name."""
 
 
 class Artifacts(Section):
     """Where binaries come from, in which versions, and how they get to the hosts."""
 
     source: Literal["auto", "release", "build", "cache"] = Field(
-        "auto", description="release: the projects' downloads; build: from source; cache: only what is there"
+        "auto", description="release: upstream downloads; build: from source; cache: only the local cache"
     )
     mirror: Annotated[str, AfterValidator(download_address)] | None = Field(
-        None, description="base address with the release layout unchanged"
+        None, description="base URL of a mirror with the upstream release layout"
     )
     versions: dict[Companion, ReleasedVersion] = Field(
-        {}, description="other ones than those that were tried with the Kubernetes version, e.g. etcd: 3.6.15"
+        {}, description="overrides for the versions tested with this Kubernetes version, e.g. etcd: 3.6.15"
     )
     delivery: Literal["auto", "depot", "tunnel", "push"] = Field(
-        "auto", description="depot: HTTP from this machine; tunnel: the same through SSH; push: over SSH"
+        "auto", description="depot: HTTP from this machine; tunnel: HTTP through an SSH tunnel; push: upload over SSH"
     )
     servers: tuple[Annotated[str, AfterValidator(http_address)], ...] = Field(
-        (), description="web servers with a copy of the cache, which hosts ask before this machine"
+        (), description="web servers with a copy of the cache, which hosts try before this machine"
     )
     packages: Literal["auto", "host", "depot"] = Field(
-        "auto", description="OS packages: from the host's own sources, or from this machine"
+        "auto", description="source of OS packages: host (its own repositories) or depot (this machine)"
     )
     images: Literal["auto", "registry", "depot"] = Field(
-        "auto", description="the cluster's own images: pulled by the hosts, or sent by this machine"
+        "auto", description="source of system images: registry (pulled by the hosts) or depot (sent by this machine)"
     )
 
 
 class Certificates(Section):
-    """Lifetimes. A certificate is renewed when less than `renew_before_days` are left."""
+    """Certificate lifetimes. A certificate is renewed when fewer than `renew_before_days` remain."""
 
-    authority_days: Annotated[int, Field(ge=365)] = Field(3650, description="of the CAs")
-    days: Annotated[int, Field(ge=1)] = Field(365, description="of the certificates they sign")
-    renew_before_days: Annotated[int, Field(ge=0)] = Field(60, description="less than `days`")
+    authority_days: Annotated[int, Field(ge=365)] = Field(3650, description="lifetime of the CAs")
+    days: Annotated[int, Field(ge=1)] = Field(365, description="lifetime of the certificates that the CAs sign")
+    renew_before_days: Annotated[int, Field(ge=0)] = Field(60, description="renewal window; must be less than `days`")
 
 
 class Systemd(Section):
     """Limits of the units that kbootstrap writes."""
 
-    limit_nofile: Annotated[int, Field(ge=1024)] = Field(1_048_576, description="open files of a daemon")
+    limit_nofile: Annotated[int, Field(ge=1024)] = Field(1_048_576, description="maximum open files per daemon")
 
 
 class Timeouts(Section):
-    """Deadlines are multiplied by `scale`: above 1 for slow (emulated) hosts."""
+    """Timeouts are multiplied by `scale`. Set it above 1 for slow (emulated) hosts."""
 
     scale: Annotated[float, Field(ge=0.1, le=100)] = Field(
-        1.0, description="factor for all deadlines; above one also for what daemons ask each other after their health"
+        1.0, description="factor for all timeouts; above 1 it also scales the health checks between daemons"
     )
-    connect_seconds: Annotated[float, Field(gt=0)] = Field(10.0, description="for an SSH connection to stand")
+    connect_seconds: Annotated[float, Field(gt=0)] = Field(10.0, description="SSH connection timeout")
 
     def scaled(self, seconds: float) -> int:
-        """A deadline in whole seconds, at least one, as tools on hosts want it."""
+        """Return a scaled timeout, rounded up to whole seconds as tools on the hosts require."""
         return ceil(seconds * self.scale)
 
     @property
     def of_daemons(self) -> float:
-        """The factor for what daemons on hosts wait for. Below one `scale` is for tests, and daemons do as always."""
+        """The factor for daemons' own timeouts. A `scale` below 1 is meant for tests and does not affect daemons."""
         return max(1.0, self.scale)
 
 
 class Upgrades(Section):
-    """How `upgrade` and other rolling work goes from host to host."""
+    """How `upgrade` and other rolling operations proceed through the hosts."""
 
     batch: Batches = Field(
-        (1,), description="workers at a time: a number, a percentage, or one after another, e.g. [1, 10%, 25%]"
+        (1,), description="workers per batch: a number, a percentage, or a sequence, e.g. [1, 10%, 25%]"
     )
     apart: LabelKey | None = Field(
-        None, description="label of nodes, e.g. topology.kubernetes.io/zone: a batch has workers of one value only"
+        None, description="node label, e.g. topology.kubernetes.io/zone: all workers in a batch have the same value"
     )
     pause_seconds: Annotated[int, Field(ge=0)] = Field(
-        0, description="after each batch: the next one begins if its nodes are still well, and no pod fails"
+        0, description="pause after each batch; the next starts only if the nodes stay healthy and no pod fails"
     )
-    max_failures: Annotated[int, Field(ge=0)] = Field(0, description="workers that may fail before no other is touched")
+    max_failures: Annotated[int, Field(ge=0)] = Field(0, description="workers that may fail before the rollout stops")
     drain_seconds: Annotated[int, Field(ge=1)] = Field(
-        300, description="how long a node may take to give up its pods as their disruption budgets allow"
+        300, description="timeout for draining a node, respecting PodDisruptionBudgets"
     )
 
 
 class Tuning(Section):
-    """The sections that stand at the top level of an inventory."""
+    """The top-level settings sections of an inventory."""
 
     keepalived: Keepalived = Keepalived()
     network: Network = Network()
@@ -375,27 +378,27 @@ class Tuning(Section):
     drills: Drills = Drills()
     load_balancer: LoadBalancer = LoadBalancer()
     ingress_controllers: dict[DnsLabel, IngressController] = Field(
-        {}, description="ingress controllers that applications are behind, by name"
+        {}, description="ingress controllers that applications can use, by name"
     )
     applications: dict[DnsLabel, Application] = Field(
-        {}, description="what the load balancers make reachable from outside, by name"
+        {}, description="applications that the load balancers expose, by name"
     )
     addons: Addons = Addons()
     manifests: dict[DnsLabel, ManifestEntry] = Field(
-        {}, description="objects of your own, by a name of your choice: a file, a directory, a kustomization or a URL"
+        {}, description="your own objects, by a name of your choice: a file, a directory, a kustomization or a URL"
     )
-    charts: dict[ReleaseName, Chart] = Field({}, description="Helm charts, by the names of their releases")
+    charts: dict[ReleaseName, Chart] = Field({}, description="Helm charts, by release name")
     tenants: dict[DnsLabel, Tenant] = Field({}, description="teams that share the cluster, by name")
 
 
 class Settings(Tuning):
-    """All tunable sections; in an inventory the endpoint stands under `cluster`."""
+    """All settings sections. In the inventory, the endpoint is under `cluster`."""
 
     endpoint: Endpoint = Endpoint()
 
     @property
     def has_inline_secrets(self) -> bool:
-        """Whether the inventory's own text holds a password, so that diffs of it must be masked."""
+        """Whether the inventory text contains a password, so that its diffs must be masked."""
         mirrors = (address for registry in self.containerd.registries.values() for address in registry.mirrors)
         has_login = any(split_login(address)[1] for address in (*mirrors, self.artifacts.mirror or ""))
         return has_login or any(target.inline_secrets for target in self.backup.targets.values())

@@ -1,4 +1,4 @@
-"""Whether the settings of an inventory go together, and with each other."""
+"""Consistency checks for an inventory's settings."""
 
 from collections.abc import Callable, Collection, Iterator
 
@@ -10,18 +10,18 @@ from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.versions import Version
 
 BEATS_PER_ELECTION = 5
-"""etcd refuses to start with less."""
+"""etcd does not start with fewer heartbeats per election timeout."""
 OLDEST_ETCD = Version(3, 5, 10)
-"""The first whose etcdutl lets revisions go on after a restore (`--bump-revision`)."""
+"""The first version whose etcdutl can keep revisions increasing after a restore (`--bump-revision`)."""
 COMPACTION = "etcd-compaction-interval"
 """The apiserver's flag; by default it compacts every 5 minutes, and with 0 never."""
 LARGEST_QUOTA = 8 * 2**30
-"""etcd warns above: snapshots and restarts become slow."""
+"""etcd warns about larger quotas: snapshots and restarts become slow."""
 _SWITCH = {"true": 1, "yes": 1, "on": 1, "false": 0, "no": 0, "off": 0}
 
 
 def etcd(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """etcd starts with them."""
+    """Check etcd's timeouts, version, compaction and quota."""
     etcd = cluster.settings.etcd
     least = BEATS_PER_ELECTION * etcd.heartbeat_ms
     if etcd.election_ms < least:
@@ -32,7 +32,7 @@ def etcd(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
         message = f"etcd {version} is too old: it could not be restored from a backup"
         yield Finding(("artifacts", "versions", "etcd"), message, f"{OLDEST_ETCD} or later")
     if "auto_compaction" in etcd.model_fields_set and COMPACTION not in cluster.settings.kube_apiserver.extra_args:
-        message = "apiservers have etcd forget all history but the last 5 minutes, whatever it would keep"
+        message = "the apiservers compact etcd's history to the last 5 minutes, regardless of this setting"
         hint = f"to keep more: kube_apiserver: {{extra_args: {{{COMPACTION}: 0s}}}}"
         yield Finding(("etcd", "auto_compaction"), message, hint, warning=True)
     if etcd.quota_bytes > LARGEST_QUOTA:
@@ -41,35 +41,35 @@ def etcd(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
 
 
 def certificates(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Certificates live longer than their renewal, and no longer than their CA."""
+    """Check that certificates outlive their renewal window but not their CA."""
     lifetimes = cluster.settings.certificates
     if lifetimes.renew_before_days >= lifetimes.days:
-        message = f"certificates of {lifetimes.days} days would be renewed at once, always"
+        message = f"certificates of {lifetimes.days} days would always be due for renewal"
         yield Finding(("certificates", "renew_before_days"), message, f"less than {lifetimes.days}")
     if lifetimes.days > lifetimes.authority_days:
         message = f"certificates cannot outlive their CA ({lifetimes.authority_days} days)"
-        yield Finding(("certificates", "days"), message, "make authority_days larger")
+        yield Finding(("certificates", "days"), message, "increase authority_days")
 
 
 def sysctls(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Kernel switches are numbers, except for the one that takes on and off."""
+    """Check that boolean sysctls are numbers; only printk_devkmsg accepts on and off."""
     for name, value in cluster.settings.host.sysctls.items():
         if value.lower() in _SWITCH and not name.endswith("printk_devkmsg"):
             hint = f"write {_SWITCH[value.lower()]}"
-            yield Finding(("host", "sysctls", name), f"the kernel does not understand {value!r}", hint)
+            yield Finding(("host", "sysctls", name), f"the kernel does not accept {value!r}", hint)
 
 
 def backup_secrets(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Secrets of backup targets belong in files. The first release took them as options, so those still work."""
+    """Warn about secrets in a target's options. They still work, because the first release accepted them."""
     for name, target in cluster.settings.backup.targets.items():
         for option in target.inline_secrets:
             where = ("backup", "targets", name, "options", option)
-            hint = f"beside options: secrets: {{{option}: {{file: PATH}}}}"
+            hint = f"next to options: secrets: {{{option}: {{file: PATH}}}}"
             yield Finding(where, "this is a secret, and does not belong in an inventory", hint, warning=True)
 
 
 def metrics_directory(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """The metrics directory is an absolute path. Backups work without one; the add-on monitoring does not."""
+    """Check that the metrics directory is absolute. Backups work without it; the monitoring add-on does not."""
     try:
         host_folder(cluster.settings.backup.metrics)
     except Refused as error:
@@ -78,18 +78,18 @@ def metrics_directory(_inventory: Inventory, cluster: Cluster) -> Iterator[Findi
 
 
 def backups(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Backups outlive the hosts, and have all that is needed."""
+    """Warn about backups that would be lost with the hosts, or that lack the CAs."""
     backup = cluster.settings.backup
     if backup.on and not backup.targets:
-        message = "without targets, backups are lost with the hosts that they are of"
+        message = "without targets, backups are lost together with the hosts"
         yield Finding(("backup",), message, "targets: {NAME: {type: …, path: …}}", warning=True)
     if backup.on and not any(host.is_control_plane for host in cluster.etcd_members):
-        message = "etcd hosts that are no control planes do not have the cluster's authorities: back those up yourself"
+        message = "dedicated etcd hosts do not have the cluster's CAs: back those up yourself"
         yield Finding(("backup",), message, "see docs/backups.md", warning=True)
 
 
 def unused(inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Sections that say something about what is not installed."""
+    """Warn about sections that configure components that are not installed."""
     if "keepalived" in inventory.model_fields_set and not cluster.vips:
         message = f"there is no keepalived with the endpoint mode {cluster.settings.endpoint.mode} and no VIP"
         yield Finding(("keepalived",), message, "cluster: {endpoint: {vip: ADDRESS}}", warning=True)
@@ -98,11 +98,11 @@ def unused(inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
 
 
 def version(known: Collection[str]) -> Callable[[Inventory, Cluster], Iterator[Finding]]:
-    """The check that the Kubernetes version belongs to one of the known minor releases, such as `1.36`."""
+    """Return a check that the Kubernetes version belongs to a known minor release, such as `1.36`."""
 
     def check(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
         if cluster.kubernetes.series not in known:
-            hint = f"known: any patch of {', '.join(known)}"
-            yield Finding(("cluster", "kubernetes"), f"Kubernetes {cluster.kubernetes} is not known", hint)
+            hint = f"supported: any patch of {', '.join(known)}"
+            yield Finding(("cluster", "kubernetes"), f"Kubernetes {cluster.kubernetes} is not supported", hint)
 
     return check

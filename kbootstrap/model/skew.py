@@ -1,4 +1,4 @@
-"""Which versions may meet which, and which way leads from one to another.
+"""Which component versions may run together, and which upgrade paths are allowed.
 
 Source: the Kubernetes version skew policy (kubernetes.io/releases/version-skew-policy).
 """
@@ -14,18 +14,18 @@ NODE_PARTS: Final = ("kubelet", "kube-proxy")
 PARTS: Final = (APISERVER, *CONTROLLERS, *NODE_PARTS)
 
 CONTROLLERS_BEHIND = 1
-"""Minors that a controller-manager or scheduler may be older than any apiserver it talks to."""
+"""How many minor versions a controller-manager or scheduler may lag behind any apiserver it talks to."""
 NODE_PARTS_BEHIND = 3
-"""Minors that a kubelet or kube-proxy may be older than any apiserver it talks to."""
+"""How many minor versions a kubelet or kube-proxy may lag behind any apiserver it talks to."""
 APISERVERS_APART = 1
-"""Minors that apiservers of one cluster may be apart."""
+"""How many minor versions the apiservers of a cluster may differ by."""
 
 Installed = Mapping[str, Mapping[str, Version]]
-"""The version of each part on each host, by host and part."""
+"""The installed versions, by host and component."""
 
 
 def violations(installed: Installed) -> list[str]:
-    """What the policy forbids about these versions together. Any part may talk to any apiserver."""
+    """Return the skew policy violations among these versions. Any component may talk to any apiserver."""
     minors = [parts[APISERVER].minor for parts in installed.values() if APISERVER in parts]
     if not minors:
         return []
@@ -50,7 +50,7 @@ def _against(what: str, minor: int, oldest: int, newest: int, behind: int) -> li
 
 
 def changed(installed: Installed, hosts: Iterable[str], parts: Collection[str], version: Version) -> Installed:
-    """The same, with these parts of these hosts at another version."""
+    """Return a copy of `installed` with the given components of the given hosts at `version`."""
     after = {host: dict(found) for host, found in installed.items()}
     for host in hosts:
         after.setdefault(host, {}).update({part: version for part in parts if part in PARTS})
@@ -58,29 +58,29 @@ def changed(installed: Installed, hosts: Iterable[str], parts: Collection[str], 
 
 
 def oldest(installed: Installed) -> Version | None:
-    """The oldest version of any part; None when nothing is installed."""
+    """Return the oldest version of any component, or None if nothing is installed."""
     return min((version for parts in installed.values() for version in parts.values()), default=None)
 
 
 def newest(installed: Installed) -> Version | None:
-    """The newest version of any part; None when nothing is installed."""
+    """Return the newest version of any component, or None if nothing is installed."""
     return max((version for parts in installed.values() for version in parts.values()), default=None)
 
 
 def refusal(current: Version, target: Version, known: Collection[Version]) -> str | None:
-    """Why a cluster cannot go from one version to another in one step; None when it can.
+    """Return why a cluster cannot change from one version to another in one step, or None if it can.
 
-    `known` are the versions to suggest on the way; of a minor that is not among them, the way says `1.37.x`.
+    Intermediate versions are suggested from `known`; a minor version that is not among them is shown as `1.37.x`.
     """
     if target.major != current.major:
-        return f"Kubernetes {current} and {target} have nothing to do with each other"
+        return f"Kubernetes {current} and {target} have different major versions"
     if target.minor > current.minor + 1:
         newest_of = {version.series: version for version in sorted(known)}
         series = (f"{current.major}.{minor}" for minor in range(current.minor + 1, target.minor))
-        way = " -> ".join(
+        path = " -> ".join(
             str(stop) for stop in (current, *(newest_of.get(each, f"{each}.x") for each in series), target)
         )
-        return f"no minor may be skipped between {current} and {target}: go {way}, one after another"
+        return f"no minor version may be skipped between {current} and {target}: upgrade {path}, one at a time"
     if target.minor < current.minor - 1:
-        return f"{target} is more than one minor older than {current}: what is stored may not be readable to it"
+        return f"{target} is more than one minor version older than {current}: it may not be able to read stored data"
     return None

@@ -1,4 +1,4 @@
-"""Whether tenants leave each other alone, and whether their pods would start."""
+"""Checks that tenants are isolated from each other and that their pods can start."""
 
 from collections.abc import Iterator, Mapping
 
@@ -13,7 +13,7 @@ from kbootstrap.model.tenants import Rules, Tenant
 
 
 def namespaces(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Each belongs to one tenant, and none to the cluster itself."""
+    """Check that each namespace belongs to one tenant and is not a system namespace."""
     owners: dict[str, str] = {}
     of_addons = {one.addon.namespace for one in chosen(cluster.settings.addons)}
     for name, tenant in cluster.settings.tenants.items():
@@ -24,14 +24,14 @@ def namespaces(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
             except Refused as error:
                 yield Finding(where, str(error), error.hint)
             if namespace in ("default", *of_addons) or namespace.startswith("kube-"):
-                yield Finding(where, "this namespace is the cluster's own", "one of the tenant's own")
+                yield Finding(where, "this namespace is reserved for the cluster", "choose another name")
             owner = owners.setdefault(namespace, name)
             if owner != name:
-                yield Finding(where, f"{owner} has this namespace already", "a namespace belongs to one tenant")
+                yield Finding(where, f"this namespace already belongs to {owner}", "a namespace belongs to one tenant")
 
 
 def route_names(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """No tenant can take over another's backend: Traefik identifies one by NAMESPACE-SERVICE-PORT."""
+    """Check that no tenant can take over another's backend: Traefik identifies one by NAMESPACE-SERVICE-PORT."""
     if not ingress_controllers(cluster.settings.addons):
         return
     owners = {namespace: name for name, one in cluster.settings.tenants.items() for namespace in one.namespaces}
@@ -44,18 +44,18 @@ def route_names(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
 
 
 def hostnames(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """No wildcard of one tenant covers a hostname of another. Tenants may share a name by both listing it."""
+    """Check that no tenant's wildcard covers another's hostname. Tenants may share a name by both listing it."""
     tenants = cluster.settings.tenants
     for owner, wide in tenants.items():
         for name, tenant in tenants.items():
             for hostname in tenant.hostnames if name != owner else ():
                 if wide.is_given(hostname) and hostname not in wide.hostnames:
-                    message = f"{hostname} is also below a wildcard of {owner}"
+                    message = f"{hostname} also matches a wildcard of {owner}"
                     yield Finding(("tenants", name, "hostnames"), message, f"give {owner} narrower names")
 
 
 def views(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """The add-on `tenant-views` has somebody to show something to."""
+    """Check that the `tenant-views` add-on has tenants and data to show."""
     addons, where = cluster.settings.addons, ("addons", "tenant-views")
     if settings_of(addons, "tenant-views") is None:
         return
@@ -66,32 +66,32 @@ def views(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
 
 
 def amounts(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """The API takes them."""
+    """Check that the API accepts the quantities in quotas and defaults."""
     for name, tenant in cluster.settings.tenants.items():
         places: dict[Location, Rules] = {("tenants", name): tenant}
         places |= {("tenants", name, "namespaces", one): rules for one, rules in tenant.namespaces.items()}
         for where, rules in places.items():
-            yield from _parts((*where, "quota"), rules.quota)
-            for kind, said in rules.defaults:
-                yield from _parts((*where, "defaults", kind), said)
+            yield from _fractions((*where, "quota"), rules.quota)
+            for kind, quantities in rules.defaults:
+                yield from _fractions((*where, "defaults", kind), quantities)
 
 
-def _parts(where: Location, amounts: Mapping[str, str]) -> Iterator[Finding]:
-    """Half a pod, and `128m` of memory, which is less than a byte."""
+def _fractions(where: Location, amounts: Mapping[str, str]) -> Iterator[Finding]:
+    """Report fractions of indivisible resources, such as half a pod or `128m` of memory (less than a byte)."""
     for resource, text in amounts.items():
         if amount(text) % 1 and not resource.endswith("cpu"):
             hint = f"write {text[:-1]}Mi" if text.endswith("m") else None
-            yield Finding((*where, resource), f"{text} is no whole number", hint)
+            yield Finding((*where, resource), f"{text} is not an integer", hint)
 
 
 def defaults(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Pods start whose containers say nothing: the API refuses requests above limits, and what a quota cannot count."""
+    """Check that the API admits pods without `resources`: requests within limits, and limits that quotas need."""
     for name, tenant in cluster.settings.tenants.items():
-        found = (finding for namespace in tenant.namespaces for finding in _refused(name, tenant, namespace))
+        found = (finding for namespace in tenant.namespaces for finding in _admission_findings(name, tenant, namespace))
         yield from dict.fromkeys(found)
 
 
-def _refused(name: str, tenant: Tenant, namespace: str) -> Iterator[Finding]:
+def _admission_findings(name: str, tenant: Tenant, namespace: str) -> Iterator[Finding]:
     everywhere, here = ("tenants", name), ("tenants", name, "namespaces", namespace)
     own, rules = tenant.namespaces[namespace], tenant.rules(namespace)
     requests, limits = rules.defaults.requests, rules.defaults.limits
@@ -100,22 +100,22 @@ def _refused(name: str, tenant: Tenant, namespace: str) -> Iterator[Finding]:
             where = here if resource in {**own.defaults.requests, **own.defaults.limits} else everywhere
             message = f"containers would request {requests[resource]} of {resource}, and be limited to {limit}"
             yield Finding((*where, "defaults"), message, f"requests: {{{resource}: {limit}}}, or less")
-    for resource in ("cpu", "memory"):  # of others, a quota counts what containers name
+    for resource in ("cpu", "memory"):  # for other resources, a quota counts only what containers specify
         counted = f"limits.{resource}"
         if counted in rules.quota and resource not in limits:
             where = here if counted in own.quota else everywhere
-            message = f"the API will refuse pods whose containers name no limit of {resource}"
+            message = f"the API will reject pods whose containers set no {resource} limit"
             yield Finding((*where, "quota", counted), message, f"defaults: {{limits: {{{resource}: …}}}}", warning=True)
 
 
 def isolation(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
-    """Something enforces the policies that keep their pods apart."""
+    """Check that the NetworkPolicies that isolate tenants are enforced."""
     network = cluster.settings.network
     if cluster.settings.tenants and not cluster.enforces_policies:
         why = (
-            "flannel alone enforces no NetworkPolicies"
+            "flannel alone does not enforce NetworkPolicies"
             if network.cni == "flannel"
             else "it is not known whether your pod network enforces NetworkPolicies"
         )
-        hint = "`addons: {network-policies: {}}`; where a plugin of yours does it: `network: {enforces_policies: true}`"
+        hint = "`addons: {network-policies: {}}`; if your plugin enforces them: `network: {enforces_policies: true}`"
         yield Finding(("tenants",), f"pods of one tenant can reach those of others: {why}", hint, warning=True)

@@ -1,4 +1,4 @@
-"""The section of an inventory about tenants: teams that share the cluster, each in namespaces of its own."""
+"""The inventory's `tenants` section: teams that share the cluster, each in its own namespaces."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -13,12 +13,12 @@ from kbootstrap.model.quantities import Quantity
 from kbootstrap.model.section import Section
 
 ENTRY = "tenants"
-"""Of all their objects, among what the inventory adds to the cluster."""
+"""The entry name for all tenant objects, among the objects that the inventory adds to the cluster."""
 LABEL = "kbootstrap.io/tenant"
 """The label of a namespace that names its tenant."""
 
 REQUESTS: Mapping[str, str] = MappingProxyType({"cpu": "100m", "memory": "128Mi"})
-"""Of containers that name none, where the inventory says nothing else. With a quota, the API refuses those without."""
+"""Default requests for containers that set none. In a namespace with a quota, the API rejects such containers."""
 
 _COUNTED = frozenset(
     (
@@ -28,11 +28,11 @@ _COUNTED = frozenset(
         *("replicationcontrollers", "resourcequotas"),
     )
 )
-"""What the API counts under a plain name (core/helper, standardQuotaResources); others have a `/`."""
+"""Quota resources with unqualified names (core/helper, standardQuotaResources); other names contain a `/`."""
 
 
 def counted(text: str) -> str:
-    """What a ResourceQuota can limit."""
+    """Validate a resource name for a ResourceQuota."""
     if text not in _COUNTED and "/" not in text and not text.removeprefix("requests.").startswith("hugepages-"):
         raise Refused(
             f"a quota cannot count {text!r}", "such as cpu, memory, pods, requests.storage or count/jobs.batch"
@@ -41,9 +41,9 @@ def counted(text: str) -> str:
 
 
 def group(text: str) -> str:
-    """A group of people, as their certificates or the identity provider name it."""
+    """Validate a user group, as named by client certificates or the identity provider."""
     if text.startswith("system:"):
-        raise Refused(f"{text!r} is one of Kubernetes' own groups", "a group of your own")
+        raise Refused(f"{text!r} is a group reserved by Kubernetes", "use a group of your own")
     return text
 
 
@@ -53,29 +53,29 @@ PodSecurity = Literal["privileged", "baseline", "restricted"]
 
 
 class Defaults(Section):
-    """What containers get that say nothing themselves, as in a container's `resources`."""
+    """Default `resources` for containers that set none."""
 
     requests: dict[ContainerResource, Quantity] = Field(
-        {}, description="what is kept free for them; default: cpu: 100m, memory: 128Mi"
+        {}, description="default requests; default: cpu: 100m, memory: 128Mi"
     )
     limits: dict[ContainerResource, Quantity] = Field(
-        {}, description="what they may use at most; then a container that requests more must name its limit"
+        {}, description="default limits; a container that requests more must set its own limit"
     )
 
 
 class Access(Section):
-    """Groups of people, by what they may do."""
+    """User groups, by role."""
 
-    admin: tuple[Group, ...] = Field((), description="the same as edit, and give others rights in the namespace")
-    edit: tuple[Group, ...] = Field((), description="run applications, read and change all that these need")
-    view: tuple[Group, ...] = Field((), description="look at everything but Secrets")
+    admin: tuple[Group, ...] = Field((), description="groups that can edit, and grant permissions in the namespace")
+    edit: tuple[Group, ...] = Field((), description="groups that can run applications and manage what these need")
+    view: tuple[Group, ...] = Field((), description="groups that can read everything except Secrets")
 
 
 class Rules(Section):
-    """What holds in a namespace, beside what its tenant says for all."""
+    """Rules for a namespace, in addition to those of its tenant."""
 
     quota: dict[Annotated[str, AfterValidator(counted)], Quantity] = Field(
-        {}, description="for each namespace: how much there may be, as in a ResourceQuota"
+        {}, description="resource limits per namespace, as in a ResourceQuota"
     )
     defaults: Defaults = Defaults()
     access: Access = Access()
@@ -85,35 +85,35 @@ class Rules(Section):
 
 
 class _OrNames:
-    """Lets a schema take a list of names, too."""
+    """Extends a JSON schema to also accept a list of names."""
 
     def __get_pydantic_json_schema__(self, core: CoreSchema, handler: GetJsonSchemaHandler) -> dict[str, Any]:
         return {"anyOf": [handler(core), {"type": "array", "items": {"type": "string"}}]}
 
 
 def _by_name(written: object) -> object:
-    """Names alone are namespaces without rules of their own."""
+    """Convert a list of names to namespaces without their own rules."""
     if isinstance(written, list) and all(isinstance(name, str) for name in written):
         return dict.fromkeys(written)
     return written
 
 
 class Tenant(Rules):
-    """A team: its namespaces, and what holds in all of them."""
+    """A team: its namespaces, and the rules for all of them."""
 
     namespaces: Annotated[dict[str, Rules], BeforeValidator(_by_name), _OrNames()] = Field(
-        min_length=1, description="their names, or by name what is different there"
+        min_length=1, description="a list of names, or a mapping from names to per-namespace rules"
     )
     hostnames: tuple[ServerName, ...] = Field(
-        (), description="reserved for it, and the only ones it may use; default: those that it uses first"
+        (), description="hostnames reserved for the tenant, the only ones it may use; default: first come, first served"
     )
 
     def is_given(self, hostname: str) -> bool:
-        """Whether `hostnames` has a name, or a wildcard above it."""
+        """Whether `hostnames` covers a name, exactly or by wildcard."""
         return any(hostname == one or (one[0] == "*" and hostname.endswith(one[1:])) for one in self.hostnames)
 
     def rules(self, namespace: str) -> Rules:
-        """All that holds in one of its namespaces: single values are the namespace's own, groups add up."""
+        """Return the effective rules of a namespace: its own values override the tenant's, and groups are merged."""
         own = self.namespaces[namespace]
         return Rules(
             quota={**self.quota, **own.quota},

@@ -16,7 +16,7 @@ _SUBSTITUTE = (
 
 
 def text_findings(value: object, where: Location = ()) -> Iterator[Finding]:
-    """What is misleading in a document's values, whether or not they are valid."""
+    """Yield warnings about misleading values in a document, whether or not they are valid."""
     if isinstance(value, dict | list):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
             yield from text_findings(item, (*where, key))
@@ -34,7 +34,7 @@ def text_findings(value: object, where: Location = ()) -> Iterator[Finding]:
 
 
 def _lost_digits(where: Location, text: str, number: object) -> Iterator[Finding]:
-    """A version such as 1.10, or a commit such as 12345e6, that becomes a number which is spelled differently."""
+    """Warn about a version such as 1.10, or a commit such as 12345e6, whose spelling changes as a number."""
     if type(number) in (int, float) and re.fullmatch(r"\d+(\.\d+|e\d+)", text) and str(number) != text:
         if is_secret(where):
             yield Finding(where, "this is read as a number", "if it is text, quote it", warning=True)

@@ -1,4 +1,4 @@
-"""Inventories to start from: the shapes a cluster can have, each as a commented file."""
+"""Starter inventories: a commented file for each cluster topology."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ _EXAMPLE_BALANCER = f"{_SUBNET}.200"
 _ENDPOINTS = {
     "vip": """\
   endpoint:
-    vip: {vip}        # a free address in the hosts' subnet, held by keepalived on a control-plane host
+    vip: {vip}        # an unused address in the hosts' subnet, held by keepalived on a control-plane host
 """,
     "external": """\
   endpoint:
@@ -23,20 +23,20 @@ _ENDPOINTS = {
     "tier": """\
   endpoint:
     mode: external
-    vip: {vip}        # a free address in the subnet of the load-balancer hosts, one of which holds it
+    vip: {vip}        # an unused address in the subnet of the load-balancer hosts, one of which holds it
 """,
     "local": """\
-  # endpoint: {{vip: 198.18.0.100}}   # none: every host reaches the API through a proxy of its own
+  # endpoint: {{vip: 198.18.0.100}}   # none: every host reaches the API through a local proxy
 """,
 }
 _APPLICATIONS = """\
 
-# What clients outside reach at the load balancers (docs/load-balancers.md), for example:
+# Applications that the load balancers expose (docs/load-balancers.md), for example:
 # applications:
 #   shop: {server_names: [shop.example.com], certificate: shop.crt, key: shop.key, node_port: 30080}
 """
 _FIRST = {"cp": 11, "w": 21, "etcd": 81, "lb": 91}
-"""Where in the example's subnet the hosts of each kind begin."""
+"""The last octet of the first example host of each kind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,10 +56,10 @@ class Topology:
 
 TOPOLOGIES = {
     "single": Topology(
-        "One machine that is everything: to try things out.", "no loss", 1, endpoint="local", shared=True
+        "One machine with all roles, for trying things out.", "no host failure", 1, endpoint="local", shared=True
     ),
     "ha": Topology(
-        "Three machines that are control plane, etcd and workers at once, behind a virtual IP.",
+        "Three machines that each run the control plane, etcd and workloads, behind a virtual IP.",
         "the loss of any one host",
         3,
         shared=True,
@@ -72,14 +72,14 @@ TOPOLOGIES = {
     ),
     "local": Topology(
         "Three control-plane hosts and two workers; a proxy on every host instead of a virtual IP.",
-        "the loss of any one host; clients outside need an address of their own that they can rely on",
+        "the loss of any one host; external clients need a reliable address of their own",
         3,
         workers=2,
         endpoint="local",
     ),
     "load-balancer": Topology(
-        "Three control-plane hosts and two workers behind a load balancer that exists already.",
-        "the loss of any one host, as long as the load balancer is there",
+        "Three control-plane hosts and two workers behind an existing load balancer.",
+        "the loss of any one host, as long as the load balancer is up",
         3,
         workers=2,
         endpoint="external",
@@ -93,7 +93,7 @@ TOPOLOGIES = {
         endpoint="external",
     ),
     "external-etcd": Topology(
-        "etcd on three hosts of its own, two control-plane hosts behind a virtual IP, two workers.",
+        "etcd on three dedicated hosts, two control-plane hosts behind a virtual IP, two workers.",
         "the loss of one etcd host and of one control-plane host",
         2,
         workers=2,
@@ -110,7 +110,7 @@ TOPOLOGIES = {
 
 @dataclass(frozen=True, slots=True)
 class Choices:
-    """What is known already when an inventory is begun; the rest is filled with examples.
+    """The values given for a new inventory; the rest is filled with examples.
 
     Addresses replace the topology's own hosts of that kind, so their number may differ.
     """
@@ -128,13 +128,13 @@ class Choices:
 
 
 def inventory_text(topology: Topology, choices: Choices) -> str:
-    """The inventory to start from, with comments. Whether the choices make a valid one is for `load` to say."""
+    """Render a starter inventory with comments. The choices are validated later, by `load`."""
     identity = choices.identity_file
     endpoint = _ENDPOINTS["tier" if topology.load_balancers else topology.endpoint]
     return f"""\
 # {topology.about}
 # It survives {topology.survives}.
-# Check it with: kbootstrap validate -i FILE. Everything that can be said here: docs/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: docs/inventory.md
 
 apiVersion: {API_VERSION}
 
@@ -142,22 +142,22 @@ cluster:
   name: {choices.name}
   kubernetes: {choices.kubernetes}
 {endpoint.format(vip=choices.vip, load_balancer=choices.load_balancer)}
-# How to log in. A group or a host can say otherwise.
+# SSH settings. A group or a host can override them.
 ssh:
-  user: {choices.user}{" " * (24 - len(choices.user))}# another user than root needs sudo
+  user: {choices.user}{" " * (24 - len(choices.user))}# a user other than root needs sudo
 {"  " if identity else "  # "}identity_file: {identity or "~/.ssh/id_ed25519"}
   # port: 22
   # jump: [admin@bastion.example.com]
-  # sudo: password            # nopasswd if nothing is said; the password comes from
-  # sudo_password: prompt     # a question, {{env: NAME}} or {{file: PATH}}
-  # host_keys: accept-new     # strict if nothing is said
+  # sudo: password            # default: nopasswd; the password comes from
+  # sudo_password: prompt     # a prompt, {{env: NAME}} or {{file: PATH}}
+  # host_keys: accept-new     # default: strict
 
 hosts:
 {_hosts(topology, choices)}
 # groups:
 #   gpu: {{hosts: [w1], labels: {{example.com/gpu: "true"}}, taints: ["example.com/gpu=true:NoSchedule"]}}
 
-# What differs from the defaults, section by section, for example:
+# Settings that differ from the defaults, section by section, for example:
 # network: {{pods: 10.244.0.0/16, services: 10.96.0.0/16}}
 # containerd: {{registries: {{docker.io: {{mirrors: ["https://mirror.example.com"]}}}}}}
 {_APPLICATIONS if topology.load_balancers else ""}"""

@@ -1,4 +1,4 @@
-"""What another value of each inventory key means for a running cluster."""
+"""The effect of changing each inventory key in a running cluster."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -8,18 +8,18 @@ from kbootstrap.model.addons import known_addons
 _HERE = "nothing changes on the hosts"
 _NEXT = "used from the next run on"
 _LIVE = "takes effect without a restart"
-_NEW = "only for what is made from then on"
-_ETCD = "etcd members restart, one after another"
-_API = "apiservers restart, one after another"
-_CONTROLLERS = "controller-managers and schedulers restart, one after another"
-_KUBELET = "kubelets restart, node by node; pods run on"
-_KUBE_PROXY = "kube-proxies restart, node by node; connections go on"
-_CONTAINERD = "containerd restarts, node by node; pods run on"
+_NEW = "applies only to what is created afterward"
+_ETCD = "etcd members restart, one at a time"
+_API = "apiservers restart, one at a time"
+_CONTROLLERS = "controller-managers and schedulers restart, one at a time"
+_KUBELET = "kubelets restart, node by node; pods keep running"
+_KUBE_PROXY = "kube-proxy restarts, node by node; connections stay open"
+_CONTAINERD = "containerd restarts, node by node; pods keep running"
 _DAEMONS = "all daemons restart, host by host"
-_PROXIES = "proxies reload; connections go on"
+_PROXIES = "proxies reload; connections stay open"
 _KEEPALIVED = "keepalived reloads; the VIP may move to another host"
-_LABELS = "set on the node; pods that run there stay"
-_BACKUPS = "from the next backup on"
+_LABELS = "set on the node; running pods stay"
+_BACKUPS = "applies from the next backup on"
 _OF_ADDONS = " ".join(
     " ".join(
         (
@@ -90,22 +90,22 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 applications.websockets applications.body_size applications.timeout_seconds
                 applications.allowed_sources applications.headers applications.acme_solver
             """,
-            "the registry restarts, host by host; its images stay": "registry registry.port",
-            "the next request needs the new login": "registry.users registry.users.file",
-            "the next run with a bundle brings them": "registry.images",
+            "the registry restarts, host by host; its images are kept": "registry registry.port",
+            "the next request needs the new credentials": "registry.users registry.users.file",
+            "the next run with a bundle delivers them": "registry.images",
             "objects are applied, changed and deleted in the cluster": f"addons manifests {_OF_ADDONS}",
             "objects are applied and deleted to match": "manifests.path manifests.url manifests.sha256",
-            "its objects are deleted, and created in the new one": "manifests.namespace",
+            "its objects are deleted and recreated in the new namespace": "manifests.namespace",
             "Helm installs, upgrades or uninstalls the release": """
                 charts charts.chart charts.repository charts.version charts.namespace charts.values charts.values_files
             """,
-            "takes effect at once; pods that run already stay as they are": """
+            "takes effect immediately; running pods are unchanged": """
                 tenants tenants.quota tenants.defaults tenants.defaults.requests tenants.defaults.limits
                 tenants.access tenants.access.admin tenants.access.edit tenants.access.view tenants.pod_security
                 tenants.namespaces.quota tenants.namespaces.defaults tenants.namespaces.access
                 tenants.namespaces.pod_security tenants.hostnames
             """,
-            "one that is taken out stays, with all that is in it": "tenants.namespaces",
+            "a removed namespace stays in the cluster, with its contents": "tenants.namespaces",
             _LABELS: "groups.labels groups.taints hosts.labels hosts.taints",
             _BACKUPS: """
                 registry.backup
@@ -114,31 +114,31 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 backup.keep backup.keep.last backup.keep.hourly backup.keep.daily backup.keep.weekly backup.keep.monthly
                 backup.upload backup.bandwidth backup.on_failure backup.metrics
             """,
-            "flanneld restarts, one host after another; pods notice nothing": "flannel flannel.backend",
-            "nodes lose each other's pods until all have it, unless `backend` is host-gw then": "flannel.port",
+            "flanneld restarts, host by host; pods are unaffected": "flannel flannel.backend",
+            "cross-node pod traffic fails until all nodes have it, unless `backend` is host-gw": "flannel.port",
             "`kbootstrap upgrade` changes it": "cluster.kubernetes",
-            "etcd, containerd … restart, one host after another": "artifacts.versions",
-            "kubeconfigs get another context; backups go on under the new name": "cluster.name",
-            "a new host joins; `kbootstrap node remove` takes one out": "hosts",
-            "`kbootstrap node replace` gives a host another address": "hosts.address",
+            "etcd, containerd … restart, host by host": "artifacts.versions",
+            "kubeconfigs get another context; backups continue under the new name": "cluster.name",
+            "a new host joins; `kbootstrap node remove` removes one": "hosts",
+            "`kbootstrap node replace` changes a host's address": "hosts.address",
             "the host gets what the new role needs; nodes leave by `node remove`": "hosts.roles groups.roles",
             "see its keys": "cluster cluster.endpoint containerd network",
-            "the old one goes into `former_vips`": "cluster.endpoint.vip",
-            "the API stops to answer there": "cluster.endpoint.former_vips",
-            "stays as the cluster was made": """
+            "move the old value to `former_vips`": "cluster.endpoint.vip",
+            "the API is no longer served there": "cluster.endpoint.former_vips",
+            "immutable after the cluster is created": """
                 cluster.endpoint.port
             """,
-            "daemons use it, host by host": "cluster.endpoint.mode cluster.endpoint.address",
-            "the old one goes into `former_services`": "network.services",
-            "the API and DNS stop to answer there": "network.former_services",
-            "the old one goes into `former_domains`": "network.domain",
-            "the old one goes into `former_pods`": "network.pods",
-            "the old one goes into `former_cni`": "network.cni",
-            "flannel ends on all nodes": "network.former_cni",
-            "controller-managers hand out nodes' ranges again": "network.former_pods",
+            "daemons switch to it, host by host": "cluster.endpoint.mode cluster.endpoint.address",
+            "move the old value to `former_services`": "network.services",
+            "the API and DNS are no longer served there": "network.former_services",
+            "move the old value to `former_domains`": "network.domain",
+            "move the old value to `former_pods`": "network.pods",
+            "move the old value to `former_cni`": "network.cni",
+            "flannel stops on all nodes": "network.former_cni",
+            "controller-managers allocate node CIDRs again": "network.former_pods",
             "names and tokens of that domain are no longer accepted": "network.former_domains",
         }.items()
         for key in keys.split()
     }
 )
-"""By the key's path, without the names that are the user's choice."""
+"""Indexed by the key's dotted path, without user-chosen names."""

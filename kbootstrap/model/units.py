@@ -41,7 +41,7 @@ class Unit:
     example: str
 
     def convert(self, text: str) -> object:
-        """The number of these units in a text such as 1h30m; a text without a unit as it is. Raises Refused."""
+        """Convert a text such as 1h30m to this unit; return a text without a unit unchanged. Raises Refused."""
         if re.fullmatch(WITH_UNIT, text) is None:
             return text
         # Case only matters in durations, where M could be months.
@@ -53,7 +53,7 @@ class Unit:
 
     @property
     def hint(self) -> str:
-        """What such a key accepts."""
+        """A description of the accepted values."""
         return f"a number of {self.name}, or with a unit, such as {self.example}"
 
 
@@ -71,11 +71,11 @@ _BY_SUFFIX = {
 
 @cache
 def unit_of(key: str) -> Unit | None:
-    """The unit that the name of a key ends with."""
+    """Return the unit that a key's name ends with."""
     return _BY_SUFFIX.get(key.rpartition("_")[2])
 
 
 def short_size(written: object) -> object:
-    """A size as journald, rclone and nginx spell it: 500Mi, 500MB and `500 m` are 500M. Anything else as it is."""
+    """Normalize a size for journald, rclone and nginx: 500Mi, 500MB and `500 m` become 500M. Keep other values."""
     match = _SIZE.fullmatch(written) if isinstance(written, str) else None
     return f"{match[1]}{(match[2] or '').upper()}" if match else written

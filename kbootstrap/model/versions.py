@@ -1,18 +1,18 @@
-"""Versions, and their order."""
+"""Version numbers and their ordering."""
 
 import re
 from dataclasses import dataclass
 from typing import Self
 
 API_VERSION = "kbootstrap/v1"
-"""The format of inventories."""
+"""The `apiVersion` of the inventory format."""
 
 _VERSION = re.compile(r"v?(\d{1,5})\.(\d{1,5})\.(\d{1,5})")
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Version:
-    """A released version `major.minor.patch`; a leading `v` is understood and not kept."""
+    """A released version `major.minor.patch`; a leading `v` is accepted and dropped."""
 
     major: int
     minor: int
@@ -20,10 +20,10 @@ class Version:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Reads `1.36.4` or `v1.36.4`; raises ValueError for anything else."""
+        """Parse `1.36.4` or `v1.36.4`. Raises ValueError for anything else."""
         match = _VERSION.fullmatch(text)
         if match is None:
-            raise ValueError(f"{text!r} is no version: expected three numbers such as 1.36.4")
+            raise ValueError(f"{text!r} is not a version: expected three numbers such as 1.36.4")
         return cls(*(int(part) for part in match.groups()))
 
     @property

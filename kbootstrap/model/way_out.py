@@ -1,4 +1,4 @@
-"""How a cluster's hosts, and this machine on their behalf, reach the internet."""
+"""The HTTP proxy through which the hosts, and this machine on their behalf, reach the internet."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -10,7 +10,7 @@ from kbootstrap.model.cluster import Cluster
 
 @dataclass(frozen=True, slots=True)
 class WayOut:
-    """The proxies with their login, and what is never asked through them, as in NO_PROXY."""
+    """Proxy URLs with credentials, and the destinations that bypass them (NO_PROXY)."""
 
     http: str | None = field(repr=False)
     https: str | None = field(repr=False)
@@ -18,13 +18,13 @@ class WayOut:
 
     @property
     def environment(self) -> Mapping[str, str]:
-        """The variables by which programs are told."""
-        said = {"http_proxy": self.http, "https_proxy": self.https, "no_proxy": ",".join(self.direct)}
-        return {name: value for name, value in said.items() if value}
+        """The proxy environment variables."""
+        variables = {"http_proxy": self.http, "https_proxy": self.https, "no_proxy": ",".join(self.direct)}
+        return {name: value for name, value in variables.items() if value}
 
 
 def way_out(cluster: Cluster, password: str = "") -> WayOut | None:
-    """The way through the inventory's proxy; None where there is none."""
+    """Return the inventory's proxy configuration, or None if it has no proxy."""
     proxy = cluster.settings.proxy
     if proxy.http is None and proxy.https is None:
         return None
@@ -38,18 +38,18 @@ def way_out(cluster: Cluster, password: str = "") -> WayOut | None:
 
 
 def direct(cluster: Cluster) -> tuple[str, ...]:
-    """What no proxy comes between: the cluster's own addresses and names, and what the inventory adds.
+    """Return the NO_PROXY entries: the cluster's own addresses and names, and those that the inventory adds.
 
-    Ranges stand for the hosts, so that one more of them does not have every containerd restarted; by name they are
-    asked only where they are registries.
+    Hosts are covered by CIDRs, so that adding one does not restart every containerd. They are listed by name only if
+    they are registries, the only case in which they are contacted by name.
     """
     network, endpoint = cluster.settings.network, cluster.settings.endpoint
     addresses = (*(host.address for host in cluster.hosts), *cluster.vips)
     near = network.hosts or [IPv4Network((address, 24), strict=False) for address in addresses]
     ranges = (*sorted(collapse_addresses(near)), network.pods, *network.former_pods, *cluster.service_ranges)
     registries = cluster.settings.containerd.registries
-    asked = {urlsplit(mirror).hostname for registry in registries.values() for mirror in registry.mirrors}
-    asked |= {name.partition(":")[0] for name in registries}
-    names = (*(host.name for host in cluster.hosts if host.name in asked), *filter(None, [endpoint.address]))
+    registry_hosts = {urlsplit(mirror).hostname for registry in registries.values() for mirror in registry.mirrors}
+    registry_hosts |= {name.partition(":")[0] for name in registries}
+    names = (*(host.name for host in cluster.hosts if host.name in registry_hosts), *filter(None, [endpoint.address]))
     own = (*map(str, ranges), *(f".{domain}" for domain in cluster.domains), ".svc", *names)
     return tuple(dict.fromkeys(("localhost", "127.0.0.0/8", *own, *cluster.settings.proxy.no_proxy)))

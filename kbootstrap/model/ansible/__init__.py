@@ -1,1 +1,1 @@
-"""Reading Ansible's inventories, to begin with one of our own."""
+"""Import of Ansible inventories as a starting point for a kbootstrap inventory."""

@@ -1,4 +1,4 @@
-"""What kbootstrap refuses of an inventory that was made from Ansible's: some of it can be left out."""
+"""Validation of an imported inventory: invalid optional values are dropped, others are errors."""
 
 from contextlib import suppress
 from typing import Any
@@ -10,11 +10,11 @@ from kbootstrap.model.ansible.variables import Notes
 from kbootstrap.model.inventory import Inventory
 
 _OPTIONAL = frozenset(("network", "proxy", "kube_proxy", "kube_apiserver", "labels", "taints"))
-"""Sections, and keys of hosts, without which an inventory is still right."""
+"""Sections and host keys that an inventory remains correct without."""
 
 
 def leave_out_refused(value: dict[str, Any], notes: Notes) -> list[Problem]:
-    """Takes out of `value` what is refused and optional, with a note; returns what else is refused."""
+    """Remove invalid optional parts from `value`, with a note for each; return the remaining problems."""
     try:
         Inventory.model_validate(value)
     except ValidationError as error:
@@ -22,28 +22,28 @@ def leave_out_refused(value: dict[str, Any], notes: Notes) -> list[Problem]:
     else:
         return []
     problems, removed = [], False
-    for detail in reversed(details):  # the last entries of lists first: the others keep their place
+    for detail in reversed(details):  # last list items first, so that the other indices stay valid
         location = [step for step in detail["loc"] if step != "[key]"]
         reason = f"{'.'.join(map(str, location))}: {detail.get('ctx', {}).get('error', detail['msg'])}"
         if not _OPTIONAL.isdisjoint(location[::2]):
             notes.urgent[f"left out: {reason}"] += 1
-            with suppress(LookupError):  # it went with what was around it
+            with suppress(LookupError):  # already removed with its parent
                 _remove(value, location)
                 removed = True
-        elif detail["type"] != "missing":  # an address, which is a problem already
+        elif detail["type"] != "missing":  # a missing address is already reported
             problems.append(Problem(reason))
     return leave_out_refused(value, notes) if removed else problems[::-1]
 
 
 def _remove(value: dict[str, Any], location: list[str | int]) -> None:
-    """Takes out what is at `location`, and what is empty without it."""
-    *way, last = location
+    """Remove the value at `location`, and any parents that become empty."""
+    *parents, last = location
     inner: Any = value
-    for step in way:
-        if not isinstance(inner[step], dict | list):  # one text for a whole list
+    for step in parents:
+        if not isinstance(inner[step], dict | list):  # a list written as one string
             last = step
             break
         inner = inner[step]
     inner.pop(last)
     if not inner:
-        _remove(value, way)
+        _remove(value, parents)

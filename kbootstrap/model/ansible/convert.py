@@ -1,4 +1,4 @@
-"""From an Ansible inventory to one of ours: roles from groups, logins from variables, and notes about the rest."""
+"""Conversion of an Ansible inventory: roles from groups, SSH settings from variables, and notes about the rest."""
 
 from collections.abc import Collection
 
@@ -12,7 +12,7 @@ from kbootstrap.model.versions import API_VERSION
 
 
 def convert(reading: Reading, *, name: str, versions: Versions) -> Entry:
-    """The inventory that an Ansible inventory amounts to; empty when no host has a role."""
+    """Convert an Ansible inventory to a kbootstrap inventory; empty if no host has a role."""
     roles = roles_of(reading.listing)
     _leave_out(reading, roles)
     if not roles:
@@ -36,7 +36,7 @@ def convert(reading: Reading, *, name: str, versions: Versions) -> Entry:
 
 
 def _leave_out(reading: Reading, roles: Collection[str]) -> None:
-    """Hosts without a role are a problem, unless they are known to be beside the cluster."""
+    """Report hosts without a role as a problem, unless they are known to be outside the cluster."""
     aside, bastions = members(ASIDE, reading.listing), members(BASTIONS, reading.listing)
     lost = []
     for host in reading.listing.hosts():
@@ -44,20 +44,20 @@ def _leave_out(reading: Reading, roles: Collection[str]) -> None:
             continue
         here = host == "localhost" or reading.variables(host).text("ansible_connection") == "local"
         if here or host in aside:
-            reading.notes.others[f"{host} is no part of the cluster: left out"] += 1
+            reading.notes.others[f"{host} is not part of the cluster: left out"] += 1
         else:
             lost.append(host)
     if lost:
-        hint = f"known are {EXAMPLES}; without these hosts: --limit '{':'.join(f'!{host}' for host in lost)}'"
-        reading.problems.append(Problem(f"in no group that says its role: {', '.join(lost)}", hint=hint))
+        hint = f"known groups: {EXAMPLES}; to skip these hosts: --limit '{':'.join(f'!{host}' for host in lost)}'"
+        reading.problems.append(Problem(f"hosts in no group that implies a role: {', '.join(lost)}", hint=hint))
     elif not roles:
-        reading.problems.append(Problem("there is no host for a cluster in it"))
+        reading.problems.append(Problem("it contains no cluster hosts"))
 
 
 def _find_workers(reading: Reading, roles: dict[str, list[str]]) -> None:
-    """Servers of k3s and rke2 run applications, too, so without another worker the cluster would have none."""
-    said = {*reading.listing.groups, *(name for host in roles for name in reading.listing.variables.get(host, {}))}
-    if not any("worker" in own for own in roles.values()) and any(name.startswith(("k3s", "rke2")) for name in said):
+    """Give k3s and rke2 servers the worker role if there is no other worker: they run applications too."""
+    names = {*reading.listing.groups, *(name for host in roles for name in reading.listing.variables.get(host, {}))}
+    if not any("worker" in own for own in roles.values()) and any(name.startswith(("k3s", "rke2")) for name in names):
         for own in roles.values():
             if "control-plane" in own:
                 own.append("worker")
@@ -68,7 +68,7 @@ def _names(host: Host) -> set[str | None]:
 
 
 def _with_load_balancers(hosts: list[Host], endpoint: Entry, reading: Reading) -> list[Host]:
-    """They hold the VIP. Without one, they are none that kbootstrap could make."""
+    """Assign the VIP to the load balancers. Without a VIP, drop them: kbootstrap could not set them up."""
     found = [host.name for host in hosts if host.is_load_balancer]
     if found and "vip" in endpoint:
         endpoint["mode"] = "external"
@@ -78,5 +78,5 @@ def _with_load_balancers(hosts: list[Host], endpoint: Entry, reading: Reading) -
 
 
 def _shared(logins: list[Entry]) -> Entry:
-    """What all hosts say alike about logging in."""
-    return {key: said for key, said in logins[0].items() if all(login.get(key) == said for login in logins)}
+    """Return the SSH settings that all hosts share."""
+    return {key: value for key, value in logins[0].items() if all(login.get(key) == value for login in logins)}

@@ -1,4 +1,4 @@
-"""The hosts of an Ansible inventory, each with its addresses, its login and what Kubernetes knows of it."""
+"""The hosts of an Ansible inventory, with their addresses, SSH settings, labels and taints."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -13,12 +13,12 @@ from kbootstrap.model.ansible.variables import Variables, as_text
 _NAMES = ("k8s_nodename", "node_name")
 _INNER_ADDRESSES = ("ip", "access_ip", "private_ip", "internal_ip", "node_ip")
 _OUTER_ADDRESSES = ("ansible_host", "ansible_ssh_host")
-"""How the hosts reach each other, and how Ansible reaches them."""
+"""The variables with the address that other hosts use (inner) and the one that Ansible uses (outer)."""
 
 
 @dataclass(slots=True)
 class Host:
-    """A host for an inventory of ours; `reached` is where SSH finds it."""
+    """An imported host; `reached` is its SSH address."""
 
     name: str
     roles: Sequence[str]
@@ -29,12 +29,12 @@ class Host:
 
     @property
     def is_load_balancer(self) -> bool:
-        """Whether it is beside the cluster's nodes."""
+        """Whether it has the load-balancer role."""
         return LOAD_BALANCER in self.roles
 
     def entry(self, shared_login: Entry) -> Entry:
-        """What the inventory says of it."""
-        login = {key: said for key, said in self.login.items() if key not in shared_login}
+        """Return the host's inventory entry."""
+        login = {key: given for key, given in self.login.items() if key not in shared_login}
         entry = {
             "address": self.address,
             "ssh_address": self.reached if self.reached != self.address else None,
@@ -42,35 +42,35 @@ class Host:
             "roles": self.roles,
             "ssh": login,
         }
-        return {key: said for key, said in entry.items() if said}
+        return {key: given for key, given in entry.items() if given}
 
 
 def take_hosts(reading: Reading, roles: dict[str, list[str]]) -> list[Host]:
-    """The hosts that have a role."""
+    """Import the hosts that have a role."""
     names = labels({host: reading.variables(host).text(*_NAMES) or host for host in roles})
     for host, name in names.items():
         if host != name:
-            reading.notes.others[f"{host} is called {name} here: names are DNS labels"] += 1
+            reading.notes.others[f"{host} is renamed to {name}: names must be DNS labels"] += 1
     hosts = [_take_host(host, names[host], roles[host], reading) for host in roles]
     _go_through_bastion(hosts, reading)
     return hosts
 
 
-def _take_host(said_name: str, name: str, roles: Sequence[str], reading: Reading) -> Host:
-    variables = reading.variables(said_name)
-    login, reached = _take_way(said_name, reading)
-    inner = [said for key in _INNER_ADDRESSES if is_address(said := variables.text(key))]
+def _take_host(ansible_name: str, name: str, roles: Sequence[str], reading: Reading) -> Host:
+    variables = reading.variables(ansible_name)
+    login, reached = _take_ssh(ansible_name, reading)
+    inner = [given for key in _INNER_ADDRESSES if is_address(given := variables.text(key))]
     address = next(filter(is_address, (*inner, reached)), None)
     if address is None:
-        hint = f"say where the other hosts reach it, in Ansible's inventory: {said_name} ip=ADDRESS"
-        reading.problems.append(Problem(f"{said_name} has no IPv4 address", hint=hint))
+        hint = f"set the address that the other hosts use in the Ansible inventory: {ansible_name} ip=ADDRESS"
+        reading.problems.append(Problem(f"{ansible_name} has no IPv4 address", hint=hint))
     for other in {*inner} - {address}:
         reading.notes.urgent[f"{name}: the other hosts reach it at {address}, not at {other}"] += 1
     return Host(name, roles, address, reached, login, _take_node(variables))
 
 
-def _take_way(host: str, reading: Reading) -> tuple[Entry, str]:
-    """The login, and where SSH finds the host. Who logs in may also stand before the address."""
+def _take_ssh(host: str, reading: Reading) -> tuple[Entry, str]:
+    """Return a host's SSH settings and SSH address. The address may have a `user@` prefix."""
     variables = reading.variables(host)
     login = take_login(variables, reading.notes)
     user, _, reached = (variables.text(*_OUTER_ADDRESSES) or host).rpartition("@")
@@ -78,24 +78,24 @@ def _take_way(host: str, reading: Reading) -> tuple[Entry, str]:
 
 
 def _take_node(variables: Variables) -> Entry:
-    """Labels and taints, which are lists or mappings."""
-    said, taints = variables.take("node_labels"), variables.take("node_taints")
-    if isinstance(said, list):
-        said = dict(as_text(label).partition("=")[::2] for label in said)
+    """Import a host's labels and taints, which are lists or mappings."""
+    given, taints = variables.take("node_labels"), variables.take("node_taints")
+    if isinstance(given, list):
+        given = dict(as_text(label).partition("=")[::2] for label in given)
     entry: Entry = {}
-    if isinstance(said, dict):
-        entry["labels"] = {key: as_text(value) for key, value in said.items()}
+    if isinstance(given, dict):
+        entry["labels"] = {key: as_text(value) for key, value in given.items()}
     if isinstance(taints, list):
         entry["taints"] = [as_text(taint) for taint in taints]
     return entry
 
 
 def _go_through_bastion(hosts: Iterable[Host], reading: Reading) -> None:
-    """As with kubespray, the host in the group `bastion` is the way to all that say no other way."""
+    """Use the host in the `bastion` group as the jump host for all hosts without one, as kubespray does."""
     bastions = members(BASTIONS, reading.listing)
     if not bastions:
         return
-    login, reached = _take_way(bastions[0], reading)
+    login, reached = _take_ssh(bastions[0], reading)
     user = f"{login['user']}@" if "user" in login else ""
     port = f":{login['port']}" if "port" in login else ""
     for host in hosts:

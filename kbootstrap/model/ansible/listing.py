@@ -1,4 +1,4 @@
-"""What `ansible-inventory --list` prints: groups, and for each host all variables that hold for it."""
+"""The output of `ansible-inventory --list`: groups, and all variables of each host."""
 
 import json
 from dataclasses import dataclass
@@ -10,7 +10,7 @@ ALL = "all"
 
 
 class Group(BaseModel):
-    """A group: its own hosts, and the groups in it. With `--export` it has variables, too: those are refused."""
+    """A group with its hosts and child groups. With `--export` it also has variables, which are rejected."""
 
     model_config = ConfigDict(extra="forbid")
 
@@ -30,7 +30,7 @@ class Listing:
     variables: dict[str, dict[str, Any]]
 
     def hosts_of(self, *names: str) -> list[str]:
-        """The hosts of these groups and of those in them."""
+        """Return the hosts of these groups and of their child groups."""
         found: dict[str, None] = {}
         waiting, seen = [*reversed(names)], set()
         while waiting:
@@ -42,21 +42,21 @@ class Listing:
         return list(found)
 
     def hosts(self) -> list[str]:
-        """All hosts, in the order of the groups."""
+        """Return all hosts, in group order."""
         return list(dict.fromkeys((*self.hosts_of(ALL, *self.groups), *self.variables)))
 
 
 def is_listing(text: str) -> bool:
-    """Whether this is what the program prints, and not an inventory that happens to be JSON."""
+    """Whether the text is `ansible-inventory` output, rather than an inventory in JSON format."""
     return text.lstrip().startswith("{") and '"_meta"' in text
 
 
 def parse_listing(text: str) -> Listing:
-    """The inventory in what the program printed; raises ValueError for anything else."""
+    """Parse the output of `ansible-inventory --list`. Raises ValueError for anything else."""
     try:
         value = json.loads(text)
         meta = _Meta.model_validate(value.pop("_meta"))
-        groups = {name: Group.model_validate(said) for name, said in value.items()}
+        groups = {name: Group.model_validate(group) for name, group in value.items()}
     except (ValueError, RecursionError, AttributeError, KeyError) as error:
         where = " (without --export)" if isinstance(error, ValidationError) else ""
         raise ValueError(f"this is not what `ansible-inventory --list` prints{where}") from None

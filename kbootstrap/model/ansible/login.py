@@ -1,4 +1,4 @@
-"""How Ansible logs in to a host, in the words of an inventory of ours."""
+"""Conversion of Ansible's connection variables to an inventory's `ssh` settings."""
 
 from kbootstrap.model.ansible.ssh_options import read_ssh_options
 from kbootstrap.model.ansible.variables import Notes, Variables
@@ -18,12 +18,12 @@ _EXPECTED = {
     "ansible_become_method": ("sudo", "ansible.builtin.sudo"),
     "ansible_connection": ("ssh", "smart", "paramiko", "ansible.builtin.ssh"),
 }
-"""Variables that need no word as long as they say this."""
+"""Variables that need no note as long as they have one of these values."""
 _TRUE = frozenset(("true", "yes", "on", "1"))
 
 
 def take_login(variables: Variables, notes: Notes) -> Entry:
-    """The `ssh` of a host."""
+    """Import the `ssh` settings of a host."""
     entry: Entry = {}
     jump_key = None
     for name in _ARGUMENTS:
@@ -31,12 +31,12 @@ def take_login(variables: Variables, notes: Notes) -> Entry:
         entry |= found.entry
         jump_key = found.jump_key or jump_key
         notes.urgent.update(f"{name}: {lost}" for lost in found.lost)
-        notes.others.update(f"{name}: {ignored} is not taken over" for ignored in found.ignored)
-    entry |= {key: said for key, names in _LOGIN.items() if (said := variables.text(*names))}
+        notes.others.update(f"{name}: {ignored} is not imported" for ignored in found.ignored)
+    entry |= {key: given for key, names in _LOGIN.items() if (given := variables.text(*names))}
     port = entry.get("port")
     if isinstance(port, str) and port.isdecimal():
         entry["port"] = int(port)
-    if isinstance(jump := entry.get("jump"), list):  # %r is ssh's word for the user who logs in to the host
+    if isinstance(jump := entry.get("jump"), list):  # %r is ssh's token for the remote user
         entry["jump"] = [hop.replace("%r@", f"{entry['user']}@" if "user" in entry else "") for hop in jump]
     note_jump_key(jump_key, entry, notes)
     _take_sudo(variables, entry, notes)
@@ -48,9 +48,9 @@ def take_login(variables: Variables, notes: Notes) -> Entry:
 
 
 def note_jump_key(key: object, entry: Entry, notes: Notes) -> None:
-    """A jump host's key has no place in an inventory, unless it is the host's own, too."""
+    """Note that a jump host's key cannot be imported, unless it is also the target host's key."""
     if key not in (None, entry.get("identity_file")):
-        notes.urgent[f"the jump host's key {key} is not taken over: name it for that host in ~/.ssh/config"] += 1
+        notes.urgent[f"the jump host's key {key} is not imported: set it for that host in ~/.ssh/config"] += 1
 
 
 def _take_sudo(variables: Variables, entry: Entry, notes: Notes) -> None:
@@ -60,9 +60,9 @@ def _take_sudo(variables: Variables, entry: Entry, notes: Notes) -> None:
         notes.urgent[f"ansible_become is off for {user}: kbootstrap needs root and will use sudo"] += 1
     for name in _LOGIN_PASSWORDS:
         if variables.has(name):
-            notes.urgent[f"{name} is not taken over: log in with a key (ssh.identity_file, or an agent)"] += 1
+            notes.urgent[f"{name} is not imported: log in with a key (ssh.identity_file, or an agent)"] += 1
     for name in _SUDO_PASSWORDS:
         if variables.has(name):
-            entry["sudo_password"] = "prompt"  # noqa: S105 - where it comes from
-            text = f"{name} is not taken over: ssh.sudo_password says to ask for it, or name a variable or file"
+            entry["sudo_password"] = "prompt"  # noqa: S105 - a source, not a password
+            text = f"{name} is not imported: ssh.sudo_password prompts for it, or can name a variable or file"
             notes.urgent[text] += 1

@@ -1,4 +1,4 @@
-"""Names of hosts as an inventory of ours wants them: a DNS label for each."""
+"""Conversion of Ansible hostnames to DNS labels."""
 
 import re
 from collections import Counter
@@ -19,13 +19,13 @@ def is_address(text: str) -> bool:
 
 
 def labels(names: Mapping[str, str]) -> dict[str, str]:
-    """A label for each host from its name, which is shortened to the first part where that tells it from the others."""
+    """Derive a unique DNS label from each host's name, using only the first part if that is unambiguous."""
     short = {host: _label(name if is_address(name) else name.partition(".")[0]) for host, name in names.items()}
     uses = Counter(short.values())
     wanted = {host: short[host] if uses[short[host]] == 1 else _label(name) for host, name in names.items()}
     used: set[str] = set()
     found = {}
-    for host in sorted(names, key=lambda host: names[host] != wanted[host]):  # who is called so already comes first
+    for host in sorted(names, key=lambda host: names[host] != wanted[host]):  # unchanged names take precedence
         label, number = wanted[host], 2
         while label in used:
             label, number = f"{wanted[host][: _LONGEST - 5]}-{number}", number + 1

@@ -1,7 +1,7 @@
-"""Ansible's own programs read the inventory, from the environment that kbootstrap runs in.
+"""Reading an inventory with Ansible's own commands, from kbootstrap's Python environment.
 
-They see no settings of the user, so that the result does not depend on the folder where they run: no ansible.cfg, no
-plugin of anybody, and `group_vars` and `host_vars` only beside the inventory. Dynamic inventories are not run.
+They run without the user's settings, so that the result does not depend on the working directory: no ansible.cfg, no
+third-party plugins, and `group_vars` and `host_vars` only next to the inventory. Dynamic inventories are not run.
 """
 
 import os
@@ -25,13 +25,13 @@ _SETTINGS = {
 }
 _SECONDS = 120
 _MESSAGE = re.compile(r"^\[(WARNING|ERROR)\]: (.*)$", re.MULTILINE)
-"""How each message begins. What follows it may quote the file, with passwords."""
+"""The first line of a message. Later lines may quote the file, including passwords."""
 VAULT = "$ANSIBLE_VAULT"
-"""How an encrypted text begins."""
+"""The prefix of vault-encrypted text."""
 
 
 class AnsibleFailed(Exception):
-    """Ansible could not do it; carries the first line of each of its messages."""
+    """An Ansible command failed; `messages` has the first line of each of its messages."""
 
     def __init__(self, messages: Sequence[str]) -> None:
         super().__init__("; ".join(messages))
@@ -40,7 +40,7 @@ class AnsibleFailed(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Ansible:
-    """Ansible's programs, with an empty folder for their settings and the arguments that open vaults."""
+    """Ansible's commands, with an empty settings directory and the arguments that unlock vaults."""
 
     home: Path
     vault: tuple[str, ...] = ()
@@ -48,7 +48,7 @@ class Ansible:
     def inventory(
         self, sources: Sequence[Path], limit: str | None, *, variable_folders: bool = True
     ) -> tuple[str, list[str]]:
-        """What `ansible-inventory --list` prints of these together, and its warnings; raises AnsibleFailed."""
+        """Return the output and warnings of `ansible-inventory --list` for these sources. Raises AnsibleFailed."""
         named = [f"--inventory={source}" for source in sources]
         arguments = ["--list", f"--playbook-dir={self.home}", *named, *self.vault]
         if limit is not None:
@@ -60,7 +60,7 @@ class Ansible:
         return done.stdout, [text for kind, text in _MESSAGE.findall(done.stderr) if kind == "WARNING"]
 
     def decrypted(self, texts: Sequence[str]) -> list[str | None]:
-        """What these vaults hold, None for those that the passwords do not open."""
+        """Decrypt vault texts; the result is None for each one that the passwords do not unlock."""
         files = [self.home / f"vault-{number}" for number in range(len(texts))]
         for file, text in zip(files, texts, strict=True):
             file.write_text(text, encoding="utf-8")
@@ -86,7 +86,7 @@ class Ansible:
             hint = f"{sys.executable} -m pip install ansible-core"
             raise CommandFailed(f"{command[0]} cannot be run: {error.strerror}", hint=hint) from None
         except subprocess.TimeoutExpired:
-            raise CommandFailed(f"{program} did not end within {_SECONDS} s") from None
+            raise CommandFailed(f"{program} timed out after {_SECONDS} s") from None
         if done.returncode:
             raise AnsibleFailed([text for _, text in _MESSAGE.findall(done.stderr)] or [f"{program} failed"])
         return done

@@ -1,4 +1,4 @@
-"""Reading an Ansible inventory, and writing what became of it."""
+"""Import of an Ansible inventory as kbootstrap inventory text."""
 
 import os
 from dataclasses import dataclass, replace
@@ -23,16 +23,16 @@ _LONGEST_LINE = 10_000
 
 @dataclass(frozen=True, slots=True)
 class ImportedText:
-    """An inventory's text, and what a person should know about how it came to be."""
+    """The text of an imported inventory, and notes for the user about the conversion."""
 
     text: str
     notes: tuple[str, ...]
 
 
 def import_ansible(source: Source, *, name: str, versions: Versions) -> ImportedText:
-    """The inventory for the hosts of an Ansible inventory; `name` is the cluster's.
+    """Import an Ansible inventory for a cluster called `name`.
 
-    Raises InvalidInput with every problem: what comes back is valid.
+    The result is a valid inventory. Raises InvalidInput with every problem otherwise.
     """
     notes = Notes()
     reading = Reading(source.read(notes), notes)
@@ -42,12 +42,12 @@ def import_ansible(source: Source, *, name: str, versions: Versions) -> Imported
     if not problems:
         problems = _inconsistencies(text, versions)
     if problems:
-        raise InvalidInput(f"{source.name} makes no valid inventory", problems, hint="; ".join(notes.unread) or None)
+        raise InvalidInput(f"{source.name} cannot be imported", problems, hint="; ".join(notes.unread) or None)
     return ImportedText(text, tuple(notes.lines()))
 
 
 def _inconsistencies(text: str, versions: Versions) -> list[Problem]:
-    """What does not fit together. The text is in no file yet, so its lines have no numbers."""
+    """Run the consistency checks. The problems have no positions, because the text is not in a file yet."""
     document = parse_document(text, Path("inventory.yml"))
     try:
         interpret(document, environ=os.environ, known=versions.known, local=False, emit=ignore)
@@ -57,7 +57,7 @@ def _inconsistencies(text: str, versions: Versions) -> list[Problem]:
 
 
 def _yaml(value: Entry) -> str:
-    """Each top-level key on one line; hosts on one line each."""
+    """Serialize an inventory with one line per top-level key and per host."""
     hosts = value.get("hosts")
     lines = [_line({key: part}) for key, part in value.items() if key != "hosts"]
     if isinstance(hosts, dict):

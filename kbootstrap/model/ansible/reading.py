@@ -1,4 +1,4 @@
-"""An Ansible inventory while it is converted: what is taken over of it, and what the user must be told."""
+"""The state of an import: which variables were used, and what to report to the user."""
 
 from dataclasses import dataclass, field
 
@@ -11,7 +11,7 @@ _WITHOUT_MEANING = ("ansible_python_interpreter", "ansible_ssh_pipelining", "etc
 
 @dataclass(slots=True)
 class Reading:
-    """What all parts of the conversion share."""
+    """The state that all steps of the conversion share."""
 
     listing: Listing
     notes: Notes
@@ -19,15 +19,15 @@ class Reading:
     _taken: set[str] = field(default_factory=lambda: set(_WITHOUT_MEANING))
 
     def variables(self, *hosts: str) -> Variables:
-        """Those of a host; of several hosts, the first one that sets a variable counts."""
-        said: dict[str, object] = {"inventory_hostname": hosts[0]}
+        """Return the variables of the hosts; the first host that sets a variable wins."""
+        values: dict[str, object] = {"inventory_hostname": hosts[0]}
         for host in reversed(hosts):
-            said |= self.listing.variables.get(host, {})
-        return Variables(said, self.notes, self._taken)
+            values |= self.listing.variables.get(host, {})
+        return Variables(values, self.notes, self._taken)
 
     def note_what_is_left(self, *hosts: str) -> None:
-        """Names the variables that nobody asked for."""
+        """Add a note that lists the unused variables."""
         names = sorted({name for host in hosts for name in self.listing.variables.get(host, {})} - self._taken)
         if names:
-            said = f"variable {names[0]} is" if len(names) == 1 else f"variables {', '.join(names)} are"
-            self.notes.others[f"the {said} not taken over"] += 1
+            subject = f"variable {names[0]} is" if len(names) == 1 else f"variables {', '.join(names)} are"
+            self.notes.others[f"the {subject} not imported"] += 1

@@ -1,4 +1,4 @@
-"""Why Ansible cannot read an inventory: where the fault is, and never a quotation that might hold a password."""
+"""Errors for inventories that Ansible cannot read: they locate the fault but never quote a possible password."""
 
 import re
 from collections.abc import Sequence
@@ -11,7 +11,7 @@ from kbootstrap.model.document import of_syntax, other_blank, read_text, with_ex
 from kbootstrap.model.nodes import Malformed, parse
 
 VARIABLE_FOLDERS = ("group_vars", "host_vars")
-"""Beside an inventory, with files about its groups and hosts."""
+"""The directories next to an inventory that hold group and host variables."""
 
 _SOURCE = "Completely failed to parse inventory source "
 _BAD_YAML = "YAML parsing failed"
@@ -19,18 +19,18 @@ _REASON = re.compile(r"Failed to parse inventory with '(\w+)' plugin: (?:Failed 
 _YAML = re.compile(r"---|\{|[^\s\[=]+:(\s|$)")
 """How a YAML inventory begins: a group, not `[group]` or `host:22 key=value`."""
 _QUOTED = re.compile(r"""#.*|'[^']*'|"[^"]*\"""")
-"""Comments, and what may have any letter in it."""
+"""Comments and quoted strings, which may contain any character."""
 _DYNAMIC = re.compile(r"\A#!|^plugin:", re.MULTILINE)
 
 
 def explain(messages: Sequence[str], source: Path) -> InvalidInput:
-    """The error for what Ansible said about an inventory."""
-    failed = next((Path(said.removeprefix(_SOURCE)) for said in messages if said.startswith(_SOURCE)), None)
+    """Convert Ansible's messages about an inventory to an error."""
+    failed = next((Path(entry.removeprefix(_SOURCE)) for entry in messages if entry.startswith(_SOURCE)), None)
     if failed is None:
         problems = _problems_with_variables(source) if _BAD_YAML in messages[-1] else []
         return InvalidInput(f"{source} cannot be read", problems or [Problem(messages[-1])])
     if failed.is_dir():
-        return InvalidInput(f"{failed} has no inventory in it")
+        return InvalidInput(f"{failed} contains no inventory")
     text = read_text(failed)
     if text.startswith(VAULT):
         hint = "--vault-password-file FILE opens it here, ansible-vault view shows it"
@@ -38,38 +38,38 @@ def explain(messages: Sequence[str], source: Path) -> InvalidInput:
     if _DYNAMIC.search(text):
         hint = f"to run it: ansible-inventory -i {failed} --list | kbootstrap inventory import -"
         return InvalidInput(f"{failed} is a dynamic inventory, which is not run", hint=hint)
-    reasons = {match[1]: match[2] for said in messages if (match := _REASON.fullmatch(said))}
+    reasons = {match[1]: match[2] for entry in messages if (match := _REASON.fullmatch(entry))}
     if _is_yaml(text):
         reason = reasons.get("yaml", messages[-1]).partition(", found ")[0]
-        hint = "a group has hosts, vars and children, and a host has variables: look at the indentation"
+        hint = "a group has hosts, vars and children, and a host has variables: check the indentation"
         problems = _yaml_problems(text, failed) or [Problem(reason, str(failed), hint=hint)]
     else:
         problems = [_ini_problem(reasons.get("ini", messages[-1]), text, failed)]
-    return InvalidInput(f"{failed} is no Ansible inventory", problems)
+    return InvalidInput(f"{failed} is not an Ansible inventory", problems)
 
 
 def refuse_other_blanks(text: str, path: Path) -> None:
-    """In INI, Ansible takes a blank that is no space for a letter, and two words for one."""
+    """Reject Unicode spaces in an INI inventory: Ansible treats them as letters, which joins two words."""
     if _is_yaml(text):
         return
     lines = text.splitlines()
     plain = [_QUOTED.sub(lambda found: "x" * len(found[0]), line) for line in lines]
     hints = enumerate(map(other_blank, range(1, len(plain) + 1), plain), 1)
     problems = [
-        Problem("these words are one for Ansible", str(path), number, hint=hint) for number, hint in hints if hint
+        Problem("Ansible reads these words as one", str(path), number, hint=hint) for number, hint in hints if hint
     ]
     if problems:
         raise InvalidInput(f"{path} cannot be read", [with_excerpt(problem, lines) for problem in problems])
 
 
 def variable_files(source: Path) -> list[Path]:
-    """Everything in the folders for variables of an inventory, which is a file or a folder itself."""
-    folder = source if is_folder(source) else source.parent
-    return [file for name in VARIABLE_FOLDERS for file in sorted((folder / name).rglob("*"))]
+    """List everything in the variable directories of an inventory, which is a file or a directory."""
+    directory = source if is_folder(source) else source.parent
+    return [file for name in VARIABLE_FOLDERS for file in sorted((directory / name).rglob("*"))]
 
 
 def is_folder(path: Path) -> bool:
-    """Whether it is one; what cannot be looked at is not."""
+    """Whether the path is a directory; False if it cannot be accessed."""
     try:
         return path.is_dir()
     except OSError:
@@ -77,10 +77,10 @@ def is_folder(path: Path) -> bool:
 
 
 def _problems_with_variables(source: Path) -> list[Problem]:
-    """Ansible does not say in which file they are."""
+    """Find YAML errors in the variable files, because Ansible does not name the file."""
     problems = []
     for file in variable_files(source):
-        with suppress(InvalidInput):  # folders, and files that are no text: Ansible does not read them either
+        with suppress(InvalidInput):  # directories and binary files, which Ansible does not read either
             problems += _yaml_problems(read_text(file), file)
     return problems
 
@@ -101,7 +101,7 @@ def _yaml_problems(text: str, file: Path) -> list[Problem]:
 
 
 def _ini_problem(reason: str, text: str, file: Path) -> Problem:
-    """Ansible quotes the line, or the word in it, but does not say which line it is."""
+    """Locate an INI error. Ansible quotes the line or a word in it, but gives no line number."""
     message, _, quoted = reason.partition(", got: ")
     lines = text.splitlines()
     for number, line in enumerate(map(str.strip, lines), 1):

@@ -1,4 +1,4 @@
-"""What the groups of an Ansible inventory say that their hosts are for."""
+"""Host roles derived from the groups of an Ansible inventory."""
 
 import re
 from collections.abc import Iterable
@@ -15,27 +15,27 @@ _GROUPS = {
 }
 """The names that kubespray, kubeasz, k3s-ansible, rke2-ansible and the usual kubeadm playbooks give to their groups.
 
-The second ones of a role can also mean every host, so they count only where no host is in one of the first.
+A role's second pattern can also mean every host, so it applies only if the first matches no host.
 """
 EXAMPLES = "kube_control_plane, kube_node and etcd, or masters and workers"
 BASTIONS = "bastions?"
 ASIDE = "harbor|chrony|calico_rr|local|localhost"
-"""Groups beside the cluster: what is only in them is left out."""
+"""Groups outside the cluster: hosts that are only in these are skipped."""
 
 
 def members(pattern: str, listing: Listing) -> list[str]:
-    """The hosts of all groups with such a name."""
+    """Return the hosts of all groups whose name matches the pattern."""
     return listing.hosts_of(*(name for name in listing.groups if _is(name, pattern)))
 
 
 def roles_of(listing: Listing) -> dict[str, list[str]]:
-    """Each host's roles, for those that have any."""
+    """Return the roles of each host that has any."""
     found = {role: _first(members(pattern, listing) for pattern in patterns) for role, patterns in _GROUPS.items()}
     if found["etcd"] == found["control-plane"]:
         found["etcd"] = set()
     roles = {host: [role for role, hosts in found.items() if host in hosts] for host in listing.hosts()}
     for host, own in roles.items():
-        if len(own) > 1 and LOAD_BALANCER in own:  # of kbootstrap's, they do nothing else
+        if len(own) > 1 and LOAD_BALANCER in own:  # kbootstrap's load balancers cannot have another role
             roles[host] = [role for role in own if role != LOAD_BALANCER]
     return {host: own for host, own in roles.items() if own}
 

@@ -1,4 +1,4 @@
-"""What Ansible's variables say about the whole cluster, in the words of an inventory of ours."""
+"""Conversion of cluster-wide Ansible variables to inventory settings."""
 
 import re
 from collections.abc import Collection
@@ -25,7 +25,7 @@ _SETTINGS = {
     ("proxy", "https"): ("https_proxy",),
     ("proxy", "no_proxy"): ("no_proxy",),
 }
-"""The variables of kubespray, kubeasz, k3s-ansible, rke2-ansible and kubeadm playbooks, by their place here."""
+"""The variables of kubespray, kubeasz, k3s-ansible, rke2-ansible and kubeadm playbooks, by inventory location."""
 _VERSIONS = (
     *("kube_version", "kubernetes_version", "k8s_version", "k3s_version"),
     *("rke2_version", "rke2_install_version", "install_rke2_version"),
@@ -37,7 +37,7 @@ _NETWORKS = ("kube_network_plugin", "CLUSTER_NETWORK")
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """The Kubernetes version that the user wants; without it the inventory's if it is a known one, else the newest."""
+    """The Kubernetes versions to choose from: `wanted` if set, else the inventory's if it is known, else `newest`."""
 
     wanted: str | None
     newest: str
@@ -45,14 +45,14 @@ class Versions:
 
 
 def take_settings(variables: Variables, notes: Notes) -> dict[str, Entry]:
-    """The sections that differ from the defaults."""
+    """Import the sections that differ from the defaults."""
     sections: dict[str, Entry] = {}
     for (section, key), names in _SETTINGS.items():
         value = variables.take(*names)
         if value:
             sections.setdefault(section, {})[key] = _plain(value)
     if domain := sections.get("network", {}).get("domain"):
-        sections["network"]["domain"] = as_text(domain).removesuffix(".")  # DNS names may end so
+        sections["network"]["domain"] = as_text(domain).removesuffix(".")  # DNS names may end with a dot
     plugin = variables.text(*_NETWORKS)
     if plugin == "cni":
         sections.setdefault("network", {})["cni"] = "none"
@@ -62,21 +62,21 @@ def take_settings(variables: Variables, notes: Notes) -> dict[str, Entry]:
 
 
 def take_version(variables: Variables, versions: Versions, notes: Notes) -> str:
-    """The version of Kubernetes."""
-    said = variables.text(*_VERSIONS)
+    """Choose the Kubernetes version."""
+    given = variables.text(*_VERSIONS)
     if versions.wanted is not None:
         return versions.wanted
-    version = re.match(r"v?((\d+\.\d+)\.\d+)(?![\d.])", said)
+    version = re.match(r"v?((\d+\.\d+)\.\d+)(?![\d.])", given)
     if version and version[2] in versions.known:
         return version[1]
-    if said:
+    if given:
         known = ", ".join(versions.known)
-        notes.urgent[f"Kubernetes {said} cannot be installed: {versions.newest} instead (known are {known})"] += 1
+        notes.urgent[f"Kubernetes {given} cannot be installed: using {versions.newest} (supported: {known})"] += 1
     return versions.newest
 
 
 def take_endpoint(variables: Variables, own_addresses: Collection[object]) -> Entry:
-    """The way to the API: a VIP, or a load balancer that exists; nothing where it is a host of the cluster."""
+    """Import the API endpoint: a VIP or an existing load balancer; empty if it is one of the cluster's hosts."""
     balancer = variables.take("loadbalancer_apiserver")
     balancer = balancer if isinstance(balancer, dict) else {}
     vip = variables.text(*variables.without_groups(*_VIPS))
@@ -90,7 +90,7 @@ def take_endpoint(variables: Variables, own_addresses: Collection[object]) -> En
 
 
 def _plain(value: object) -> object:
-    """Text, whole numbers, lists and mappings of such."""
+    """Convert a value to strings, integers, and lists and mappings of those."""
     if isinstance(value, list):
         return [_plain(item) for item in value]
     if isinstance(value, dict):

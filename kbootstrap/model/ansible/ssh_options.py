@@ -1,4 +1,4 @@
-"""What Ansible's extra arguments for ssh mean, as far as an inventory of ours can say it."""
+"""Conversion of Ansible's extra ssh arguments to inventory settings, where possible."""
 
 import re
 import shlex
@@ -7,33 +7,33 @@ from getopt import GetoptError, gnu_getopt
 from pathlib import PurePath
 
 _FLAGS = "46AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
-"""ssh's own, as getopt wants them."""
+"""ssh's flags, in getopt syntax."""
 _SETTINGS = {"-J": "proxyjump", "-F": "config", "-i": "identityfile", "-p": "port", "-l": "user", "-W": "forward"}
-"""Flags that say the same as a setting."""
+"""Flags that are equivalent to an ssh option."""
 _KEYS = {"config": "config_file", "identityfile": "identity_file", "port": "port", "user": "user"}
 
 
 @dataclass(slots=True)
 class SshOptions:
-    """The arguments that were understood, and the others."""
+    """The result of parsing ssh arguments."""
 
     entry: dict[str, object] = field(default_factory=dict)
     """Keys of an inventory's `ssh`."""
     lost: list[str] = field(default_factory=list)
-    """Without these the host may not be reached."""
+    """Notes about unconverted arguments without which the host may be unreachable."""
     jump_key: str | None = None
-    """The private key for the jump host: an inventory has no place for it."""
+    """The jump host's private key, which an inventory cannot express."""
     ignored: list[str] = field(default_factory=list)
-    """The others, without their values, which may be secret."""
+    """The remaining arguments, without their values, which may be secret."""
 
 
 def read_ssh_options(text: str) -> SshOptions:
-    """Reads arguments such as `-J admin@bastion -o StrictHostKeyChecking=no`."""
+    """Parse arguments such as `-J admin@bastion -o StrictHostKeyChecking=no`."""
     found = SshOptions()
     try:
         settings, words = _parse(text)
     except (ValueError, GetoptError):
-        found.lost.append("they are not understood")
+        found.lost.append("the arguments cannot be parsed")
         return found
     for key, value in settings:
         _take(key, value, found)
@@ -42,7 +42,7 @@ def read_ssh_options(text: str) -> SshOptions:
 
 
 def _parse(text: str) -> tuple[list[tuple[str, str]], list[str]]:
-    """Settings with their values, the first of each as for ssh, and the other words."""
+    """Split arguments into options and other words. As in ssh, the first value of an option wins."""
     flags, words = gnu_getopt(shlex.split(text), _FLAGS)
     settings: dict[str, str] = {}
     for flag, value in flags:
@@ -69,19 +69,19 @@ def _take(key: str, value: str, found: SshOptions) -> None:
 
 
 def _take_command(command: str, found: SshOptions) -> None:
-    """`ssh -W %h:%p [user@]host`, or the same with netcat, is a jump host; any other command is lost."""
+    """Convert `ssh -W %h:%p [user@]host`, or its netcat form, to a jump host. Report any other command as lost."""
     program, _, arguments = command.strip().partition(" ")
     try:
         settings, words = _parse(arguments)
     except (ValueError, GetoptError):
         settings, words = [], []
-    said = dict(settings)
-    if PurePath(program).name != "ssh" or not words or not ("forward" in said or words[1:2] in (["nc"], ["netcat"])):
-        found.lost.append("its ProxyCommand is no plain `ssh -W %h:%p [user@]host`: add ssh.jump")
+    options = dict(settings)
+    if PurePath(program).name != "ssh" or not words or not ("forward" in options or words[1:2] in (["nc"], ["netcat"])):
+        found.lost.append("its ProxyCommand is not a plain `ssh -W %h:%p [user@]host`: add ssh.jump")
         return
     user, _, host = words[0].rpartition("@")
-    user = said.get("user", user)
-    port = f":{said['port']}" if "port" in said else ""
-    before = said["proxyjump"].split(",") if "proxyjump" in said else []
+    user = options.get("user", user)
+    port = f":{options['port']}" if "port" in options else ""
+    before = options["proxyjump"].split(",") if "proxyjump" in options else []
     found.entry["jump"] = [*before, f"{user}@{host}{port}" if user else f"{host}{port}"]
-    found.jump_key = said.get("identityfile")
+    found.jump_key = options.get("identityfile")
