@@ -149,12 +149,12 @@ def make_survey(
         (name, steps.setdefault(name, _steps(playbook, folder, site, more, faults.get(name, ()))))
         for name, site in sites.items()
     )
-    seen = as_they_come(made, lambda name, own: _read_step_facts(connections[name], facts[name], own))
+    seen = as_they_come(made, lambda name, own: _second_look(connections[name], facts[name], own))
     plan = leaders_last(make_plan(playbook, steps, seen, groups(cluster)), connections)
     return Survey(sites, plan, supplies, steps, {name: facts[name].merged(seen[name]) for name in sites})
 
 
-def _read_step_facts(connection: Connection, first: Facts, steps: HostSteps) -> Facts:
+def _second_look(connection: Connection, first: Facts, steps: HostSteps) -> Facts:
     known = Facts({fact: first[fact] for fact in ASKED_ONCE if fact in first})
     seen = known.merged(read(connection, [fact for fact in needs(steps) if fact not in known]))
     while more := follow_ups(steps, seen):

@@ -80,7 +80,7 @@ def test_systemd_understands_the_units(systemd: LocalSystemd) -> None:
 
 
 def test_a_time_that_is_none_is_refused(systemd: LocalSystemd) -> None:
-    with pytest.raises(InvalidInput, match="no time that systemd understands"):
+    with pytest.raises(InvalidInput, match="not a systemd calendar expression"):
         install(replace(JOB, calendar="whenever"), systemd)
     assert not systemd.folder.exists()
 

@@ -73,7 +73,7 @@ def test_a_bundle_of_an_earlier_release_brings_its_own_versions(cluster: Cluster
 
 
 def test_one_that_lacks_an_image(cluster: Cluster, tmp_path: Path) -> None:
-    with pytest.raises(ArtifactError, match=r"another inventory: not in the cache: metrics-server 0\.") as caught:
+    with pytest.raises(ArtifactError, match=r"a different inventory: not in the cache: metrics-server 0\.") as caught:
         supplied_by(cluster, made_for(cluster, tmp_path, without="metrics-server"), (), ignore)
     assert "bundle create" in (caught.value.hint or "")
 

@@ -25,14 +25,14 @@ def told(cluster: Cluster, looks: dict[str, Facts]) -> str:
         ({"network": {"former_services": ["10.97.0.0/16"]}}, "Services keep their addresses in 10.97.0.0/16"),
         (
             {"endpoint": {"vip": "198.18.0.101", "former_vips": ["198.18.0.100"]}},
-            "the API goes on to answer at 198.18.0.100: replace kubeconfigs",
+            "the API is still served at 198.18.0.100: replace kubeconfigs",
         ),
     ],
 )
 def test_what_stays_until_people_let_it_go(settings: dict[str, object], said: str) -> None:
     text = told(sites.cluster(HOSTS, settings), {})
     assert said in text
-    assert "take `" in text
+    assert "remove `" in text
 
 
 def test_nothing_is_said_without_former_values() -> None:
@@ -42,8 +42,8 @@ def test_nothing_is_said_without_former_values() -> None:
 @pytest.mark.parametrize(
     ("parts", "said"),
     [
-        (("10.200.0.0/24",), f"every node has left {OLD}: take `network.former_pods` out"),
-        (("10.200.0.0/24", "10.244.2.0/24"), "1 of 2 are still in"),
+        (("10.200.0.0/24",), f"every node has left {OLD}: remove `network.former_pods` from"),
+        (("10.200.0.0/24", "10.244.2.0/24"), "1 of 2 remain"),
         ((), ""),  # the API does not answer
     ],
 )
@@ -53,7 +53,7 @@ def test_nodes_leave_a_range_of_pods(parts: tuple[str, ...], said: str) -> None:
     assert said in text if said else not text
 
 
-@pytest.mark.parametrize(("stays", "said"), [(None, "every node has left flannel"), ("w1", "1 of 4 are still in")])
+@pytest.mark.parametrize(("stays", "said"), [(None, "every node has left flannel"), ("w1", "1 of 4 remain")])
 def test_nodes_leave_flannel(stays: str | None, said: str) -> None:
     looks = {host.name: Facts({IN_FLANNEL: host.name == stays}) for host in HOSTS}
     assert said in told(made(cni="none", former_cni="flannel"), looks)

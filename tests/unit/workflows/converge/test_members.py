@@ -62,7 +62,7 @@ def test_who_was_added_and_never_started() -> None:
 def test_a_member_on_no_host_of_the_inventory_is_named() -> None:
     seen = members(THREE, World([listed(1), listed(9)], {"cp1"}, {"cp1"}).facts(THREE))
     [problem] = strangers(THREE, seen)
-    assert "a member cp9" in problem.message
+    assert "etcd member cp9" in problem.message
     assert "`kbootstrap node remove cp9 --gone`" in str(problem.hint)
 
 

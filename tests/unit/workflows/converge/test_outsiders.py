@@ -42,7 +42,7 @@ def test_nothing_is_said_of_a_cluster_that_is_the_inventory_s() -> None:
 
 def test_a_worker_that_was_taken_out_or_renamed_leaves_its_node() -> None:
     [note] = told(THREE, seen(THREE, world(), ["cp1", "cp2", "cp3", "w2"]))
-    assert note.startswith("w2 is a node of the cluster, and not in the inventory")
+    assert note.startswith("w2 is a node of the cluster but not in the inventory")
     assert "`kbootstrap node remove w2 --gone`" in note
 
 
@@ -57,7 +57,7 @@ def test_a_node_does_not_lose_its_role_by_an_edit() -> None:
 
 def test_members_that_were_taken_out_and_that_etcd_can_do_without_are_named() -> None:
     notes = told(THREE, seen(THREE, world(count=5), ["cp1", "cp2", "cp3", "cp4"]))
-    assert [note.partition(",")[0] for note in notes] == [
+    assert [note.partition(" but ")[0] for note in notes] == [
         "cp4 is an etcd member and a node of the cluster",
         "cp5 is an etcd member of the cluster",
     ]
@@ -65,11 +65,9 @@ def test_members_that_were_taken_out_and_that_etcd_can_do_without_are_named() ->
 
 def test_the_inventory_keeps_the_hosts_of_a_quorum() -> None:
     one = site(1, 1)
-    with pytest.raises(
-        PreflightFailed, match=r"needs 2 of its 3 members, .* the hosts of 1: it lacks cp2 cp3"
-    ) as caught:
+    with pytest.raises(PreflightFailed, match=r"needs 2 of its 3 members, .* has only 1: it lacks cp2 cp3") as caught:
         told(one, seen(one, world()))
-    assert "write cp2 cp3 into the inventory again, then `kbootstrap node remove cp2 cp3`" in str(caught.value.hint)
+    assert "add cp2 cp3 back to the inventory, then run `kbootstrap node remove cp2 cp3`" in str(caught.value.hint)
 
 
 def test_etcd_does_not_restart_where_it_may_need_members_that_nobody_manages() -> None:
@@ -92,7 +90,7 @@ def test_a_member_at_another_address_is_refused_and_the_way_named(answers: bool)
     with pytest.raises(PreflightFailed) as caught:
         told(THREE, seen(THREE, etcd))
     [problem] = caught.value.problems
-    assert "cp3: etcd has its member at https://198.18.0.99:2380" in problem.message
+    assert "cp3: its etcd member is at https://198.18.0.99:2380" in problem.message
     assert "kbootstrap node replace cp3 --force" in str(problem.hint)
 
 

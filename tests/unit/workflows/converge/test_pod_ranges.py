@@ -60,7 +60,7 @@ def test_no_node_moves_before_every_controller_manager_knows() -> None:
     unaware = seen(told=OLD, allocates=True)
     with pytest.raises(PreflightFailed, match="cp1, cp2, cp3"):
         require_informed_controllers(wanted, unaware, plan("w1"))
-    with pytest.raises(PreflightFailed, match="cp3 know"):  # it could not be read
+    with pytest.raises(PreflightFailed, match="cp3 have the new one"):  # it could not be read
         require_informed_controllers(wanted, {name: seen()[name] for name in ("cp1", "cp2")}, plan("w1"))
     require_informed_controllers(wanted, seen(), plan("w1"))
     require_informed_controllers(wanted, unaware, plan("cp1", "cp2", "cp3", "w1"))

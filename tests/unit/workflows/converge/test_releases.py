@@ -62,13 +62,13 @@ def test_the_way(there: list[str], target: str, origin: str, playbook: str) -> N
 @pytest.mark.parametrize(
     ("there", "target", "said"),
     [
-        ([], "1.37.1", "there is no Kubernetes"),
-        (["1.35.6"], "1.37.1", "go 1.35.6 -> 1.36.4 -> 1.37.1"),
-        (["1.37.1"], "1.35.6", "more than one minor older"),
-        (["1.36.4", "1.37.1"], "1.38.0", "go 1.36.4 -> 1.37.1 -> 1.38.0"),
-        (["1.36.4", "1.37.1"], "1.35.6", "more than one minor older"),
-        (["1.36.4", "1.37.1"], "1.37.2", "parts of the cluster run 1.36.4, others 1.37.1"),
-        (["1.36.4", "1.37.1"], "1.36.2", "parts of the cluster run 1.36.4, others 1.37.1"),
+        ([], "1.37.1", "Kubernetes is not installed"),
+        (["1.35.6"], "1.37.1", "upgrade 1.35.6 -> 1.36.4 -> 1.37.1"),
+        (["1.37.1"], "1.35.6", "more than one minor version older"),
+        (["1.36.4", "1.37.1"], "1.38.0", "upgrade 1.36.4 -> 1.37.1 -> 1.38.0"),
+        (["1.36.4", "1.37.1"], "1.35.6", "more than one minor version older"),
+        (["1.36.4", "1.37.1"], "1.37.2", "some components run 1.36.4, others 1.37.1"),
+        (["1.36.4", "1.37.1"], "1.36.2", "some components run 1.36.4, others 1.37.1"),
     ],
 )
 def test_there_is_no_way(there: list[str], target: str, said: str) -> None:
@@ -113,7 +113,7 @@ def test_back_while_going_back() -> None:
 def test_other_runs_say_nothing_of_it(command: str) -> None:
     with pytest.raises(InvalidInput) as caught:
         before(kubelets("1.37.1"), [Entry("r", "2026-11-21T03:46:41+00:00", "root@vm", command, "ok")])
-    assert caught.value.hint == "name the version: `upgrade --to`"
+    assert caught.value.hint == "specify the version: `upgrade --to`"
 
 
 def test_a_route_is_found_again_in_the_journal() -> None:
@@ -144,7 +144,7 @@ def test_up_leaves_a_clusters_version_alone() -> None:
     require_installed_version(cluster, {})
     with pytest.raises(PreflightFailed) as caught:
         require_installed_version(cluster, {**good, "w2": facts({"kubelet": "1.35.6"})})
-    assert "the inventory says Kubernetes 1.36.4, and hosts use 1.35.6 (w2 kubelet 1.35.6)" in caught.value.message
+    assert "the inventory says Kubernetes 1.36.4, but hosts use 1.35.6 (w2 kubelet 1.35.6)" in caught.value.message
     assert "`kbootstrap upgrade --to 1.36.4`" in (caught.value.hint or "")
 
 

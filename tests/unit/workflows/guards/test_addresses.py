@@ -48,7 +48,7 @@ def test_without_nft_the_hand_over_goes_on_and_says_so() -> None:
     stage.expect("device=.* nft .*", exit_code=127, on="lb1")
     with vips_elsewhere(stage.scene("lb1")):
         assert stage.ran["lb1"][-1] == STOP
-    assert "requests that are under way" in stage.notes[0]
+    assert "requests in flight" in stage.notes[0]
 
 
 def test_one_that_does_not_run_has_nothing_to_hand_over() -> None:
@@ -63,7 +63,7 @@ def test_without_another_that_is_fit_nothing_is_begun() -> None:
     stage = Stage(TIER)
     stage.expect("systemctl is-active .*", on="lb1")
     stage.expect("systemctl is-active .*", exit_code=1, on="lb2")
-    with pytest.raises(CheckFailed, match="no other host would take"), vips_elsewhere(stage.scene("lb1")):
+    with pytest.raises(CheckFailed, match="no other host can take over"), vips_elsewhere(stage.scene("lb1")):
         raise AssertionError("the work was begun")
     assert stage.ran["lb1"] == [ACTIVE]
 
@@ -71,7 +71,7 @@ def test_without_another_that_is_fit_nothing_is_begun() -> None:
 def test_what_is_not_taken_is_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(addresses, "TAKEN_SECONDS", 0.0)
     stage = serving(BOTH.splitlines(keepends=True)[0])
-    with pytest.raises(CheckFailed, match="has taken all virtual IPs"), vips_elsewhere(stage.scene("lb1")):
+    with pytest.raises(CheckFailed, match="did not take over all virtual IPs"), vips_elsewhere(stage.scene("lb1")):
         raise AssertionError("the work was begun")
     assert stage.ran["lb1"] == [ACTIVE, SHOW, STOP, START]
 

@@ -86,7 +86,7 @@ def test_a_run_may_be_what_mends_the_api() -> None:
     for name in ("cp1", "cp2", "cp3"):
         expect_workload(stage.hosts[name], services=b"")
     require(stage)
-    assert "it is asked again before each node is drained" in stage.notes[0]
+    assert "the check is repeated before each node is drained" in stage.notes[0]
 
 
 def plan(name: str, changing: Iterable[str], batch: int = 1) -> Plan:

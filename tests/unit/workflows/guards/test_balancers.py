@@ -89,7 +89,7 @@ def test_out_of_some_lists_only_is_in_again_and_nothing_was_begun(monkeypatch: p
     stage.expect(".*kube-endpoint .*")
     with pytest.raises(CommandFailed) as caught, out_of_balancers(stage.scene("cp1")):
         raise AssertionError("the work was begun")
-    assert (caught.value.host, caught.value.message) == ("cp3", "could not take the apiserver out of the proxy's list")
+    assert (caught.value.host, caught.value.message) == ("cp3", "could not remove the apiserver from the proxy")
     assert "no other apiserver is in and ready" in (caught.value.output or "")
     assert told(stage) == {name: [OUT, IN] for name in CONTROL_PLANE}
 
@@ -99,7 +99,7 @@ def test_one_that_does_not_come_back_into_a_list_is_an_error() -> None:
     stage.expect(READY)
     stage.expect(".* in .*", exit_code=1, stderr="198.18.0.11 is not in: no 3 good answers in a row", on="cp2")
     stage.expect(".*kube-endpoint .*")
-    with pytest.raises(CommandFailed, match="did not come back") as caught, out_of_balancers(stage.scene("cp1")):
+    with pytest.raises(CommandFailed, match="did not return") as caught, out_of_balancers(stage.scene("cp1")):
         pass
     assert caught.value.host == "cp2"
 

@@ -109,7 +109,7 @@ def test_somebody_elses_cordon_stays() -> None:
         pass
     assert patches(found) == []
     assert any(" drain w1 " in line for line in found.hosts["cp1"].commands)
-    assert found.notes == ["is cordoned already, and stays so"]
+    assert found.notes == ["is already cordoned and stays cordoned"]
 
 
 def test_work_that_fails_leaves_the_node_cordoned() -> None:
@@ -131,7 +131,7 @@ def test_a_failed_drain_uncordons_and_names_the_budget() -> None:
     failure, found = blocked(pod("web-5d8f-x2x4z"), [budget("web", "web", 0), budget("db", "db", 0)])
     assert (failure.host, failure.message) == ("w1", "could not be drained")
     assert failure.output == f"PodDisruptionBudget default/web needs 2 healthy pods and has 2\n{BUDGET_SAYS}"
-    assert "give the budget room" in (failure.hint or "")
+    assert "relax the budget" in (failure.hint or "")
     assert patches(found) == [CORDON, UNCORDON]
 
 
@@ -147,7 +147,7 @@ def test_a_failed_drain_leaves_somebody_elses_cordon() -> None:
 def test_budgets_of_other_pods_are_not_named(pods: str) -> None:
     failure, _ = blocked(pods, [budget("web", "web", 0)])
     assert failure.output == BUDGET_SAYS
-    assert "mend what is named above" in (failure.hint or "")
+    assert "fix the problems above" in (failure.hint or "")
 
 
 def test_a_budget_that_lets_one_go_is_not_named() -> None:
@@ -205,7 +205,7 @@ def test_without_a_control_plane_nobody_can_be_asked() -> None:
 @pytest.mark.parametrize(
     ("pods", "webhooks", "says"),
     [
-        (pod("web-1", empty_dirs="cache"), admission(), "keeps data in an emptyDir"),
+        (pod("web-1", empty_dirs="cache"), admission(), "has data in an emptyDir"),
         (pod("alone", kind=""), admission(), "has no controller"),
         (pod("hook-1", namespace="guard"), admission(webhook()), "pods.guard.example"),
     ],

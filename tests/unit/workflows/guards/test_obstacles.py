@@ -51,8 +51,8 @@ SCRATCH = pod("web-1", empty_dirs="cache tmp")
 def test_what_would_be_lost_is_named_with_its_flag() -> None:
     found = losses(workload(BARE + SCRATCH + pod("db-1")), {"w1"}, NO_LOSSES)
     assert [problem.message for problem in found] == [
-        "default/alone on w1 has no controller: nothing makes it again",
-        "default/web-1 on w1 keeps data in an emptyDir (cache tmp), which go with it",
+        "default/alone on w1 has no controller and would not be recreated",
+        "default/web-1 on w1 has data in an emptyDir (cache tmp) that would be lost",
     ]
     assert ["--force" in str(found[0].hint), "--delete-emptydir-data" in str(found[1].hint)] == [True, True]
 
@@ -116,12 +116,12 @@ def test_only_a_budget_with_pods_that_start_may_soon_have_room() -> None:
     starting = workload(pods, (budget("web", "web", 0, healthy=1),))
     assert refusals(starting, {"w1"}) == []
     [hindrance] = hindrances(starting, [{"w1"}])
-    assert "not ready" in (hindrance.hint or "")
+    assert "unready pods" in (hindrance.hint or "")
 
 
 def test_a_budget_is_named() -> None:
     [said] = blocked(workload(pod("web-1"), (budget("web", "web", 0),)))
-    assert said == "PodDisruptionBudget default/web needs 2 healthy pods and has 2: no pod of it may go"
+    assert said == "PodDisruptionBudget default/web needs 2 healthy pods and has 2: it allows no evictions"
 
 
 HOOK = pod("hook-1", namespace="guard")
@@ -133,9 +133,9 @@ STARTING = pod("hook-2", namespace="guard", node="w2", ready=False)
     [
         (HOOK, admission(webhook()), "all its pods are on w1"),
         (HOOK, admission(webhook(["*"])), "all its pods are on w1"),
-        (pod("web-1"), admission(webhook()), "no pod answers for it"),
-        (pod("web-1"), admission(webhook(), service=False), "no pod answers for it"),
-        (pod("web-1"), admission(webhook(namespaceSelector=OTHERS)), "no pod answers for it"),
+        (pod("web-1"), admission(webhook()), "no pod serves it"),
+        (pod("web-1"), admission(webhook(), service=False), "no pod serves it"),
+        (pod("web-1"), admission(webhook(namespaceSelector=OTHERS)), "no pod serves it"),
         (HOOK + pod("hook-2", namespace="guard", node="w2"), admission(webhook()), ""),
         (
             HOOK + pod("hook-2", namespace="guard", node="w2", ready=False),
@@ -170,5 +170,5 @@ def test_a_dead_part_of_the_api_is_named() -> None:
 
 @pytest.mark.parametrize("answer", [b"", admission()[:-9]])
 def test_half_an_answer_is_no_leave(answer: bytes) -> None:
-    with pytest.raises(CheckFailed, match="nobody knows whether they can move"):
+    with pytest.raises(CheckFailed, match="unknown whether they can be evicted"):
         workload(pod("web-1"), webhooks=answer)

@@ -71,7 +71,7 @@ def test_an_api_that_stays_silent_is_no_success() -> None:
     found = stage(WELL, SILENCE)
     with pytest.raises(CheckFailed) as caught, no_new_failures(found.scene("w1")):
         pass
-    assert caught.value.output == "the API does not say how the pods are"
+    assert caught.value.output == "cannot list pods from the API"
 
 
 def test_without_an_answer_before_there_is_nothing_to_compare_with() -> None:

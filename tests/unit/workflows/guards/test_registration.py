@@ -52,14 +52,14 @@ def test_others_keep_their_way_to_a_node_only_through_tunnels(backend: str, kept
 
 def test_a_full_range_is_told_before_anything_is_touched() -> None:
     found = stage("10.200.0.0/24", pods="10.200.0.0/24")
-    with pytest.raises(CheckFailed, match="no free part"), registered_anew(found.scene("w1")):
+    with pytest.raises(CheckFailed, match=r"no free /\d+ subnet"), registered_anew(found.scene("w1")):
         raise AssertionError("the work was begun")
     assert "w1" not in found.ran
 
 
 def test_a_node_whose_pods_do_not_end_stays_registered() -> None:
     found = stage(ends=1)
-    with pytest.raises(CommandFailed, match="do not end"), registered_anew(found.scene("w1")):
+    with pytest.raises(CommandFailed, match="did not stop"), registered_anew(found.scene("w1")):
         raise AssertionError("the work was begun")
     assert not any("replace" in command for command in found.ran["cp1"])
 

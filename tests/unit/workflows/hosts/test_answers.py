@@ -52,7 +52,7 @@ def test_a_host_that_hangs_does_not_hold_up_the_others(hosts: dict[str, FakeConn
     found = answers.ask_all(CLUSTER, lambda _host: ())
     assert time.monotonic() - began < 5
     assert sorted(found.seen) == ["cp1", "cp3", "w1"]
-    assert found.unread["cp2"].why.startswith("gave no answer within 0 s")
+    assert found.unread["cp2"].why.startswith("did not respond within 0 s")
     assert found.unread["cp2"].hint == "its disk hangs"
 
 

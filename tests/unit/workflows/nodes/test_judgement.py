@@ -99,7 +99,7 @@ def test_a_new_disk_for_etcd_leaves_the_node_as_it_is(monkeypatch: pytest.Monkey
 
 def test_a_living_member_is_not_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world())
-    assert "it is part of the cluster, with its data" in said(hosts.judge(REPLACE))
+    assert "it is still part of the cluster and has its data" in said(hosts.judge(REPLACE))
     assert hosts.judge(Order(("cp3",), force=True)).require().alive == ("cp3",)
 
 
@@ -116,12 +116,12 @@ def test_a_replacement_that_was_cut_short_is_gone_on_with(
 @pytest.mark.parametrize(
     ("order", "told"),
     [
-        (Order(("w1",), removes=True), ["shop/data-db-0: its volume is on w1 alone"]),
-        (Order(("w1",), force=True), ["shop/data-db-0: its volume is on w1 alone"]),
+        (Order(("w1",), removes=True), ["shop/data-db-0: its volume is only on w1"]),
+        (Order(("w1",), force=True), ["shop/data-db-0: its volume is only on w1"]),
         (Order(("w2",), removes=True), []),
         (
             Order(("w1", "w2"), removes=True),
-            ["shop/data-db-0: its volume is on w1 alone", "shop/mirrored: its volume is on w1, w2 alone"],
+            ["shop/data-db-0: its volume is only on w1", "shop/mirrored: its volume is only on w1, w2"],
         ),
         (Order(("w1",), removes=True, gone=True), []),
     ],
@@ -148,13 +148,13 @@ def test_a_bare_machine_is_not_asked_for_volumes(monkeypatch: pytest.MonkeyPatch
     hosts = Hosts(monkeypatch, world("cp1"))
     hosts.remains["cp1"] = ()
     hosts.volumes = [LocalVolume("shop", "data-db-0", frozenset({"w1"}))]
-    assert "shop/data-db-0: its volume is on w1 alone" in said(hosts.judge(Order(("cp1", "w1"), removes=True)))
+    assert "shop/data-db-0: its volume is only on w1" in said(hosts.judge(Order(("cp1", "w1"), removes=True)))
 
 
 def test_volumes_that_nobody_tells_of(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world())
     hosts.volumes = None
-    assert "does not say which volumes would go" in said(hosts.judge(Order(("w1",), removes=True)))
+    assert "cannot list the affected volumes" in said(hosts.judge(Order(("w1",), removes=True)))
     hosts.judge(Order(("w1",), removes=True, gone=True)).require()
 
 
@@ -221,9 +221,9 @@ def test_a_member_and_a_node_that_have_left_the_inventory(monkeypatch: pytest.Mo
     case = hosts.judge(gone).require()
     assert (case.sequence, case.forgotten(CLUSTER)) == (("w9", "cp4"), ("cp4", "w9"))
     assert gone.rest(CLUSTER) == CLUSTER
-    with pytest.raises(InvalidInput, match="no host, node or etcd member is called w8"):
+    with pytest.raises(InvalidInput, match="no host, node or etcd member is named w8"):
         hosts.judge(Order(("w8",), removes=True, gone=True))
-    with pytest.raises(InvalidInput, match="no host is called cp4"):
+    with pytest.raises(InvalidInput, match="no host is named cp4"):
         Order(("cp4",), removes=True).rest(CLUSTER)
 
 
@@ -236,7 +236,7 @@ def test_a_host_with_another_address_goes_first(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_the_last_control_plane_stays() -> None:
-    with pytest.raises(InvalidInput, match="no control-plane host is left"):
+    with pytest.raises(InvalidInput, match="no control-plane host or no etcd host is left"):
         examined(CLUSTER, Order(("cp1", "cp2", "cp3"), removes=True))
 
 
@@ -258,8 +258,8 @@ def test_pods_of_a_living_host_must_be_able_to_leave(
     order: Order, drained: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hosts = Hosts(monkeypatch, world())
-    hosts.stuck = [Problem("default/web-1 on cp3 keeps data in an emptyDir")]
-    assert ("keeps data" in said(hosts.judge(order))) == bool(drained)
+    hosts.stuck = [Problem("default/web-1 on cp3 has data in an emptyDir")]
+    assert ("has data" in said(hosts.judge(order))) == bool(drained)
     assert hosts.drained == drained
 
 
@@ -313,5 +313,5 @@ def test_removing_all_etcd_hosts_moves_etcd_to_the_control_plane(monkeypatch: py
     hosts = Hosts(monkeypatch, world(), cluster=external)
     hosts.troubles = [Trouble("etcd", "0 of 1 members answer", "restore"), Trouble("cp4", "inactive: etcd", "up")]
     hosts.judge(order).require()
-    with pytest.raises(InvalidInput, match="none for etcd"):
+    with pytest.raises(InvalidInput, match="no etcd host is left"):
         replace(order, gone=True).rest(external)

@@ -26,7 +26,7 @@ W1 = frozenset({"w1"})
 def test_only_the_claims_of_add_ons_are_recreated(namespace: str, claim: str, of_addon: bool) -> None:
     [lost] = lost_claims(CLUSTER, [LocalVolume(namespace, claim, W1)], W1, {})
     assert lost.of_addon is of_addon
-    assert f"{namespace}/{claim} were on w1" in str(lost)
+    assert f"{namespace}/{claim} was on w1" in str(lost)
 
 
 def test_a_volume_that_another_host_has_too_is_not_lost() -> None:

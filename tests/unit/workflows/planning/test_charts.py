@@ -97,7 +97,7 @@ def test_only_own_releases_are_touched(helm: Helm) -> None:
     with pytest.raises(InvalidInput) as caught:
         planned(helm, {"other": archive(helm)}, other)
     [problem] = caught.value.problems
-    assert problem.message == "charts.other: somebody else has installed shop/other"
+    assert problem.message == "charts.other: shop/other was not installed by kbootstrap"
     assert "label secret -l owner=helm,name=other kbootstrap.io/chart=other" in (problem.hint or "")
 
 
@@ -131,8 +131,8 @@ def test_everything_wrong_is_told_at_once(helm: Helm) -> None:
     with pytest.raises(InvalidInput) as caught:
         planned(helm, charts)
     assert [problem.message for problem in caught.value.problems] == [
-        "charts.a: `helm pull` says: no such chart",
-        "charts.b: `helm pull` says: no such chart",
+        "charts.a: `helm pull` failed: no such chart",
+        "charts.b: `helm pull` failed: no such chart",
     ]
     with pytest.raises(InvalidInput) as caught:
         planned(helm, charts, source="cache")
@@ -149,7 +149,7 @@ def test_charts_of_add_ons_are_installed_like_others(helm: Helm) -> None:
     cache = Cache(helm.program.parent / "cache")
     with pytest.raises(InvalidInput) as caught:
         Planning(cluster, (), None, helm, cache=cache, of_addons={"authority": broken}).steps()
-    assert caught.value.problems[0].message == "addons.authority: `helm pull` says: no such chart"
+    assert caught.value.problems[0].message == "addons.authority: `helm pull` failed: no such chart"
 
 
 def test_an_add_on_may_need_helm() -> None:

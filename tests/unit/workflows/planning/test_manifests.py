@@ -49,7 +49,7 @@ def test_everything_wrong_is_told_at_once(tmp_path: Path) -> None:
     with pytest.raises(InvalidInput) as caught:
         objects_of({"shop": kustomization(tmp_path), "one": tmp_path / "one.yaml"}, program)
     assert [problem.message for problem in caught.value.problems] == [
-        "`kubectl kustomize` says: accumulating resources: no such file",
+        "`kubectl kustomize` failed: accumulating resources: no such file",
         "this is not a Kubernetes object",
     ]
 

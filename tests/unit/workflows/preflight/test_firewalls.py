@@ -46,7 +46,7 @@ def test_a_ufw_that_is_off_is_none() -> None:
 
 def test_a_ufw_that_lets_only_ssh_in_is_refused_with_the_command_that_mends_it() -> None:
     [said] = refused("w1")
-    assert "w1: its firewall, ufw, refuses what the cluster needs: tcp port 10250 from cp1" in said
+    assert "w1: its firewall (ufw) blocks traffic that the cluster needs: tcp port 10250 from cp1" in said
     assert "for from in 198.18.0.11 198.18.0.12 198.18.0.13; do ufw allow from $from; done" in said
 
 

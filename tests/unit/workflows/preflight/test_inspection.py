@@ -25,7 +25,7 @@ def looked(remains: tuple[str, ...]) -> dict[str, FirstLook]:
 def test_data_of_a_cluster_whose_keys_are_gone_are_named_with_what_removes_them() -> None:
     [finding] = unusable_keys(CLUSTER, looked(("/var/lib/etcd/member",)))
     assert finding.stops
-    assert "remains of a cluster (cp2: /var/lib/etcd/member)" in finding.message
+    assert "remnants of a cluster (cp2: /var/lib/etcd/member)" in finding.message
     assert finding.hint.endswith("on these hosts: rm -r /var/lib/etcd/member")
 
 

@@ -77,7 +77,7 @@ def test_all_findings_of_all_hosts_come_at_once() -> None:
         ({"kernel": "5.10.0-30-amd64"}, "kube-proxy's nftables mode"),
         ({"cgroup_version": 1}, "runs cgroup v1"),
         ({"memory_bytes": 500 * 10**6}, "has 500 MB of memory"),
-        ({"swap_bytes": 2 * GB}, "swaps (2000 MB)"),
+        ({"swap_bytes": 2 * GB}, "has swap enabled (2000 MB)"),
     ],
 )
 def test_machines_that_are_not_fit(said: dict[str, Any], words: str) -> None:
@@ -116,7 +116,7 @@ def test_swap_that_comes_back_with_the_next_boot() -> None:
     """A kubelet that runs must not be refused for it."""
     later: dict[Fact[Any], object] = {SwapAtBoot(): ("/etc/fstab", "zramswap.service")}
     [problem] = errors_of("w1", later)
-    assert "will swap again after the next boot (/etc/fstab, zramswap.service)" in problem.message
+    assert "will enable swap at the next boot (/etc/fstab, zramswap.service)" in problem.message
     assert (problem.hint or "").endswith("systemctl mask swap.target zramswap.service")
     assert errors_of("w1", later | {VISITED: True}) == []
     assert len(warnings_of("w1", later | {VISITED: True})) == 1
@@ -170,7 +170,7 @@ def test_read_only_and_out_of_inodes() -> None:
     [problem] = errors_of("w1", {path: replace(ROOM, mount="/opt", read_only=True)})
     assert "/opt is mounted read-only" in problem.message
     [problem] = errors_of("w1", {path: replace(ROOM, mount="/opt", free_inodes=3)})
-    assert "/opt can take 3 more files" in problem.message
+    assert "/opt has 3 free inodes" in problem.message
 
 
 def test_an_unreadable_disk_is_no_finding() -> None:
@@ -192,7 +192,9 @@ def test_a_network_that_pods_or_services_would_hide() -> None:
     """A route to more than the range is no finding: the more exact one wins."""
     said = {"routes": tuple(Route(IPv4Network(f"{net}"), "tun0") for net in ("10.96.128.0/20", "10.0.0.0/8"))}
     [problem] = warnings_of("w1", **said)
-    assert "will no longer reach 10.96.128.0/20 (tun0): that is in the services' range 10.96.0.0/16" in problem.message
+    assert (
+        "will no longer reach 10.96.128.0/20 (tun0): that is inside the services CIDR 10.96.0.0/16" in problem.message
+    )
     assert errors_of("w1", **said) == []
     assert warnings_of("w1", {VISITED: True}, **said) == []
     assert warnings_of("w1", routes=(Route(IPv4Network("10.244.7.0/24"), "cni0"),)) == []
@@ -217,7 +219,7 @@ def neighbour(name: str) -> Neighbour:
 
 def test_a_vip_that_somebody_else_has() -> None:
     [problem] = errors_of("cp1", {neighbour("cp1"): "06:9b:10:59:5c:49"})
-    assert "another machine (06:9b:10:59:5c:49) answers for the VIP 198.18.0.100" in problem.message
+    assert "another machine (06:9b:10:59:5c:49) responds for the VIP 198.18.0.100" in problem.message
 
 
 def test_a_vip_that_we_hold_is_ours() -> None:
@@ -265,7 +267,7 @@ def foreign(port: int, process: str = "haproxy", unit: str = "haproxy.service", 
 def test_a_port_that_is_taken_names_its_process() -> None:
     [problem] = errors_of("cp1", {Listeners(): (foreign(6443),)})
     assert problem.message == (
-        "cp1: tcp port 6443, needed for the API, is taken by haproxy (pid 4711, haproxy.service)"
+        "cp1: tcp port 6443, needed for the API, is in use by haproxy (pid 4711, haproxy.service)"
     )
     assert problem.hint is not None
     assert "systemctl disable --now haproxy.service" in problem.hint
@@ -273,7 +275,7 @@ def test_a_port_that_is_taken_names_its_process() -> None:
 
 def test_nobody_is_told_to_stop_the_ssh_server() -> None:
     [problem] = errors_of("cp1", {Listeners(): (foreign(6443, "python3", "ssh.service"),)})
-    assert problem.hint == "on the host: stop it (kill 4711), or let it use another port"
+    assert problem.hint == "on the host: stop it (kill 4711), or move it to another port"
 
 
 @pytest.mark.parametrize(
@@ -317,7 +319,7 @@ def test_programs_cannot_run_from_everywhere(path: str) -> None:
 def test_another_kubernetes_that_comes_back_with_the_next_boot() -> None:
     stopped: dict[Fact[Any], object] = {AT_BOOT: ("k3s.service",)}
     [problem] = errors_of("w1", stopped)
-    assert "k3s.service is stopped, and would start again" in problem.message
+    assert "k3s.service is stopped, but would start at the next boot" in problem.message
     assert "systemctl disable k3s.service" in (problem.hint or "")
     assert errors_of("w1", stopped | {VISITED: True}) == []
 
@@ -345,7 +347,7 @@ def running(*services: Service) -> dict[Fact[Any], object]:
 @pytest.mark.parametrize("unit", ["kubelet.service", "containerd.service", "etcd.service", "k3s.service"])
 def test_another_installation_is_in_the_way(unit: str) -> None:
     [problem] = errors_of("cp1", running(Service(unit, ours=False)))
-    assert f"runs {unit} already" in problem.message
+    assert f"already runs {unit}" in problem.message
 
 
 def test_our_own_services_never_are() -> None:
@@ -471,7 +473,7 @@ def answers_at(address: str) -> tuple[Listener, ...]:
 def test_a_resolver_that_pods_cannot_reach(lists: ResolverLists, listeners: tuple[Listener, ...], warned: bool) -> None:
     """A host without any name server resolves nothing itself, and is left alone."""
     found = warnings_of("w1", {Resolver(): lists, Listeners(): listeners})
-    assert ["will resolve no names outside of the cluster" in problem.message for problem in found] == [True] * warned
+    assert ["will not resolve names outside the cluster" in problem.message for problem in found] == [True] * warned
 
 
 def test_the_hint_for_such_a_resolver_is_taken() -> None:

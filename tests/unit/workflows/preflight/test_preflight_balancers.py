@@ -51,7 +51,7 @@ def test_good_load_balancers_are_fit() -> None:
 
 def test_a_small_machine_is_enough() -> None:
     assert said(memory_bytes=400 * 10**6) == []
-    assert said(memory_bytes=100 * 10**6) == ["lb1: has 100 MB of memory; 210 MB are the least"]
+    assert said(memory_bytes=100 * 10**6) == ["lb1: has 100 MB of memory; the minimum is 210 MB"]
 
 
 def test_each_virtual_ip_is_looked_for() -> None:
@@ -59,7 +59,7 @@ def test_each_virtual_ip_is_looked_for() -> None:
     assert not any(isinstance(fact, Neighbour) for fact in network_facts(CLUSTER, CLUSTER.host("cp1")))
     second = next(fact for fact in wanted if isinstance(fact, Neighbour) and str(fact.address).endswith(".101"))
     assert said({second: "02:00:00:00:00:99"}) == [
-        "lb1: another machine (02:00:00:00:00:99) answers for the VIP 198.18.0.101"
+        "lb1: another machine (02:00:00:00:00:99) responds for the VIP 198.18.0.101"
     ]
 
 
@@ -72,7 +72,7 @@ def test_ports_of_applications_must_be_free(number: int) -> None:
 
 def test_an_old_nginx_is_refused() -> None:
     [message] = said(os="ubuntu", os_version="22.04")
-    assert "cannot refuse a name without a certificate" in message
+    assert "cannot reject a name that has no certificate" in message
     assert said(os="ubuntu", os_version="24.04") == []
 
 
@@ -85,7 +85,7 @@ def test_services_that_would_take_ports_or_addresses_at_the_next_boot(unit: str)
     for tier in (CLUSTER, behind_lvs):
         shown = {name: list(residents(tier, tier.host(name), look(tier, name, theirs).facts)) for name in ("lb1", "w1")}
         assert [finding.message for finding in shown["lb1"] if finding.stops] == [
-            f"runs {unit} already, and it is not kbootstrap's"
+            f"already runs {unit}, which kbootstrap did not install"
         ]
         assert not any(finding.stops for finding in shown["w1"])
     assert said(theirs | {VISITED: True}) == []
@@ -111,7 +111,7 @@ def test_a_router_id_of_somebody_else_is_named() -> None:
     assert heard("lb1", [Advert(own, 100), Advert(stranger, 99)]) == []
     [found] = heard("lb1", [Advert(own, 100), Advert(stranger, 101)])
     assert found.message == (
-        "another machine (198.18.0.66) uses the VRRP router id 101, which would be that of the VIP 198.18.0.101"
+        "another machine (198.18.0.66) uses the VRRP router id 101, which the VIP 198.18.0.101 would use"
     )
     assert found.stops
 
@@ -133,9 +133,9 @@ def test_what_runs_on_a_load_balancer() -> None:
 @pytest.mark.parametrize(
     ("name", "module", "way_out"),
     [
-        ("lb1", "ip_vs", "leave load_balancer: {lvs: …} out"),
-        ("lb1", "ip_vs_sh", "leave load_balancer: {lvs: …} out"),
-        ("cp1", "ipip", "another method than tunnel"),
+        ("lb1", "ip_vs", "remove load_balancer: {lvs: …}"),
+        ("lb1", "ip_vs_sh", "remove load_balancer: {lvs: …}"),
+        ("cp1", "ipip", "a method other than tunnel"),
     ],
 )
 def test_a_kernel_without_what_lvs_needs_is_named_with_the_way_out(name: str, module: str, way_out: str) -> None:
