@@ -8,17 +8,17 @@ from kbootstrap.model.cluster import Role
 _KUBERNETES = "1.36.4"
 
 _SETTINGS = """\
-# Settings that only hosts sharing one machine's kernel need.
+# What hosts that share a machine's kernel need, and others do not.
 containerd: {restrict_oom_score_adj: true}           # they may lack CAP_SYS_RESOURCE
 kubelet:
   config:
     failCgroupV1: false                              # the machine may still have cgroup v1
-    # Do not evict pods or remove images because of the disk usage of the shared machine.
+    # How full the machine's disk is, is not these hosts' affair: no eviction, no removal of images for it.
     evictionHard: {memory.available: 100Mi, nodefs.available: 1Gi, imagefs.available: 1Gi}
     imageGCHighThresholdPercent: 99
     imageGCLowThresholdPercent: 98
 kube_proxy: {config: {conntrack: {maxPerCore: 0}}}   # its sysctls belong to the machine
-# The hosts also share CPUs, and memory is plentiful: run Go's garbage collector less often.
+# They share its processors, too, and it has memory: less work for Go's garbage collector.
 etcd: {environment: {GOGC: "400"}}
 kube_apiserver: {environment: {GOGC: "400"}}
 systemd: {limit_nofile: 16384}                       # below the machine's hard limit

@@ -60,7 +60,8 @@ def _reported(ground: Ground) -> str | None:
     """Return what `status` reports about the disk. Only the target is queried: querying all would cause an outage."""
     problems = status_now(ground.cluster, {host: ground.connections[host] for host in ground.hurt})
     return next(
-        (problem for problem in problems for host in ground.hurt if problem.startswith(f"{host}: its disk")), None
+        (problem for problem in problems for host in ground.hurt if problem.startswith(f"{host}: its etcd data disk")),
+        None,
     )
 
 
