@@ -44,7 +44,9 @@ def kubeconfig(
             help="File to create or add to; '-' for standard output. [default: NAME.kubeconfig]",
         ),
     ] = None,
-    user: Annotated[str | None, typer.Option(help="User name in the certificate. [default: kubernetes-admin]")] = None,
+    user: Annotated[
+        str | None, typer.Option(help="User name in the client certificate. [default: kubernetes-admin]")
+    ] = None,
     group: Annotated[
         list[str] | None,
         typer.Option(

@@ -265,7 +265,7 @@ def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
     yield from elsewhere
     if not drilled:
         if not elsewhere:
-            yield "none recorded"
+            yield "no results"
         return
     old = age((found.seen_at - drilled[-1].began).total_seconds())
     failed = [result for result in drilled if result.verdict != "passed"]
@@ -273,7 +273,7 @@ def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
     yield f"{BAD if failed else GOOD} {passed} of {len(drilled)} passed, {old} ago: run {escape(drilled[0].run)}"
     for result in failed:
         reason = next(iter(result.problems), "").partition("\n")[0]
-        yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {reason}' if why else '')}"
+        yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {reason}' if reason else '')}"
 
 
 def _drilled_elsewhere(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:

@@ -181,7 +181,7 @@ def test_a_node_may_be_ready_from_before_its_boot(answer: str, known: bool) -> N
     boot = Path(BOOT_ID).read_text().strip()
     result = shell(api_says(answer.replace("%s", boot)) + check("boot-known", TOPOLOGIES["vip"], "w1").probe)
     assert result.ok is known
-    assert known or result.text == f"the API knows nothing of the boot {boot}"
+    assert known or result.text == f"the API does not have the boot ID {boot}"
 
 
 def test_a_node_that_nobody_knows_is_not_ready(programs: Path) -> None:

@@ -33,8 +33,8 @@ def test_without_a_terminal_there_is_a_line_now_and_then() -> None:
         time.sleep(0.3)
         emit(PhaseFinished("etcd", "cp1", 2.0, 3))
     assert out.getvalue().splitlines() == [
-        "… up demo, 0 s of usually 8 min: cp1 etcd",
-        "… kubernetes 1.36.4: building, 0 s of usually 4 min, 25 / 100 packages",
+        "… up demo, 0 s of about 8 min: cp1 etcd",
+        "… kubernetes 1.36.4: building, 0 s of about 4 min, 25 / 100 packages",
         "… kubelet 1.36.4: 10 / 80 MB, 0 s",
         "✓ cp1          etcd              2.0 s  3 changes",
     ]
@@ -64,7 +64,7 @@ def test_on_a_terminal_it_is_live(monkeypatch: pytest.MonkeyPatch) -> None:
     with watching(Output(out), "verify demo") as emit:
         emit(Progress("tests", 120, None, "steps"))
         time.sleep(1.3)
-    assert "verify demo, 1 s of usually 20 s" in out.getvalue()
+    assert "verify demo, 1 s of about 20 s" in out.getvalue()
     assert "120" in out.getvalue()
 
 
@@ -95,7 +95,7 @@ def test_what_has_to_build_takes_as_long_as_that() -> None:
     with watching(Output(out), "up demo") as emit:
         emit(Progress("kubernetes 1.36.4", 25, 100, "steps"))
         time.sleep(0.2)
-    assert "… up demo, 0 s of usually 8 min" in out.getvalue()
+    assert "… up demo, 0 s of about 8 min" in out.getvalue()
 
 
 def test_builds_are_noted_but_not_what_waited_for_another(state: Path) -> None:

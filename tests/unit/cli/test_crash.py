@@ -106,7 +106,7 @@ def test_without_a_place_for_it_the_report_is_shown(
     breaking(monkeypatch, lambda: 1 / 0)
     assert run(["up"]) == 70
     said = capsys.readouterr().err
-    assert "no report could be written" in said
+    assert "cannot write a crash report" in said
     assert "command: kbootstrap up" in said
 
 
@@ -127,7 +127,7 @@ Clearing()
 
 def test_in_threads_and_when_things_are_cleared_away(tmp_path: Path, reports: Callable[[], str]) -> None:
     done = subprocess.run([sys.executable, "-c", IN_A_THREAD], capture_output=True, text=True, check=True, timeout=60)
-    assert done.stderr.count("error: a fault of kbootstrap's own: ValueError") == 2
+    assert done.stderr.count("error: internal error: ValueError") == 2
     assert "Traceback" not in done.stderr
     assert SECRET not in done.stderr + reports()
     assert reports().count("command: kbootstrap up") == 2

@@ -36,7 +36,7 @@ class World:
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
-    monkeypatch.setattr(drill_proof, "_verified", made.verified)
+    monkeypatch.setattr(drill_proof, "_run_verify", made.verified)
     monkeypatch.setattr(runner, "run_drill", made.run_drill)
     return made
 

@@ -44,7 +44,7 @@ def test_history(drilled: str, capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_no_history(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["drill", "history", "-i", inventory]) == 0
-    assert "No drills are kept here" in capsys.readouterr().out
+    assert "No drill results on this machine" in capsys.readouterr().out
 
 
 def test_a_report_again(drilled: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -69,7 +69,7 @@ def test_a_report_for_machines_is_one_line(drilled: str, capsys: pytest.CaptureF
 
 def test_a_report_of_nothing(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["drill", "report", "-i", inventory]) == InvalidInput.exit_code
-    assert "no drill of the run latest is kept here" in capsys.readouterr().err
+    assert "no drill result is stored for the run latest" in capsys.readouterr().err
 
 
 def test_what_cannot_be_written_is_said_first(tmp_path: Path) -> None:
@@ -106,13 +106,13 @@ def test_a_cronjob_can_be_printed(inventory: str, capsys: pytest.CaptureFixture[
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["--every", "week", "--off"], "say one of"),
-        (["--every", "week", "--on-calendar", "Sat"], "say one of"),
-        (["--print", "units"], "it has to be said when"),
+        (["--every", "week", "--off"], "specify only one of"),
+        (["--every", "week", "--on-calendar", "Sat"], "specify only one of"),
+        (["--print", "units"], "a schedule is required"),
         (["--print", "cronjob", "--every", "week"], "needs an image"),
-        (["--print", "cronjob", "--image", "x"], "a CronJob's time is"),
-        (["--every", "week", "--metrics", "here.prom"], "no absolute path"),
-        (["--every", "week", "--identity", "backups.key"], "--identity: backups.key is no absolute path"),
+        (["--print", "cronjob", "--image", "x"], "a CronJob needs either"),
+        (["--every", "week", "--metrics", "here.prom"], "not an absolute path"),
+        (["--every", "week", "--identity", "backups.key"], "--identity: backups.key is not an absolute path"),
         (["--every", "week", "--host", "cp1"], "is a host of the cluster"),
         (["--every", "week", "--host", "a b"], "is not [user@]host[:port]"),
         (["--every", "week", "--without", "nonsense"], "nonsense"),

@@ -60,7 +60,7 @@ def test_without_a_command_there_is_help(words: list[str], capsys: pytest.Captur
 def test_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run([*name.split(), "-h"]) == 0
     said = capsys.readouterr().out
-    assert "\n  Exit codes: 0 done, 1 a failure, " in said
+    assert "\n  Exit codes: 0 success, 1 failure, " in said
     assert "bool>" not in said
     assert max(map(len, said.splitlines())) <= 80
     assert run(["help", *name.split()]) == 0
@@ -86,7 +86,7 @@ def test_words_of_other_tools(word: str, capsys: pytest.CaptureFixture[str]) -> 
         assert run([*word.split(), *more]) == 64
         said = capsys.readouterr()
         assert not said.out
-        assert re.fullmatch(rf"there is no `kbootstrap {word}`: .*`kbootstrap (up|reset|init)`.*\n", said.err)
+        assert re.fullmatch(rf"unknown command `kbootstrap {word}`: .*`kbootstrap (up|reset|init)`.*\n", said.err)
 
 
 def test_the_version(capsys: pytest.CaptureFixture[str]) -> None:
@@ -181,14 +181,14 @@ def test_what_to_do_next_is_said_once(monkeypatch: pytest.MonkeyPatch, capsys: p
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("reset", "nobody can answer while standard input is the inventory"),
-        ("unlock", "--yes does not ask"),
+        ("reset", "cannot prompt while reading the inventory from standard input"),
+        ("unlock", "pass --yes"),
         ("node remove w1 --yes", "--keep-inventory"),
-        ("node replace w1", "nobody can answer"),
+        ("node replace w1", "cannot prompt"),
         ("upgrade", "--keep-inventory"),
-        ("backup schedule daily", "this needs the inventory in a file"),
-        ("backup runbook", "this needs the inventory in a file"),
-        ("drill schedule --every week", "this needs the inventory in a file"),
+        ("backup schedule daily", "this command needs an inventory file"),
+        ("backup runbook", "this command needs an inventory file"),
+        ("drill schedule --every week", "this command needs an inventory file"),
     ],
 )
 def test_where_standard_input_makes_no_sense(
@@ -205,7 +205,7 @@ def test_a_new_inventory_to_standard_output(
     monkeypatch.chdir(tmp_path)
     assert run(["init", "-i", "-"]) == 0
     said = capsys.readouterr()
-    assert "put your hosts' addresses into it" in said.err
+    assert "add your hosts' addresses" in said.err
     assert not [*tmp_path.iterdir()]
     given(monkeypatch, said.out.encode())
     assert run(["validate", "-i", "-"]) == 0

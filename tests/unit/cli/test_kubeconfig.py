@@ -72,5 +72,5 @@ def test_several_files_are_none(
     monkeypatch.setenv("KUBECONFIG", "one:two")
     code = run(["kubeconfig", "--inventory", inventory, "--output", "one:two"])
     assert code == InvalidInput.exit_code
-    assert "names several files" in capsys.readouterr().err
+    assert "lists several files" in capsys.readouterr().err
     assert not Path("one:two").exists()

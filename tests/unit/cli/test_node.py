@@ -60,7 +60,7 @@ def test_a_host_leaves_the_inventory_when_it_has_left_the_cluster(
     assert world.run("remove", "w1", "--yes") == 0
     assert world.done == ["node remove w1"]
     assert "w1" not in world.file.read_text()
-    assert "no longer has w1" in capsys.readouterr().out
+    assert "Removed w1 from" in capsys.readouterr().out
 
 
 def test_it_stays_there_when_that_is_wanted_or_the_run_fails(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -88,7 +88,7 @@ def test_what_will_be_done_is_said_and_asked(
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     assert world.run("replace", "cp3", "--force") == 130
-    assert "etcd member 3 is removed; everything of kbootstrap's is taken off it" in capsys.readouterr().out
+    assert "etcd member 3 is removed; everything kbootstrap installed is removed" in capsys.readouterr().out
     assert world.done == []
 
 
@@ -97,4 +97,4 @@ def test_an_unknown_host_is_refused_before_anybody_is_asked(
     command: str, inventory: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["node", command, "cp9", "--yes", "-i", inventory]) == 3
-    assert "no host is called cp9" in capsys.readouterr().err
+    assert "no host is named cp9" in capsys.readouterr().err

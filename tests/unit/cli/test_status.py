@@ -30,20 +30,20 @@ def shown(found: Status, drilled: Sequence[DrillResult] = ()) -> str:
 
 
 def test_a_drill_that_was_cut_short() -> None:
-    assert "✗ cp1        vip-power-off by ada@ops was cut short: what it did is not undone yet" in shown(status("cp1"))
+    assert "✗ cp1        vip-power-off by ada@ops was cut short: the fault is not reverted yet" in shown(status("cp1"))
     healed = replace(MARK, undone="2026-11-21T10:01:00Z")
-    assert "was cut short: the host has undone it at 2026-11-21T10:01:00Z" in shown(status("cp1", mark=healed))
+    assert "was cut short: the host reverted the fault at 2026-11-21T10:01:00Z" in shown(status("cp1", mark=healed))
 
 
 def test_a_drill_that_goes_on() -> None:
     owner = Owner("ada@ops", "r7", "drill run vip-power-off", "2026-11-21T10:00:00+00:00")
     going_on = replace(status("cp1"), lock=owner)
-    assert "under way: vip-power-off hurts cp1" in shown(going_on)
+    assert "in progress: vip-power-off on cp1" in shown(going_on)
     assert "cut short" in shown(replace(going_on, lock=replace(owner, run="another")))
 
 
 def test_the_newest_drills_of_this_machine() -> None:
-    assert "none are known" in shown(status())
+    assert "no results" in shown(status())
     assert "✓ 1 of 1 passed, 3 h ago: run 20261121-100000-abcd" in shown(status(), [result()])
     said = shown(status(), [result(), refused(), result("handover", reads=3.4)])
     assert "✗ 1 of 3 passed, 3 h ago" in said
@@ -59,7 +59,7 @@ def test_drills_that_another_machine_has_run_since() -> None:
     found = replace(status(), drilled=(passed, lost))
     told = ["✓ nginx-stop passed, 60 min ago by timer@ops1", "✗ partition failed, 60 min ago by timer@ops1: reads: 4 s"]
     assert all(line in shown(found) for line in told)
-    assert "none are known" not in shown(found)
+    assert "no results" not in shown(found)
     ours = replace(lost, run=result().run)
     assert "timer@ops1" not in shown(replace(found, drilled=(ours,)), [result()])
     old = replace(lost, at="2026-11-21T09:00:00+00:00")

@@ -52,10 +52,10 @@ def untouched(monkeypatch: pytest.MonkeyPatch) -> None:
         (["upgrade", "--to", "1.37"], "--to: '1.37' is no version: expected three numbers"),
         (["upgrade", "--to", "latest"], "--to: 'latest' is no version"),
         (["upgrade", "--to", ""], "--to: '' is no version"),
-        (["upgrade", "--to", "1.37.1", "--back"], "say --to or --back, not both"),
-        (["upgrade", "--to", "", "--back"], "say --to or --back, not both"),
+        (["upgrade", "--to", "1.37.1", "--back"], "specify --to or --back, not both"),
+        (["upgrade", "--to", "", "--back"], "specify --to or --back, not both"),
         *(
-            ([command, f"--batch={size}"], f"--batch: '{size}' is neither a number above 0 nor a percentage")
+            ([command, f"--batch={size}"], f"--batch: '{size}' is not a positive number or a percentage")
             for command in ("upgrade", "reboot")
             for size in ("0", "-1", "0%", "101%", "2 0%", "%", "two", "1.5", "", "²", "9" * 5000)
         ),
@@ -105,7 +105,7 @@ class Asked:
     def upgrade(self, cluster: Cluster, order: Order, _emit: Sink) -> Upgraded:
         self.orders.append(order)
         self.batch = cluster.settings.upgrades.batch
-        failure = CheckFailed("node-ready was not reached within 120 s", host="w1") if self.fails else None
+        failure = CheckFailed("node-ready did not pass within 120 s", host="w1") if self.fails else None
         return Upgraded("20261121-064233-ab12", self.rollout, None, failure)
 
     def plan(self, _cluster: Cluster, order: Order, _emit: Sink) -> Rollout:
@@ -151,7 +151,7 @@ def test_the_inventory_says_the_version_at_the_end(
     assert inventory.read_text() == GOOD.replace("1.36.4", "1.37.1")
     out = " ".join(capsys.readouterr().out.split())
     assert "runs Kubernetes 1.37.1" in out
-    assert "now says kubernetes: 1.37.1" in out
+    assert "Set kubernetes: 1.37.1" in out
 
 
 def test_or_it_does_not_where_that_is_not_wanted(asked: Asked, inventory: Path) -> None:
@@ -166,7 +166,7 @@ def test_an_inventory_that_cannot_be_changed_does_not_make_an_upgrade_fail(
     inventory.write_text(text)
     assert run(["upgrade", "-i", str(inventory), "--no-verify"]) == 0
     assert inventory.read_text() == text
-    assert "write kubernetes: 1.37.1 into it yourself" in capsys.readouterr().err
+    assert "set kubernetes: 1.37.1 in it manually" in capsys.readouterr().err
 
 
 def test_after_a_failure_the_inventory_says_what_it_said(
@@ -175,7 +175,7 @@ def test_after_a_failure_the_inventory_says_what_it_said(
     asked.fails = True
     assert run(["upgrade", "-i", str(inventory), "--no-verify"]) == 7
     assert inventory.read_text() == GOOD
-    assert "node-ready was not reached" in capsys.readouterr().err
+    assert "node-ready did not pass" in capsys.readouterr().err
 
 
 def test_a_plan_says_what_changes_where_and_what_the_skew_then_is(

@@ -73,7 +73,7 @@ def test_a_host_that_never_comes_back() -> None:
     says(host, BEFORE, LOST)
     with pytest.raises(CheckFailed) as caught:
         booted(host, BEFORE, timeout=0.05)
-    assert (caught.value.host, caught.value.message) == ("cp1", "has not come back from its boot within 0 s")
+    assert (caught.value.host, caught.value.message) == ("cp1", "did not come back from the reboot within 0 s")
     assert "connection refused" in (caught.value.output or "")
     assert "console" in (caught.value.hint or "")
 
@@ -83,10 +83,10 @@ def test_a_host_that_does_not_boot() -> None:
     says(host, BEFORE)
     with pytest.raises(CheckFailed) as caught:
         booted(host, BEFORE, timeout=0.05)
-    assert "still runs since the boot before" in (caught.value.output or "")
+    assert "has not rebooted" in (caught.value.output or "")
 
 
-REBOOT = Change("boot the host anew", "systemctl reboot", "reboot", disrupts=True, reboots=True)
+REBOOT = Change("reboot the host", "systemctl reboot", "reboot", disrupts=True, reboots=True)
 
 
 def run(host: FakeConnection, task: Task, timeouts: float = 1.0) -> None:
@@ -113,7 +113,7 @@ def test_a_boot_that_cannot_be_asked_for_is_not_waited_for() -> None:
     host = Host()
     says(host, BEFORE)
     host.expect(EVERYTHING, exit_code=1, stderr="Failed to connect to bus")
-    with pytest.raises(CommandFailed, match="could not boot the host anew"):
+    with pytest.raises(CommandFailed, match="could not reboot the host"):
         run(host, Task("one", "cp1", (REBOOT,), serving=True))
     assert host.commands.count(ASKED) == 1
 
@@ -121,7 +121,7 @@ def test_a_boot_that_cannot_be_asked_for_is_not_waited_for() -> None:
 def test_a_host_that_does_not_say_which_boot_it_runs_since_is_left_alone() -> None:
     host = Host()
     host.expect(ASKED, exit_code=1)
-    with pytest.raises(CommandFailed, match="which boot"):
+    with pytest.raises(CommandFailed, match="boot ID"):
         run(host, Task("one", "cp1", (REBOOT,), serving=True))
     assert host.commands == [ASKED]
 
@@ -130,9 +130,9 @@ def test_a_host_that_does_not_say_which_boot_it_runs_since_is_left_alone() -> No
     ("state", "why"),
     [
         (BootState("", required=False), None),
-        (BootState("20261121-1", required=False), "run 20261121-1 wants it"),
-        (BootState("", required=True), "its packages ask for it"),
-        (BootState("20261121-1", required=True), "run 20261121-1 wants it"),
+        (BootState("20261121-1", required=False), "requested by run 20261121-1"),
+        (BootState("", required=True), "required by its packages"),
+        (BootState("20261121-1", required=True), "requested by run 20261121-1"),
     ],
 )
 def test_when_a_boot_is_due(state: BootState, why: str | None) -> None:

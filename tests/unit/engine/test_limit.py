@@ -20,7 +20,7 @@ def test_hosts_and_roles_are_left_out(limit, hosts):
     assert [host.name for host in limited(TOPOLOGIES["vip"], limit.split())] == hosts.split()
 
 
-@pytest.mark.parametrize(("limit", "said"), [("!w9", "is called w9"), ("w1 !worker", "no host is left")])
+@pytest.mark.parametrize(("limit", "said"), [("!w9", "unknown host or role: w9"), ("w1 !worker", "no host is left")])
 def test_a_mistake_does_not_select_all_hosts(limit, said):
     with pytest.raises(InvalidInput, match=said):
         limited(TOPOLOGIES["vip"], limit.split())

@@ -42,7 +42,7 @@ def test_another_package_run_is_waited_for(world: PackageWorld, lock: str) -> No
     other.join()
     assert (result.returncode, world.installed()) == (0, {"some": "installed"}), result.stderr
     [told] = (line for line in result.stdout.splitlines() if line.startswith("told: "))
-    assert "another package run is under way" in told
+    assert "another package manager is running" in told
     assert f"(pid {os.getpid()}, running for " in told
     assert "10 min at most" in told
 
@@ -52,15 +52,15 @@ def test_package_lists_that_another_run_updates_are_waited_for(world: PackageWor
     with world.locked("var/lib/apt/lists/lock"):
         result = world.run(f"KBOOTSTRAP_SCALE=1\n{installation('some')}")
     assert result.returncode == 100
-    assert "told: another package run is under way" in result.stdout
-    assert "has not ended within" in result.stderr
+    assert "told: another package manager is running" in result.stdout
+    assert "did not finish within" in result.stderr
 
 
 def test_a_package_run_that_never_ends_is_named(world: PackageWorld) -> None:
     with world.locked("var/lib/dpkg/lock-frontend"):
         result = world.run(f"KBOOTSTRAP_SCALE=1\n{installation('some', files=(world.package('some'),))}")
     assert result.returncode != 0
-    assert "see what it does with ps -fp " in result.stderr
+    assert "inspect it with ps -fp " in result.stderr
 
 
 def test_a_failed_maintainer_script_is_run_again(world: PackageWorld) -> None:

@@ -111,7 +111,7 @@ def test_killed_after_the_key_issues_again(tmp_path: Path) -> None:
     cut = again.script.index("base64 -d", again.script.index("base64 -d") + 1)
     run(again.script[:cut])
     change = apply(step)
-    assert "the key belongs to another certificate" in change.diff
+    assert "the key does not match the certificate" in change.diff
     assert diff(step) is None
 
 
@@ -131,7 +131,7 @@ def test_permissions_are_repaired_without_issuing(tmp_path: Path, name: str) -> 
 def test_chain_is_appended_and_restored(tmp_path: Path) -> None:
     apply(certificate(tmp_path))
     step = certificate(tmp_path, chain=True)
-    assert "does not follow" in apply(step).diff
+    assert "is not appended" in apply(step).diff
     assert Path(step.cert_path).read_bytes().endswith(CA.certificate)
     assert diff(step) is None
 
@@ -219,5 +219,5 @@ def test_damaged_kubeconfig_and_other_names_are_issued_anew(tmp_path: Path) -> N
     renamed = kubeconfig(tmp_path, spec=CertificateSpec("admin", ("system:masters",), client=True))
     assert "not for admin" in apply(renamed).diff
     other = kubeconfig(tmp_path, authority=create_authority("kubernetes-ca", "demo", NOW, 3650))
-    assert "another authority" in apply(other).diff
+    assert "another CA" in apply(other).diff
     assert diff(other) is None
