@@ -1,4 +1,4 @@
-"""What several tests of workflows need."""
+"""Shared fixtures for the workflow tests."""
 
 import os
 from pathlib import Path
@@ -11,6 +11,6 @@ from tests.unit.workflows.systemd import systemd_in
 
 @pytest.fixture
 def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalSystemd:
-    """This machine's, but for systemctl, which only notes what it was asked."""
+    """This machine's systemd, with a fake systemctl that only records its calls."""
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
     return systemd_in(tmp_path)

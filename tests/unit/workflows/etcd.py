@@ -1,4 +1,4 @@
-"""An etcd as its hosts tell of it."""
+"""A fake etcd cluster, as seen through its hosts' facts."""
 
 from dataclasses import dataclass, replace
 from typing import Any
@@ -20,7 +20,7 @@ def listed(number: int, **changed: Any) -> ListedMember:
 
 @dataclass
 class World:
-    """etcd as it is: its list, and by host whether there are data and whether the member answers."""
+    """The state of etcd: its member list and, per host, whether it has data and whether the member responds."""
 
     there: list[ListedMember]
     data: set[str]

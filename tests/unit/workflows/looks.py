@@ -1,4 +1,4 @@
-"""Hosts as preflight sees them: good ones, and what can be wrong with them."""
+"""Preflight facts of healthy hosts, and helpers to make them faulty."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -47,7 +47,7 @@ def cluster(settings: Settings | None = None) -> Cluster:
 
 
 def identity(host: Host) -> HostIdentity:
-    """What a good host says of itself."""
+    """Return the identity of a healthy host."""
     return HostIdentity(
         os="debian",
         os_version="12",
@@ -78,7 +78,7 @@ GOOD_GUARDS = {STATIC_PODS: False, VISITED: False, IN_CONTAINER: False}
 
 
 def facts(cluster: Cluster, host: Host, changed: Mapping[Fact[Any], object] | None = None, **said: Any) -> Facts:
-    """A good host's facts, but for `changed` facts and for what `said` changes of its identity."""
+    """Return a healthy host's facts, with overrides for facts (`changed`) and for its identity (`said`)."""
     installed = dict.fromkeys(wanted_packages(cluster, host), "1")
     values: dict[Fact[Any], object] = {Identity(): replace(identity(host), **said), InstalledPackages(): installed}
     for fact in preflight_facts(cluster, host):
@@ -104,7 +104,7 @@ def _good(fact: Fact[Any]) -> object:
 
 
 def looks(cluster: Cluster, **changed: FirstLook) -> dict[str, FirstLook]:
-    """Good hosts, but for those given."""
+    """Return the initial facts of healthy hosts, except for the given ones."""
     good = {host.name: FirstLook(facts(cluster, host), 0.0) for host in cluster.hosts}
     return good | changed
 
@@ -112,15 +112,15 @@ def looks(cluster: Cluster, **changed: FirstLook) -> dict[str, FirstLook]:
 def look(
     cluster: Cluster, name: str, changed: Mapping[Fact[Any], object] | None = None, *, offset: float = 0.0, **said: Any
 ) -> FirstLook:
-    """One host's look."""
+    """Return the initial facts of one host."""
     return FirstLook(facts(cluster, cluster.host(name), changed, **said), offset)
 
 
 def findings(cluster: Cluster, looks: Mapping[str, FirstLook]) -> list[Problem]:
-    """What makes hosts unfit."""
+    """Return the blocking findings."""
     return [finding.problem for finding in judge(cluster, looks) if finding.stops]
 
 
 def warnings(cluster: Cluster, looks: Mapping[str, FirstLook]) -> list[Problem]:
-    """What should be known, and does not stop an installation."""
+    """Return the findings that do not block an installation."""
     return [finding.problem for finding in judge(cluster, looks) if not finding.stops]

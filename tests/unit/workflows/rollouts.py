@@ -1,4 +1,4 @@
-"""Rollouts on paper: what the built-in playbooks would change, in which order, on hosts that have these versions."""
+"""Simulated rollouts: what the built-in playbooks would change, and in which order, given the hosts' versions."""
 
 from collections.abc import Iterator
 from ipaddress import IPv4Address
@@ -19,7 +19,7 @@ CONTROL_PLANE_PARTS = skew.PARTS
 
 
 def site(control_planes: int, workers: int) -> Cluster:
-    """A cluster of so many hosts. A single control-plane host is a worker too."""
+    """Build a cluster of the given size. A single control-plane host is also a worker."""
     roles = {Role.CONTROL_PLANE, Role.ETCD} | ({Role.WORKER} if control_planes == 1 else set())
     hosts = [_host(f"cp{number}", 10 + number, *roles) for number in range(1, control_planes + 1)]
     hosts += [_host(f"w{number}", 20 + number, Role.WORKER) for number in range(1, workers + 1)]
@@ -31,7 +31,7 @@ def _host(name: str, last: int, *roles: Role) -> Host:
 
 
 def everywhere(cluster: Cluster, version: Version) -> Installed:
-    """The same version of everything on every host."""
+    """Return the same version for every component on every host."""
     return {
         host.name: dict.fromkeys(CONTROL_PLANE_PARTS if host.is_control_plane else NODE_PARTS, version)
         for host in cluster.hosts
@@ -39,7 +39,7 @@ def everywhere(cluster: Cluster, version: Version) -> Installed:
 
 
 def rollout(cluster: Cluster, playbook: Playbook, there: Installed, target: Version) -> Iterator[tuple[Task, ...]]:
-    """The batches of a playbook, in order, with the changes of links that are due."""
+    """Return a playbook's batches in order, with their pending link changes."""
     tasks = tasks_of(cluster, playbook, there, target)
     for phase in playbook.phases:
         of_phase = [task for task in tasks if task.phase == phase.phase]
@@ -47,7 +47,7 @@ def rollout(cluster: Cluster, playbook: Playbook, there: Installed, target: Vers
 
 
 def tasks_of(cluster: Cluster, playbook: Playbook, there: Installed, target: Version) -> tuple[Task, ...]:
-    """The same, phase by phase."""
+    """Return a playbook's batches, phase by phase."""
     return tuple(
         _task(phase, host, there, target)
         for phase in playbook.phases
@@ -63,10 +63,10 @@ def _task(phase: Phase, host: Host, there: Installed, target: Version) -> Task:
 
 
 def use(part: str) -> Change:
-    """The change that makes another version of a part the one in use."""
+    """Build the change that switches a component to another version."""
     return Change(f"use {part}", "true", part, paths=frozenset({OPT / part / "current"}))
 
 
 def parts_of(task: Task) -> list[str]:
-    """The parts that a task changes, in its order."""
+    """Return the components that a task changes, in order."""
     return [change.fingerprint for change in task.changes]

@@ -1,4 +1,4 @@
-"""A systemd that does nothing, and remembers what it was asked."""
+"""A fake systemd that records its calls."""
 
 import subprocess
 from pathlib import Path
@@ -7,7 +7,7 @@ from kbootstrap.workflows.timers import LocalSystemd
 
 
 def systemd_in(folder: Path, scope: tuple[str, ...] = ()) -> LocalSystemd:
-    """Its programs are in `folder`/bin, which PATH has to begin with."""
+    """The fake binaries are in `folder`/bin, which must come first in PATH."""
     program = folder / "bin" / "systemctl"
     program.parent.mkdir()
     program.write_text(f'#!/bin/sh\necho systemctl "$@" >>{folder}/asked\n')
@@ -16,12 +16,12 @@ def systemd_in(folder: Path, scope: tuple[str, ...] = ()) -> LocalSystemd:
 
 
 def asked(systemd: LocalSystemd) -> list[str]:
-    """The commands, in order."""
+    """The recorded commands, in order."""
     return (systemd.folder.parent / "asked").read_text().splitlines()
 
 
 def complaints(systemd: LocalSystemd) -> list[str]:
-    """What systemd does not like about the units."""
+    """Return systemd's complaints about the units."""
     units = [str(path) for path in systemd.folder.iterdir()]
     done = subprocess.run(["systemd-analyze", "verify", *units], capture_output=True, text=True, check=False)
     return [line for line in done.stderr.splitlines() if any(Path(unit).name in line for unit in units)]

@@ -23,7 +23,7 @@ ENDED = replace(BEGAN, at="2026-11-21T03:47:20+00:00", outcome="ok", seconds=39.
 LATER = replace(BEGAN, run="r2", at="2026-11-21T05:00:00+00:00")
 
 
-def test_every_run_is_told_once_with_its_beginning_and_its_end() -> None:
+def test_every_run_is_listed_once_with_its_start_and_end() -> None:
     [run] = merge([BEGAN, ENDED, BEGAN, ENDED])
     assert (run.at, run.outcome, run.seconds) == (BEGAN.at, "ok", 39.0)
 
@@ -43,7 +43,7 @@ def test_the_order_in_which_hosts_are_read_does_not_matter(entries: list[Entry])
     assert len(merge(entries)) == len({entry.run for entry in entries})
 
 
-def test_who_holds_which_lock() -> None:
+def test_lock_owners() -> None:
     held, free = FakeConnection("cp1"), FakeConnection("cp2")
     note = '548 {"who": "root@vm", "run": "r1", "command": "up", "since": "2026-11-21T03:46:37+00:00"}'
     held.expect(f"cat {NOTE} 2>/dev/null || true", note)

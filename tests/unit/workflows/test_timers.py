@@ -1,4 +1,4 @@
-"""Commands that run by themselves: the units, and what becomes of them."""
+"""Scheduled commands: their unit files, installation and removal."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -48,14 +48,14 @@ def test_a_job_is_installed_and_removed(systemd: LocalSystemd) -> None:
     assert asked(systemd)[-1] == "systemctl daemon-reload"
 
 
-def test_words_reach_the_command_as_they_are() -> None:
+def test_arguments_reach_the_command_unchanged() -> None:
     service = units(JOB)["kbootstrap-drill-demo.service"].decode()
     assert r'ExecStart="/bin/echo" "a b" "quote\"d" "$$HOME" "100%%"' in service
     assert 'Environment="HOME=/home/ada $HOME" "XDG_STATE_HOME=/var/lib/x"' in service
     assert "Description=Failover drills of demo, 100%% real" in service
 
 
-def test_a_failure_is_told() -> None:
+def test_a_failure_is_logged() -> None:
     made = units(JOB)
     assert (
         "OnFailure=kbootstrap-drill-demo-failed.service page-somebody.service\n" in made[f"{JOB.unit}.service"].decode()
@@ -66,7 +66,7 @@ def test_a_failure_is_told() -> None:
 
 
 @pytest.mark.parametrize("catch_up", [True, False])
-def test_what_was_missed(catch_up: bool) -> None:
+def test_catch_up_of_missed_runs(catch_up: bool) -> None:
     timer = units(replace(JOB, catch_up=catch_up))[f"{JOB.unit}.timer"].decode()
     assert f"Persistent={str(catch_up).lower()}\n" in timer
 
@@ -79,7 +79,7 @@ def test_systemd_understands_the_units(systemd: LocalSystemd) -> None:
     assert complaints(systemd) != []
 
 
-def test_a_time_that_is_none_is_refused(systemd: LocalSystemd) -> None:
+def test_an_invalid_schedule_is_rejected(systemd: LocalSystemd) -> None:
     with pytest.raises(InvalidInput, match="not a systemd calendar expression"):
         install(replace(JOB, calendar="whenever"), systemd)
     assert not systemd.folder.exists()
@@ -97,13 +97,13 @@ def test_a_machine_without_systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert caught.value.hint == "a timer needs systemd"
 
 
-def test_whose_systemd(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_system_or_user_instance(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_CONFIG_HOME", "/home/ada/config")
     assert units_folder(root=True) == Path("/etc/systemd/system")
     assert units_folder(root=False) == Path("/home/ada/config/systemd/user")
 
 
-def test_of_the_environment_only_places_are_passed_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_path_variables_are_inherited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", "/home/ada")
     monkeypatch.setenv("KUBECONFIG_SECRET", "x")
     assert passed_on()["HOME"] == "/home/ada"

@@ -1,4 +1,4 @@
-"""A bundle that does not fit the inventory is refused before any host is asked."""
+"""A bundle that does not match the inventory is rejected before any host is contacted."""
 
 from pathlib import Path
 
@@ -53,7 +53,7 @@ def made_for(
     return folder / "a.bundle"
 
 
-def test_everything_comes_from_it(cluster: Cluster, tmp_path: Path) -> None:
+def test_all_artifacts_come_from_the_bundle(cluster: Cluster, tmp_path: Path) -> None:
     supplied = supplied_by(cluster, made_for(cluster, tmp_path), (), ignore)
     artifacts = supplied.settings.artifacts
     assert (artifacts.source, artifacts.images, artifacts.packages) == ("cache", "depot", "depot")
@@ -72,18 +72,18 @@ def test_a_bundle_of_an_earlier_release_brings_its_own_versions(cluster: Cluster
         supplied_by(with_versions(runc="1.5.3"), earlier, (), ignore)
 
 
-def test_one_that_lacks_an_image(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_bundle_that_lacks_an_image(cluster: Cluster, tmp_path: Path) -> None:
     with pytest.raises(ArtifactError, match=r"a different inventory: not in the cache: metrics-server 0\.") as caught:
         supplied_by(cluster, made_for(cluster, tmp_path, without="metrics-server"), (), ignore)
     assert "bundle create" in (caught.value.hint or "")
 
 
-def test_one_for_other_processors(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_bundle_for_another_architecture(cluster: Cluster, tmp_path: Path) -> None:
     with pytest.raises(InvalidInput, match="arm64"):
         supplied_by(cluster, made_for(cluster, tmp_path, arch="arm64"), (), ignore)
     assert default_cache().contents() == []
 
 
-def test_one_that_should_be_signed(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_bundle_that_should_be_signed(cluster: Cluster, tmp_path: Path) -> None:
     with pytest.raises(ArtifactError, match="is not signed"):
         supplied_by(cluster, made_for(cluster, tmp_path), ("ssh-ed25519 AAAA",), ignore)

@@ -93,7 +93,7 @@ def test_without_draining_the_other_guards_and_the_gates_stay(log: Log) -> None:
     assert log == [f"no-new-failures w1 of {OWNER.run}", "etcd-healthy w1", "node-ready w1"]
 
 
-def test_the_journal_of_the_host_says_what_was_done(log: Log) -> None:
+def test_the_host_journal_records_the_run(log: Log) -> None:
     started, ended = run(Task("nodes", "w1", (RESTART,), serving=True)).commands
     for line in (started, ended):
         assert "upgrade 1.36.4 -> 1.37.1" in line
@@ -123,7 +123,7 @@ def test_a_run_without_changes_ends_one_that_failed(log: Log, monkeypatch: pytes
     ("end", "noted"),
     [(KeyboardInterrupt, ("interrupted", "")), (KeyError, ("failed", "kbootstrap ended with KeyError"))],
 )
-def test_the_journal_tells_a_crash_from_ctrl_c(monkeypatch, end, noted) -> None:
+def test_the_journal_distinguishes_a_crash_from_ctrl_c(monkeypatch, end, noted) -> None:
     entries = []
     monkeypatch.setattr(apply, "record", lambda _, entry: entries.append(entry))
     with pytest.raises(end), apply.journalled({}, SimpleNamespace(changes=1), Run(Owner("", "", "up", ""), ignore)):

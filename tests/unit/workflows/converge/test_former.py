@@ -1,4 +1,4 @@
-"""What `plan` and `up` say while a running cluster has old values beside new ones."""
+"""What `plan` and `up` report while a running cluster has former settings."""
 
 import pytest
 
@@ -29,13 +29,13 @@ def told(cluster: Cluster, looks: dict[str, Facts]) -> str:
         ),
     ],
 )
-def test_what_stays_until_people_let_it_go(settings: dict[str, object], said: str) -> None:
+def test_former_settings_that_users_migrate_from(settings: dict[str, object], said: str) -> None:
     text = told(sites.cluster(HOSTS, settings), {})
     assert said in text
     assert "remove `" in text
 
 
-def test_nothing_is_said_without_former_values() -> None:
+def test_no_notes_without_former_values() -> None:
     assert told(made(), seen("10.244.0.0/24", told=OLD)) == ""
 
 
@@ -47,7 +47,7 @@ def test_nothing_is_said_without_former_values() -> None:
         ((), ""),  # the API does not answer
     ],
 )
-def test_nodes_leave_a_range_of_pods(parts: tuple[str, ...], said: str) -> None:
+def test_nodes_leave_a_pod_cidr(parts: tuple[str, ...], said: str) -> None:
     looks = seen(*parts) if parts else {}
     text = told(made(pods=NEW, former_pods=[OLD]), looks)
     assert said in text if said else not text

@@ -1,4 +1,4 @@
-"""etcd's members from what its hosts say, and how members are taken out."""
+"""Reading etcd's members from its hosts, and removing members."""
 
 import json
 import re
@@ -33,7 +33,7 @@ def test_members_are_known_by_their_address() -> None:
     assert found[1] == Member("cp2", Condition.WELL, leads=True, id=2)
 
 
-def test_a_member_without_data_is_lost_and_one_that_is_silent_is_not() -> None:
+def test_a_member_without_data_is_lost_and_an_unreachable_one_is_not() -> None:
     assert conditions(world("cp3"))["cp3"] is Condition.LOST
     silent = world()
     silent.well.remove("cp3")
@@ -49,11 +49,11 @@ def test_a_host_that_cannot_be_read_is_silent() -> None:
 def test_a_member_at_the_host_s_earlier_address_is_lost() -> None:
     moved = world("cp3")
     moved.there[2] = listed(3, peer_urls=("https://198.18.0.99:2380",))
-    moved.data.add("cp3")  # of the new member, which is on its way in
+    moved.data.add("cp3")  # of the new member, which is joining
     assert conditions(moved)["cp3"] is Condition.LOST
 
 
-def test_who_was_added_and_never_started() -> None:
+def test_a_member_that_was_added_and_never_started() -> None:
     fresh = world("cp3")
     fresh.there[2] = listed(3, name="", client_urls=(), learner=True)
     assert conditions(fresh)["cp3"] is Condition.UNSTARTED
@@ -67,7 +67,7 @@ def test_a_member_on_no_host_of_the_inventory_is_named() -> None:
 
 
 class Etcd:
-    """Members that leave as they are told, on hosts that know only the commands for it."""
+    """Fake hosts that accept only the commands for removing members, and apply them."""
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         self.world, self.leader = world, 2
@@ -91,7 +91,7 @@ class Etcd:
         return facts.merged(Facts({STATUS: replace(status, leader=self.leader)})) if status else facts
 
 
-def test_a_lost_member_is_removed_and_nobody_else(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_lost_member_is_removed(monkeypatch: pytest.MonkeyPatch) -> None:
     etcd = Etcd(world("cp3"), monkeypatch)
     take_out(THREE, etcd.hosts, (), ignore)
     assert etcd.ran == ["cp2: remove 3"]
@@ -123,7 +123,7 @@ def test_a_list() -> None:
     assert member == ListedMember(5, "", ("https://198.18.0.14:2380",), (), learner=True)
 
 
-def test_a_change_that_etcd_does_not_take_is_tried_again_and_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rejected_change_is_retried_until_the_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     etcd, seconds = Etcd(world("cp3"), monkeypatch), iter(range(0, 1000, 50))
     refusing = FakeConnection("cp2")
     refusing.expect(re.compile(".*member remove 3"), exit_code=1, stderr="etcdserver: unhealthy cluster")

@@ -1,4 +1,4 @@
-"""Who begins a cluster with the others, who joins one, and who must not start at all."""
+"""Which members bootstrap a cluster, which join one, and which must not start."""
 
 import pytest
 
@@ -20,7 +20,7 @@ def test_a_new_cluster_begins_with_all_members_at_once() -> None:
     cut_short = World([], {"cp1"}, set(), founded=False)
     assert joining(cut_short, THREE) == set()
     founded = world("cp3")
-    founded.there[2] = listed(3, client_urls=())  # it was to begin with the others, and has not yet
+    founded.there[2] = listed(3, client_urls=())  # a founding member that has not started yet
     assert joining(founded, THREE) == set()
 
 
@@ -28,7 +28,7 @@ def test_a_new_host_joins_the_others() -> None:
     assert joining(world(), FOUR) == {"cp4"}
 
 
-def test_a_member_on_its_way_in_is_gone_on_with() -> None:
+def test_an_interrupted_join_is_resumed() -> None:
     half = world()
     half.joining = "cp3"
     assert joining(half, THREE) == {"cp3"}
@@ -44,7 +44,7 @@ def test_a_reinstalled_member_is_refused_and_the_command_named() -> None:
     assert [problem.message.partition(":")[0] for problem in caught.value.problems] == ["cp3"]
 
 
-def test_nobody_joins_while_a_member_is_silent() -> None:
+def test_no_member_joins_while_another_is_unreachable() -> None:
     silent = world()
     silent.well.remove("cp3")
     with pytest.raises(PreflightFailed, match="cp4 cannot join etcd now") as caught:
@@ -52,13 +52,13 @@ def test_nobody_joins_while_a_member_is_silent() -> None:
     assert "cp3 does not answer" in caught.value.problems[0].message
 
 
-def test_one_of_five_may_be_silent_and_another_member_be_one_that_the_inventory_lacks() -> None:
+def test_one_of_five_may_be_unreachable_and_another_unknown() -> None:
     silent = world(count=5)
     silent.well.remove("cp5")
     assert joining(silent, site(6, 0)) == {"cp6"}
     assert joining(world(count=5), Cluster("demo", FOUR.kubernetes, (*FOUR.hosts, site(6, 0).host("cp6")))) == {"cp6"}
 
 
-def test_without_a_quorum_nobody_begins_anew() -> None:
+def test_no_new_cluster_is_bootstrapped_without_a_quorum() -> None:
     with pytest.raises(CheckFailed, match="no quorum"):
         joining(World([], {"cp1"}, set()), THREE)

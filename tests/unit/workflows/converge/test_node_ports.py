@@ -1,4 +1,4 @@
-"""Another range of NodePorts: whoever has one outside of it is named, while the apiservers are still to change."""
+"""Changing the NodePort range: Services outside it are reported until the apiservers are updated."""
 
 import json
 
@@ -25,14 +25,14 @@ SERVICES = [
 
 
 class Host(LocalConnection):
-    """One whose apiserver tells of these Services."""
+    """Build a host whose apiserver lists these Services."""
 
     def run_script(self, script: str, **more: object) -> object:
         return super().run_script(api_says(json.dumps({"kind": "ServiceList", "items": SERVICES})) + script, **more)
 
 
 def said(wanted: str, was: str | None = "30000-32767", **settings: object) -> list[str]:
-    """What is noted when the inventory wants this range, and apiservers have that one."""
+    """Return the notes for the given ranges of the inventory and the apiservers."""
     cluster = sites.cluster(
         sites.TOPOLOGIES["vip"].hosts,
         {"endpoint": {"vip": "198.18.0.100"}, "network": {"node_ports": wanted}, **settings},
@@ -51,7 +51,7 @@ def test_services_outside_of_a_new_range_are_named() -> None:
 @pytest.mark.parametrize(
     ("wanted", "was"), [("30000-32767", "30000-32767"), ("30000-31000", None), ("30000-32200", "30000-32767")]
 )
-def test_nothing_is_said_where_nobody_is_outside_or_nothing_changes(wanted: str, was: str | None) -> None:
+def test_no_warning_when_no_port_is_outside_or_nothing_changes(wanted: str, was: str | None) -> None:
     assert said(wanted, was) == []
 
 

@@ -1,4 +1,4 @@
-"""Members and nodes whose hosts have left the inventory, or have another address there."""
+"""Members and nodes whose hosts were removed from the inventory or changed their address."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -35,12 +35,12 @@ def told(cluster: Cluster, facts: dict[str, Facts]) -> list[str]:
     return notes
 
 
-def test_nothing_is_said_of_a_cluster_that_is_the_inventory_s() -> None:
+def test_no_warning_when_the_cluster_matches_the_inventory() -> None:
     assert told(THREE, seen(THREE, world(), ["cp1", "cp2", "cp3", "w1"])) == []
     assert told(THREE, seen(THREE, World([], set(), set()))) == []
 
 
-def test_a_worker_that_was_taken_out_or_renamed_leaves_its_node() -> None:
+def test_a_removed_or_renamed_worker_leaves_its_node() -> None:
     [note] = told(THREE, seen(THREE, world(), ["cp1", "cp2", "cp3", "w2"]))
     assert note.startswith("w2 is a node of the cluster but not in the inventory")
     assert "`kbootstrap node remove w2 --gone`" in note
@@ -55,7 +55,7 @@ def test_a_node_does_not_lose_its_role_by_an_edit() -> None:
     assert "`kbootstrap node remove w1`" in problem.hint
 
 
-def test_members_that_were_taken_out_and_that_etcd_can_do_without_are_named() -> None:
+def test_unknown_members_not_needed_for_quorum_are_reported() -> None:
     notes = told(THREE, seen(THREE, world(count=5), ["cp1", "cp2", "cp3", "cp4"]))
     assert [note.partition(" but ")[0] for note in notes] == [
         "cp4 is an etcd member and a node of the cluster",

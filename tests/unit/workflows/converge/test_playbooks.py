@@ -1,4 +1,4 @@
-"""The playbooks that come with the package, and names that nobody knows in others."""
+"""The built-in playbooks, and unknown names in user playbooks."""
 
 import re
 from pathlib import Path
@@ -74,7 +74,7 @@ def test_an_unknown_name_is_refused_with_those_that_are_known(
     assert problem.line == 4
 
 
-def test_every_unknown_name_is_told(tmp_path: Path) -> None:
+def test_every_unknown_name_is_reported(tmp_path: Path) -> None:
     found = problems("around: [one, drained, two]\n    gates: [three]\n    hosts: nobody", tmp_path)
     assert {problem.message.split("'")[1] for problem in found} == {"one", "two", "three", "nobody"}
 
@@ -86,7 +86,7 @@ def test_a_wrong_value_is_refused_in_its_place(text: str, tmp_path: Path) -> Non
 
 
 def test_guards_and_gates_have_an_effect_where_they_stand() -> None:
-    """Only a rolling phase goes host by host: elsewhere they would protect nobody."""
+    """Only a rolling phase runs host by host. In other phases, guards and gates would protect nothing."""
     for name in NAMES:
         for phase in builtin(name).phases:
             if phase.around or phase.gates or phase.last:
@@ -95,7 +95,7 @@ def test_guards_and_gates_have_an_effect_where_they_stand() -> None:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_no_real_server_of_lvs_is_worked_on_while_it_gets_connections(name: str) -> None:
-    """What may interrupt it: the unit with its VIP is started anew (see test_lvs.py), or the whole host is."""
+    """It is interrupted when the unit with its VIP restarts (see test_lvs.py), or when the host reboots."""
     for phase in builtin(name).phases:
         on_control_planes = phase.hosts in ("all", "control-plane")
         if on_control_planes and {"lvs", "reboot"} & set(phase.components):
@@ -103,7 +103,7 @@ def test_no_real_server_of_lvs_is_worked_on_while_it_gets_connections(name: str)
 
 
 @pytest.mark.parametrize("name", ROLLOUTS)
-def test_workers_go_in_batches_and_nobody_else(name: str) -> None:
+def test_only_workers_go_in_batches(name: str) -> None:
     book = in_batches(builtin(name), Upgrades(batch="1, 20%", pause_seconds=60, max_failures=2))
     said = {
         phase.phase: (phase.serial, phase.pause_seconds, phase.max_failures) for phase in book.phases if phase.serial
@@ -112,7 +112,7 @@ def test_workers_go_in_batches_and_nobody_else(name: str) -> None:
     assert [phase.phase for phase in book.phases] == [phase.phase for phase in builtin(name).phases]
 
 
-def test_nothing_of_an_upgrade_is_left_out_on_the_way_back() -> None:
+def test_a_rollback_omits_nothing_of_an_upgrade() -> None:
     there, back = ({part for phase in builtin(name).phases for part in phase.components} for name in ROLLOUTS[:2])
     assert there == back
 

@@ -1,4 +1,4 @@
-"""Another range of pods: which one a running cluster takes, and who must know of it first."""
+"""Changing the pod CIDR: which changes a running cluster accepts, and what must be reconfigured first."""
 
 from datetime import UTC, datetime
 from ipaddress import IPv4Network
@@ -26,7 +26,7 @@ def made(**network: object) -> Cluster:
 
 
 def seen(*parts: str, told: str = NEW, allocates: bool = False) -> dict[str, Facts]:
-    """The control plane of a cluster whose nodes have these parts."""
+    """Return the control-plane facts of a cluster whose nodes have these subnets."""
     nodes = tuple(
         NodeState(f"n{number}", datetime(2026, 6, 1, tzinfo=UTC), "1.36.4", "True", "", True, range=IPv4Network(part))
         for number, part in enumerate(parts, 1)
@@ -35,7 +35,7 @@ def seen(*parts: str, told: str = NEW, allocates: bool = False) -> dict[str, Fac
     return {name: Facts({FLAGS: flags, NODES: ApiView(nodes, ())}) for name in ("cp1", "cp2", "cp3")}
 
 
-def test_a_range_is_kept_while_a_node_has_a_part_of_it() -> None:
+def test_a_cidr_is_kept_while_a_node_has_a_subnet_of_it() -> None:
     half = seen("10.200.0.0/24", "10.244.2.0/24")
     assert list(range_problems(made(pods=NEW, former_pods=[OLD]), half)) == []
     [problem] = range_problems(made(pods=NEW), half)
@@ -44,13 +44,13 @@ def test_a_range_is_kept_while_a_node_has_a_part_of_it() -> None:
     assert list(range_problems(made(pods=NEW), seen("10.200.0.0/24"))) == []
 
 
-def test_one_problem_names_the_way_out_of_the_old_range() -> None:
+def test_one_problem_explains_the_migration_from_the_old_cidr() -> None:
     [problem] = range_problems(made(pods=NEW), seen("10.244.0.0/24", "10.244.2.0/24", told=OLD, allocates=True))
     assert f"former_pods: [{OLD}]" in (problem.hint or "")
 
 
 def plan(*hosts: str) -> Plan:
-    """w1 gets a part of another range; the plan is about these hosts."""
+    """Build a plan for these hosts in which w1 gets a subnet of another CIDR."""
     moves = {"w1": (Change("give the node a part", "true", "", disrupts=True),)}
     return Plan(builtin("up"), tuple(Task("pods", name, moves.get(name, ()), serving=True) for name in hosts))
 

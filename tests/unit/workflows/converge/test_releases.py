@@ -1,4 +1,4 @@
-"""Which way leads from what the hosts use to a version, and which version came before."""
+"""The route from the installed versions to a target, and finding the previous version."""
 
 from collections.abc import Mapping
 
@@ -30,7 +30,7 @@ def version(text: str) -> Version:
 
 
 def kubelets(*versions: str) -> Installed:
-    """A cluster whose parts have these versions: the first host's are the apiserver's."""
+    """Build a cluster whose components have these versions. The first host's is the apiserver's."""
     return {f"h{number}": {"kubelet": version(text)} for number, text in enumerate(versions)}
 
 
@@ -42,19 +42,19 @@ def kubelets(*versions: str) -> Installed:
         (["1.36.4"], "1.36.4", "1.36.4", "upgrade"),
         (["1.36.4"], "1.36.1", "1.36.4", "downgrade"),
         (["1.36.4"], "1.35.6", "1.36.4", "downgrade"),
-        # an upgrade that was cut short: on, and back
+        # an interrupted upgrade: forward and back
         (["1.36.4", "1.37.1"], "1.37.1", "1.36.4", "upgrade"),
         (["1.36.4", "1.37.1"], "1.36.4", "1.37.1", "downgrade"),
         # within one of its two minors
         (["1.36.4", "1.37.1"], "1.37.0", "1.36.4", "upgrade"),
         (["1.36.4", "1.37.1"], "1.36.9", "1.37.1", "downgrade"),
-        # patches that differ are no upgrade under way
+        # different patch versions are not an upgrade in progress
         (["1.36.1", "1.36.4"], "1.37.1", "1.36.1", "upgrade"),
         (["1.36.1", "1.36.4"], "1.36.2", "1.36.1", "upgrade"),
         (["1.36.1", "1.36.4"], "1.35.6", "1.36.4", "downgrade"),
     ],
 )
-def test_the_way(there: list[str], target: str, origin: str, playbook: str) -> None:
+def test_valid_routes(there: list[str], target: str, origin: str, playbook: str) -> None:
     way = route(kubelets(*there), version(target), KNOWN)
     assert (way, way.playbook) == (Route(version(origin), version(target)), playbook)
 
@@ -71,17 +71,17 @@ def test_the_way(there: list[str], target: str, origin: str, playbook: str) -> N
         (["1.36.4", "1.37.1"], "1.36.2", "some components run 1.36.4, others 1.37.1"),
     ],
 )
-def test_there_is_no_way(there: list[str], target: str, said: str) -> None:
+def test_invalid_routes(there: list[str], target: str, said: str) -> None:
     with pytest.raises(InvalidInput) as caught:
         route(kubelets(*there), version(target), KNOWN)
     assert said in caught.value.message
 
 
-def test_the_journal_says_what_came_before() -> None:
+def test_the_journal_gives_the_previous_version() -> None:
     assert before(kubelets("1.37.1"), [entry(1, "1.36.4", "1.37.1")]) == version("1.36.4")
 
 
-def test_the_last_of_several_ways_counts_in_whatever_order_the_hosts_tell_them() -> None:
+def test_the_latest_upgrade_counts_regardless_of_entry_order() -> None:
     entries = [entry(3, "1.36.9", "1.37.1"), entry(1, "1.36.4", "1.37.1"), entry(2, "1.37.1", "1.36.9")]
     assert before(kubelets("1.37.1"), entries) == version("1.36.9")
     assert before(kubelets("1.37.1"), reversed(entries)) == version("1.36.9")
@@ -98,8 +98,8 @@ def test_back_twice_does_not_go_forward_again() -> None:
     assert before(kubelets("1.36.4"), [entry(0, "1.35.6", "1.36.4"), *entries]) == version("1.35.6")
 
 
-def test_the_end_of_an_upgrade_that_was_cut_short_does_not_hide_where_it_came_from() -> None:
-    """All links are made, and the next run has only units to restart: it goes from 1.37.1 to 1.37.1."""
+def test_finishing_an_interrupted_upgrade_does_not_hide_its_origin() -> None:
+    """All links are switched, so the next run only restarts units: it goes from 1.37.1 to 1.37.1."""
     entries = [entry(1, "1.36.4", "1.37.1"), entry(2, "1.37.1", "1.37.1")]
     assert before(kubelets("1.37.1"), entries) == version("1.36.4")
 
@@ -110,7 +110,7 @@ def test_back_while_going_back() -> None:
 
 
 @pytest.mark.parametrize("command", ["up", "upgrade", "upgrade 1.36.4", "upgrade 1.36 -> 1.37", "reboot"])
-def test_other_runs_say_nothing_of_it(command: str) -> None:
+def test_other_runs_give_no_previous_version(command: str) -> None:
     with pytest.raises(InvalidInput) as caught:
         before(kubelets("1.37.1"), [Entry("r", "2026-11-21T03:46:41+00:00", "root@vm", command, "ok")])
     assert caught.value.hint == "specify the version: `upgrade --to`"
@@ -161,7 +161,7 @@ def test_up_leaves_a_clusters_version_alone() -> None:
         ("", "3.6.16", True),
     ],
 )
-def test_etcd_skips_no_minor_on_or_back(there: str, wanted: str, goes: bool) -> None:
+def test_etcd_skips_no_minor_version_in_either_direction(there: str, wanted: str, goes: bool) -> None:
     seen = {"cp1": Facts({ETCD: {"etcd": InUse(version(there), None)} if there else {}})}
     if goes:
         require_way_for_etcd(version(wanted), seen)

@@ -1,4 +1,4 @@
-"""The version skew policy holds at every moment of every upgrade and every way back, wherever one was cut short."""
+"""The version skew policy holds throughout every upgrade and rollback, wherever it is interrupted."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -23,11 +23,11 @@ sizes = st.one_of(st.integers(1, 6), st.sampled_from(["20%", "50%", "100%"]))
 
 
 def moved(data: st.DataObject, cluster: Cluster, book: Playbook, there: Installed, target: Version) -> Installed:
-    """What is there after a run that may be cut short after any change of a link. The policy held all the while."""
+    """Return the versions after a run that may be interrupted at any link change. Checks the policy throughout."""
     left = data.draw(st.integers(0, 30), label="changes until it is cut short")
     for batch in rollout(cluster, book, there, target):
         queues = {task.host: parts_of(task) for task in batch if task.changes}
-        while queues:  # hosts of a batch go side by side, each in its own order
+        while queues:  # hosts of a batch run in parallel, each in its own order
             host = data.draw(st.sampled_from(sorted(queues)))
             if left == 0:
                 return there
@@ -41,7 +41,7 @@ def moved(data: st.DataObject, cluster: Cluster, book: Playbook, there: Installe
 
 
 @given(st.data(), clusters, targets, sizes)
-def test_the_policy_holds_however_often_an_upgrade_is_cut_short(
+def test_the_policy_holds_however_often_an_upgrade_is_interrupted(
     data: st.DataObject, cluster: Cluster, target: Version, size: int | str
 ) -> None:
     there = everywhere(cluster, ORIGIN)
@@ -54,7 +54,7 @@ def test_the_policy_holds_however_often_an_upgrade_is_cut_short(
 
 
 @given(st.data(), clusters, targets, targets)
-def test_what_a_cluster_in_between_may_go_to_keeps_the_policy(
+def test_every_route_from_mixed_versions_keeps_the_policy(
     data: st.DataObject, cluster: Cluster, target: Version, other: Version
 ) -> None:
     start = everywhere(cluster, ORIGIN)
@@ -67,7 +67,7 @@ def test_what_a_cluster_in_between_may_go_to_keeps_the_policy(
 
 
 def test_the_order_matters() -> None:
-    """The wrong way round, both playbooks break the policy: that the properties can fail."""
+    """In the wrong direction both playbooks violate the policy, which shows that the properties can fail."""
     cluster = site(3, 1)
     new = Version(1, 37, 0)
     for book, origin, target in (("downgrade", ORIGIN, new), ("upgrade", new, ORIGIN)):

@@ -1,4 +1,4 @@
-"""What a running cluster does not simply change is refused, with the way that leads there."""
+"""Changes to immutable settings are refused, with a migration hint."""
 
 from collections.abc import Mapping
 from ipaddress import IPv4Address
@@ -35,7 +35,7 @@ def made(**settings: object) -> Cluster:
 
 
 def as_read(cluster: Cluster, name: str, wanted: Cluster | None = None) -> Facts:
-    """What the facts say of a host that has the files of this cluster, and is to have those of the wanted one."""
+    """Return the facts of a host that has this cluster's files and is to get those of the wanted cluster."""
     files = {
         str(step.path): step.content
         for _, steps in sites.steps(cluster, name)
@@ -54,7 +54,7 @@ def as_read(cluster: Cluster, name: str, wanted: Cluster | None = None) -> Facts
         elif fact == IN_OTHER:
             found[fact] = cluster.settings.network.cni == "none"
         elif isinstance(fact, KubeNodes):
-            found[fact] = None  # told by test_pod_ranges.py
+            found[fact] = None  # covered by test_pod_ranges.py
         else:
             assert isinstance(fact, VirtualAddress)
             found[fact] = fact.value(str(cluster.settings.endpoint.vip or "").encode() if name != "w1" else b"")
@@ -62,7 +62,7 @@ def as_read(cluster: Cluster, name: str, wanted: Cluster | None = None) -> Facts
 
 
 def services_of(cluster: Cluster, *leaving: str, owners: Mapping[str, str] = MappingProxyType({})) -> ServiceRanges:
-    """What the API says of a cluster that has moved from its former ranges; Services are in those that are leaving."""
+    """Return the API state of a cluster that has moved from its former CIDRs, with Services still in them."""
     now, *former = map(str, cluster.service_ranges)
     ours = (ServiceRange("services-now", now, ours=True, moved_from=",".join(former)),) if former else ()
     own = ServiceRange("kubernetes", leaving[0] if leaving else now, leaving=bool(leaving))
@@ -78,7 +78,7 @@ def refused(old: Cluster, new: Cluster, more: Facts = NOTHING) -> dict[str, str]
     return {}
 
 
-def test_the_same_cluster_goes_on() -> None:
+def test_an_unchanged_cluster_is_accepted() -> None:
     assert refused(made(), made()) == {}
 
 
@@ -115,7 +115,7 @@ def test_what_would_break_it_is_refused(settings: dict[str, object], said: str) 
     [
         {"network": {"domain": "new.example", "former_domains": ["cluster.local"]}},
         {"network": {"pods": "10.200.0.0/16", "former_pods": ["10.244.0.0/16"]}},
-        {"network": {"pods": "10.240.0.0/12", "node_prefix": 25}},  # it goes on in a larger one
+        {"network": {"pods": "10.240.0.0/12", "node_prefix": 25}},  # expanding the CIDR is allowed
         {"network": {"services": "10.97.0.0/16", "former_services": ["10.96.0.0/16"]}},
         {"endpoint": {"vip": "198.18.0.101", "former_vips": ["198.18.0.100"]}},
         {"endpoint": {"mode": "local", "former_vips": ["198.18.0.100"]}},
@@ -162,7 +162,7 @@ LEFT = {"network": {"services": "10.97.0.0/16"}}
 
 
 def left(owners: Mapping[str, str]) -> dict[str, str]:
-    """What is said when the former range has been taken out, while Services have these addresses."""
+    """Return the problems when the former CIDR is removed while Services have these addresses."""
     facts = as_read(made(**MOVED), "cp1")
     facts._values[SERVICES] = services_of(made(**MOVED), "10.96.0.0/16", owners=owners)
     try:
@@ -182,8 +182,8 @@ def test_a_former_range_stays_while_services_have_addresses_there() -> None:
     assert said.endswith("shop/s19 and 10 more")
 
 
-def test_a_range_that_no_apiserver_is_told_but_services_have() -> None:
-    """A run has died between apiservers and Services, and then the former range was taken out."""
+def test_a_cidr_that_only_services_still_use() -> None:
+    """A run died between updating apiservers and Services, and then the former CIDR was removed."""
     facts = as_read(made(**LEFT), "cp1")
     facts._values[SERVICES] = services_of(made())
     with pytest.raises(PreflightFailed) as caught:
@@ -192,7 +192,7 @@ def test_a_range_that_no_apiserver_is_told_but_services_have() -> None:
     assert "former_services: [10.96.0.0/16]" in (problem.hint or "")
 
 
-def test_no_kubelet_tells_pods_of_a_dns_that_is_not_there() -> None:
+def test_no_kubelet_gets_a_dns_address_that_does_not_exist() -> None:
     with pytest.raises(PreflightFailed, match=r"10\.97\.0\.0/16"):
         require_moved(made(**MOVED), {"cp1": as_read(made(), "cp1")})
     require_moved(made(**MOVED), {"cp1": as_read(made(**MOVED), "cp1")})
@@ -227,7 +227,7 @@ def test_the_former_vip_has_an_instance_of_its_own() -> None:
 
 
 def test_proxies_listen_at_a_former_vip_only_where_it_may_be_held() -> None:
-    """The kernel lets nobody else: the proxy would not start."""
+    """The kernel lets no other host bind it, so the proxy would not start."""
     cluster = made(endpoint={"mode": "local", "former_vips": ["198.18.0.100"]})
     found = {name: listen_addresses(cluster, cluster.host(name)) for name in ("cp1", "w1")}
     assert found == {"cp1": ("127.0.0.1:6443", "198.18.0.100:6443"), "w1": ("127.0.0.1:6443",)}
@@ -249,5 +249,5 @@ def test_keepalived_restarts_only_for_another_vip() -> None:
     assert "hand 198.18.0.100 over" in str(keepalived(place)[-2])
 
 
-def test_every_key_has_a_way() -> None:
+def test_every_key_has_a_migration() -> None:
     assert "in a running cluster" in reference()  # raises KeyError for a key that has none

@@ -1,4 +1,4 @@
-"""Where guards are tried: hosts that know only what a test declares, and the scene of one of them."""
+"""The test harness for guards: fake hosts that accept only declared commands, and their guard context."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -15,7 +15,7 @@ from tests.fakes import FakeConnection
 
 RUN = "20261121-064233-ab12"
 BROKEN = CommandFailed("could not restart it", host="cp1")
-"""What goes wrong with the work that a guard surrounds."""
+"""The failure of the work that a guard surrounds."""
 
 
 @dataclass
@@ -41,7 +41,7 @@ class Stage:
 
     @property
     def ran(self) -> dict[str, list[str]]:
-        """The commands of each host that ran any."""
+        """Return the commands of each host that ran any."""
         return {name: host.commands for name, host in self.hosts.items() if host.ran}
 
     @property

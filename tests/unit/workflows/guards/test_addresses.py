@@ -17,7 +17,7 @@ BOTH = "2: eth0 inet 198.18.0.100/32 scope global eth0\n2: eth0 inet 198.18.0.10
 
 
 def serving(shown: str = BOTH, own: str = NONE) -> Stage:
-    """All is well; the other one shows these addresses when it is asked, and the host itself its own before."""
+    """Set up healthy hosts that report these addresses: the peer when it is queried, the host itself beforehand."""
     stage = Stage(TIER)
     stage.expect("systemctl (is-active|stop|start) .*")
     stage.expect(SHOW, own, on="lb1")
@@ -32,7 +32,7 @@ def test_keepalived_is_stopped_meanwhile() -> None:
     assert stage.ran["lb1"] == [ACTIVE, SHOW, STOP, START]
 
 
-def test_requests_under_way_are_answered_first() -> None:
+def test_requests_in_flight_are_answered_first() -> None:
     stage = serving(own=BOTH)
     stage.expect("device=.* nft .*", on="lb1")
     with vips_elsewhere(stage.scene("lb1")):
@@ -43,7 +43,7 @@ def test_requests_under_way_are_answered_first() -> None:
     assert not stage.notes
 
 
-def test_without_nft_the_hand_over_goes_on_and_says_so() -> None:
+def test_without_nft_the_handover_continues_with_a_note() -> None:
     stage = serving(own=BOTH)
     stage.expect("device=.* nft .*", exit_code=127, on="lb1")
     with vips_elsewhere(stage.scene("lb1")):
@@ -51,7 +51,7 @@ def test_without_nft_the_hand_over_goes_on_and_says_so() -> None:
     assert "requests in flight" in stage.notes[0]
 
 
-def test_one_that_does_not_run_has_nothing_to_hand_over() -> None:
+def test_a_stopped_keepalived_has_nothing_to_hand_over() -> None:
     stage = Stage(TIER)
     stage.expect("systemctl is-active .*", exit_code=3, on="lb1")
     with vips_elsewhere(stage.scene("lb1")):
@@ -59,7 +59,7 @@ def test_one_that_does_not_run_has_nothing_to_hand_over() -> None:
     assert stage.ran == {"lb1": [ACTIVE]}
 
 
-def test_without_another_that_is_fit_nothing_is_begun() -> None:
+def test_nothing_starts_without_a_host_that_can_take_over() -> None:
     stage = Stage(TIER)
     stage.expect("systemctl is-active .*", on="lb1")
     stage.expect("systemctl is-active .*", exit_code=1, on="lb2")
@@ -68,7 +68,7 @@ def test_without_another_that_is_fit_nothing_is_begun() -> None:
     assert stage.ran["lb1"] == [ACTIVE]
 
 
-def test_what_is_not_taken_is_taken_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_takeover_is_rolled_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(addresses, "TAKEN_SECONDS", 0.0)
     stage = serving(BOTH.splitlines(keepends=True)[0])
     with pytest.raises(CheckFailed, match="did not take over all virtual IPs"), vips_elsewhere(stage.scene("lb1")):
@@ -83,7 +83,7 @@ def test_after_a_failure_it_takes_none() -> None:
     assert stage.ran["lb1"] == [ACTIVE, SHOW, STOP]
 
 
-def test_a_single_one_has_nobody_to_hand_over_to() -> None:
+def test_a_single_host_needs_no_handover() -> None:
     stage = Stage(replace(TIER, hosts=tuple(host for host in TIER.hosts if host.name != "lb2")))
     with vips_elsewhere(stage.scene("lb1")):
         pass

@@ -1,4 +1,4 @@
-"""All that stops a run's drains is said before the first, at once."""
+"""All blockers of a run's drains are reported together, before the first drain."""
 
 from collections.abc import Iterable
 
@@ -44,7 +44,7 @@ def test_everything_on_any_node_is_named_at_once() -> None:
     assert all(problem.hint for problem in caught.value.problems)
 
 
-def test_a_budget_that_soon_has_room_stops_nobody() -> None:
+def test_a_budget_that_soon_allows_evictions_does_not_block() -> None:
     stage = Stage(VIP)
     for healthy in (1, 1, 2):
         expect_workload(stage.hosts["cp1"], pod("web-1"), [budget("web", "web", healthy - 1, healthy=healthy)])
@@ -55,7 +55,7 @@ def test_a_budget_that_soon_has_room_stops_nobody() -> None:
 @pytest.mark.parametrize(
     ("pods", "budgets"), [(pod("web-1", empty_dirs="cache"), []), (pod("web-1"), [budget("web", "web", 0)])]
 )
-def test_nobody_waits_for_what_stays(pods: str, budgets: list[Object]) -> None:
+def test_permanent_blockers_are_not_waited_for(pods: str, budgets: list[Object]) -> None:
     stage = Stage(VIP)
     expect_workload(stage.hosts["cp1"], pods, budgets, services=api(METRICS))
     with pytest.raises(PreflightFailed):
@@ -69,11 +69,11 @@ def test_nodes_without_pods_are_free_to_go() -> None:
     require(stage)
 
 
-def test_without_drains_nobody_is_asked() -> None:
+def test_without_drains_the_api_is_not_queried() -> None:
     require(Stage(VIP), Drains([]))
 
 
-def test_the_next_control_plane_host_is_asked_where_one_does_not_tell() -> None:
+def test_the_next_control_plane_host_is_queried_after_a_failure() -> None:
     stage = Stage(VIP)
     expect_workload(stage.hosts["cp1"], services=b"")
     expect_workload(stage.hosts["cp2"], pod("alone", kind=""))
@@ -81,7 +81,7 @@ def test_the_next_control_plane_host_is_asked_where_one_does_not_tell() -> None:
         require(stage)
 
 
-def test_a_run_may_be_what_mends_the_api() -> None:
+def test_an_unreachable_api_does_not_block_the_run() -> None:
     stage = Stage(VIP)
     for name in ("cp1", "cp2", "cp3"):
         expect_workload(stage.hosts[name], services=b"")

@@ -1,4 +1,4 @@
-"""Out of every proxy's list, and in again; or stopped meanwhile, for the sake of its etcd member."""
+"""Removing an apiserver from all proxies and restoring it, and stopping it during work on its etcd member."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -26,7 +26,7 @@ CONTROL_PLANE = ["cp1", "cp2", "cp3"]
 
 
 def serving(cluster: Cluster = VIP, names: Sequence[str] = ()) -> Stage:
-    """All is well, and everything that a guard may ask for works."""
+    """Set up healthy hosts on which every command of a guard succeeds."""
     stage = Stage(cluster, names)
     stage.expect(READY)
     stage.expect(".*kube-endpoint (out|in) .*")
@@ -35,7 +35,7 @@ def serving(cluster: Cluster = VIP, names: Sequence[str] = ()) -> Stage:
 
 
 def told(stage: Stage) -> dict[str, list[str]]:
-    """What each proxy was told."""
+    """Return the commands sent to each proxy."""
     found = {name: [line for line in lines if "kube-endpoint" in line] for name, lines in stage.ran.items()}
     return {name: lines for name, lines in found.items() if lines}
 
@@ -47,27 +47,27 @@ def test_out_of_all_proxies_and_in_again() -> None:
     assert told(stage) == {name: [OUT, IN] for name in CONTROL_PLANE}
 
 
-def test_where_every_node_has_a_proxy_every_node_is_told() -> None:
+def test_every_node_with_a_proxy_is_updated() -> None:
     stage = serving(LOCAL)
     with out_of_balancers(stage.scene("cp1")):
         assert set(told(stage)) == {"cp1", "cp2", "cp3", "w1", "w2"}
 
 
-def test_load_balancers_of_the_cluster_s_own_are_told() -> None:
+def test_managed_load_balancers_are_updated() -> None:
     stage = serving(TOPOLOGIES["load-balancers"])
     with out_of_balancers(stage.scene("cp1")):
         assert told(stage) == {name: [OUT] for name in ("lb1", "lb2")}
     assert told(stage) == {name: [OUT, IN] for name in ("lb1", "lb2")}
 
 
-def test_proxies_of_others_are_not_ours_to_tell() -> None:
+def test_external_proxies_are_not_updated() -> None:
     stage = serving(TOPOLOGIES["external-endpoint"])
     with out_of_balancers(stage.scene("cp1")):
         pass
     assert told(stage) == {}
 
 
-def test_only_who_is_connected_is_told() -> None:
+def test_only_connected_hosts_are_updated() -> None:
     stage = serving(names=["cp1", "cp3"])
     with out_of_balancers(stage.scene("cp1")):
         pass
@@ -81,7 +81,7 @@ def test_after_a_failure_the_proxies_go_by_its_readiness() -> None:
     assert told(stage) == {name: [OUT, RELEASED] for name in CONTROL_PLANE}
 
 
-def test_out_of_some_lists_only_is_in_again_and_nothing_was_begun(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_partial_removal_is_undone_before_any_work(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(balancers, "OTHERS_SECONDS", 0.0)
     stage = Stage(VIP)
     stage.expect(READY)
@@ -104,7 +104,7 @@ def test_one_that_does_not_come_back_into_a_list_is_an_error() -> None:
     assert caught.value.host == "cp2"
 
 
-def test_one_that_serves_nobody_is_not_taken_out() -> None:
+def test_an_apiserver_that_is_not_serving_is_not_removed() -> None:
     stage = Stage(VIP)
     stage.expect(READY, exit_code=22, on="cp1")
     with out_of_balancers(stage.scene("cp1")):
@@ -112,7 +112,7 @@ def test_one_that_serves_nobody_is_not_taken_out() -> None:
     assert list(stage.ran) == ["cp1"]
 
 
-def test_a_single_apiserver_has_nobody_to_take_over() -> None:
+def test_a_single_apiserver_is_not_removed() -> None:
     single = replace(VIP, hosts=tuple(host for host in VIP.hosts if host.name in ("cp1", "w1")))
     stage = Stage(single)
     with out_of_balancers(stage.scene("cp1")):
@@ -155,7 +155,7 @@ def test_work_that_fails_leaves_it_neither_stopped_nor_out() -> None:
 
 
 def test_one_that_does_not_run_is_not_started_either() -> None:
-    """None is installed yet (a run was cut short), or it does not start: etcd is worked on all the same."""
+    """It is not installed yet (a run was interrupted) or does not start. The work on etcd proceeds anyway."""
     stage = Stage(VIP)
     stage.expect(ACTIVE, exit_code=4, on="cp1")
     with apiserver_away(stage.scene("cp1")):
@@ -181,7 +181,7 @@ def test_one_that_does_not_start_again_is_left_to_the_health_checks() -> None:
 
 
 @pytest.mark.parametrize("name", ["cp1", "etcd1"])
-def test_an_apiserver_that_asks_other_hosts_members_stays(name: str) -> None:
+def test_an_apiserver_with_external_etcd_keeps_running(name: str) -> None:
     stage = Stage(TOPOLOGIES["external-etcd"])
     with apiserver_away(stage.scene(name)):
         pass

@@ -1,4 +1,4 @@
-"""A node without pods: whose cordon it is, what a failed drain leaves, and which budget it names."""
+"""Draining a node: who owns the cordon, what a failed drain leaves, and which budget it reports."""
 
 import json
 import re
@@ -45,7 +45,7 @@ def stage(
     budgets: Sequence[Object] = (),
     webhooks: bytes = admission(),
 ) -> Stage:
-    """A node with these marks (as kubectl prints them), and a drain that ends so. cp1 is asked."""
+    """Set up a node with this cordon state (as kubectl prints it) and this drain result. The API is queried on cp1."""
     found = Stage(VIP)
     expect_workload(found.hosts["cp1"], pods, budgets, webhooks)
     found.expect(STATE, marks, on="cp1")
@@ -55,7 +55,7 @@ def stage(
 
 
 def patches(of: Stage) -> list[object]:
-    """What was changed of the node, in order."""
+    """Return the changes to the node, in order."""
     lines = [line for line in of.hosts["cp1"].commands if " patch node " in line]
     words = [word for line in lines for word in shlex.split(line) if word.startswith("--patch=")]
     return [json.loads(word.removeprefix("--patch=")) for word in words]
@@ -89,8 +89,8 @@ def test_the_api_is_asked_on_another_host() -> None:
 @pytest.mark.parametrize(
     "marks",
     [
-        "true\t20261120-000000-0000",  # by a run of ours that was cut short
-        "\t20261120-000000-0000",  # the same, and somebody has uncordoned it since
+        "true\t20261120-000000-0000",  # by an interrupted kbootstrap run
+        "\t20261120-000000-0000",  # by an interrupted run, and uncordoned since
         "\t",
         "",
     ],
@@ -120,7 +120,7 @@ def test_work_that_fails_leaves_the_node_cordoned() -> None:
 
 
 def blocked(pods: str, budgets: list[Object], marks: str = "\t") -> tuple[CheckFailed, Stage]:
-    """The failure of a drain, where these pods and budgets are."""
+    """Return the error of a failed drain with these pods and budgets."""
     found = stage(marks, drain=1, says=BUDGET_SAYS, pods=pods, budgets=budgets)
     with pytest.raises(CheckFailed) as caught, drained(found.scene("w1")):
         raise AssertionError("the work was begun")
@@ -161,7 +161,7 @@ def test_a_pod_of_a_kind_that_only_begins_like_a_node_is_evicted_too() -> None:
 
 
 def test_a_drain_without_an_api_uncordons_if_it_can() -> None:
-    """The failure that is told is that of the drain."""
+    """The reported error is the drain's."""
     found = Stage(VIP)
     host = found.hosts["cp1"]
     expect_workload(host)
@@ -183,7 +183,7 @@ def test_a_node_that_cannot_be_read_or_cordoned_is_not_worked_on(failing: str) -
     assert not any(" drain " in line for line in found.hosts["cp1"].commands)
 
 
-def test_the_patience_is_the_inventorys() -> None:
+def test_the_timeout_comes_from_the_inventory() -> None:
     patient = replace(VIP, settings=VIP.settings.model_copy(update={"upgrades": Upgrades(drain_seconds=30)}))
     found = Stage(patient)
     expect_workload(found.hosts["cp1"])
@@ -194,7 +194,7 @@ def test_the_patience_is_the_inventorys() -> None:
         assert "--timeout=30s" in found.hosts["cp1"].commands[-1]
 
 
-def test_without_a_control_plane_nobody_can_be_asked() -> None:
+def test_without_a_control_plane_the_api_cannot_be_queried() -> None:
     with (
         pytest.raises(CheckFailed, match="no control-plane host is connected"),
         drained(Stage(VIP, ["w1"]).scene("w1")),
@@ -219,7 +219,7 @@ def test_pods_that_came_since_the_run_began_are_not_harmed(pods: str, webhooks: 
     assert patches(found) == [CORDON, UNCORDON]
 
 
-def test_what_is_allowed_to_go_goes() -> None:
+def test_allowed_losses_are_evicted() -> None:
     found = stage(pods=pod("web-1", empty_dirs="cache") + pod("alone", kind=""))
     with drained(replace(found.scene("w1"), allowed=Losses(force=True, delete_emptydir_data=True))):
         assert " drain w1 " in found.hosts["cp1"].commands[-1]

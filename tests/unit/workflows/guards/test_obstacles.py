@@ -1,4 +1,4 @@
-"""What keeps pods from leaving their nodes, and what does not."""
+"""What blocks the eviction of pods, and what does not."""
 
 import pytest
 
@@ -84,7 +84,7 @@ def test_a_pod_without_a_controller_and_with_data_needs_both() -> None:
         pod("coredns-1", namespace="kube-system"),
     ],
 )
-def test_what_is_nobodys_loss(pods: str) -> None:
+def test_pods_whose_eviction_loses_nothing(pods: str) -> None:
     assert lost(pods) == []
 
 
@@ -110,7 +110,7 @@ def test_budgets(pods: str, budgets: list[Object], says: bool) -> None:
     assert bool(blocked(workload(pods, tuple(budgets)))) == says
 
 
-def test_only_a_budget_with_pods_that_start_may_soon_have_room() -> None:
+def test_only_a_budget_with_starting_pods_is_a_transient_blocker() -> None:
     pods = pod("web-1")
     assert len(refusals(workload(pods, (budget("web", "web", 0),)), {"w1"})) == 1
     starting = workload(pods, (budget("web", "web", 0, healthy=1),))
@@ -152,7 +152,7 @@ STARTING = pod("hook-2", namespace="guard", node="w2", ready=False)
         (HOOK, admission(), ""),
     ],
 )
-def test_webhooks_that_nobody_would_answer_for(pods: str, webhooks: bytes, says: str) -> None:
+def test_webhooks_that_would_have_no_backend(pods: str, webhooks: bytes, says: str) -> None:
     said = "\n".join(blocked(workload(pods, webhooks=webhooks)))
     assert (says in said) if says else said == ""
 
@@ -163,12 +163,12 @@ def test_what_is_drained_together_goes_together() -> None:
     assert "all its pods are on w1, w2" in blocked(found, {"w1", "w2"})[0]
 
 
-def test_a_dead_part_of_the_api_is_named() -> None:
+def test_an_unavailable_apiservice_is_reported() -> None:
     [said] = blocked(workload(pod("web-1"), services=api(METRICS)))
     assert said == "APIService v1beta1.metrics.k8s.io is not available: no endpoints"
 
 
 @pytest.mark.parametrize("answer", [b"", admission()[:-9]])
-def test_half_an_answer_is_no_leave(answer: bytes) -> None:
+def test_an_incomplete_response_does_not_permit_a_drain(answer: bytes) -> None:
     with pytest.raises(CheckFailed, match="unknown whether they can be evicted"):
         workload(pod("web-1"), webhooks=answer)

@@ -1,4 +1,4 @@
-"""After the work on a host nobody's pods are worse off than before, or somebody hears of it."""
+"""After work on a host, no more pods are unhealthy than before, or the run reports them."""
 
 from dataclasses import replace
 
@@ -28,7 +28,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def stage(*answers: str | None) -> Stage:
-    """What the API says of all pods, each time that it is asked; the last again and again."""
+    """Set up the API's pod lists for successive queries. The last one repeats."""
     found = Stage(replace(TOPOLOGIES["vip"]))
     for answer in answers:
         expect_facts(found.hosts["cp1"], {_PODS: b"" if answer is None else f"{answer}complete\n".encode()})
@@ -45,19 +45,19 @@ def asked(found: Stage) -> int:
         (["", ""], 2),
         ([WELL, WELL], 2),
         ([WELL, ""], 2),  # deleted meanwhile, by somebody else
-        ([WELL + OTHER, WELL + OTHER], 2),  # what was unwell before is not ours
+        ([WELL + OTHER, WELL + OTHER], 2),  # pods that were already unhealthy are ignored
         ([WELL, MOVED, MOVED, BACK], 4),
         ([WELL, SILENCE, SILENCE, WELL], 4),  # an apiserver that is going away
     ],
 )
-def test_it_waits_until_nobody_is_worse_off(answers: list[str | None], times: int) -> None:
+def test_it_waits_until_no_pod_is_newly_unhealthy(answers: list[str | None], times: int) -> None:
     found = stage(*answers)
     with no_new_failures(found.scene("w1")):
         assert asked(found) == 1
     assert asked(found) == times
 
 
-def test_it_names_who_is_worse_off() -> None:
+def test_it_names_the_newly_unhealthy_pods() -> None:
     found = stage(WELL + OTHER, MOVED + OTHER)
     with pytest.raises(CheckFailed) as caught, no_new_failures(found.scene("w1")):
         pass
@@ -67,7 +67,7 @@ def test_it_names_who_is_worse_off() -> None:
     assert asked(found) > 2
 
 
-def test_an_api_that_stays_silent_is_no_success() -> None:
+def test_an_api_that_stays_unreachable_is_a_failure() -> None:
     found = stage(WELL, SILENCE)
     with pytest.raises(CheckFailed) as caught, no_new_failures(found.scene("w1")):
         pass
@@ -89,7 +89,7 @@ def test_work_that_fails_is_not_waited_for() -> None:
     assert asked(found) == 1
 
 
-def test_the_patience_is_scaled() -> None:
+def test_the_timeout_is_scaled() -> None:
     found = stage(WELL, MOVED)
     found.cluster = replace(
         found.cluster, settings=found.cluster.settings.model_copy(update={"timeouts": Timeouts(scale=0.1)})

@@ -1,4 +1,4 @@
-"""A node gets a part of the present range of pods: its pods end first, and it is made anew as it was."""
+"""A node gets a subnet of the current pod CIDR: its pods stop first, then it is re-registered."""
 
 import json
 from ipaddress import IPv4Network
@@ -24,7 +24,7 @@ def node(name: str, part: str) -> dict[str, object]:
 
 
 def stage(*parts: str, ends: int = 0, flannel: object = None, **network: object) -> Stage:
-    """A cluster of w1 and nodes that have these parts."""
+    """Set up a cluster with w1 and nodes that have these subnets."""
     found = Stage(sites.cluster(HOSTS, {"network": {**MOVING, **network}, "flannel": flannel or {}}))
     nodes = [node("w1", "10.244.3.0/24"), *(node(f"n{number}", part) for number, part in enumerate(parts))]
     expect_facts(found.hosts["cp1"], {ClusterNodes(): json.dumps({"kind": "NodeList", "items": nodes}).encode()})
@@ -34,7 +34,7 @@ def stage(*parts: str, ends: int = 0, flannel: object = None, **network: object)
     return found
 
 
-def test_it_gets_a_part_that_nobody_has() -> None:
+def test_it_gets_an_unused_subnet() -> None:
     found = stage("10.200.0.0/24", "10.244.1.0/24")
     with registered_anew(found.scene("w1")):
         assert "crictl" in found.ran["w1"][0]
@@ -44,13 +44,13 @@ def test_it_gets_a_part_that_nobody_has() -> None:
 
 
 @pytest.mark.parametrize(("backend", "kept"), [("vxlan", True), ("host-gw", False)])
-def test_others_keep_their_way_to_a_node_only_through_tunnels(backend: str, kept: bool) -> None:
+def test_routes_to_a_node_are_kept_only_with_tunnels(backend: str, kept: bool) -> None:
     found = stage(flannel={"backend": backend})
     with registered_anew(found.scene("w1")):
         assert ("kube-subnet-manager-" in found.ran["cp1"][-1]) == kept
 
 
-def test_a_full_range_is_told_before_anything_is_touched() -> None:
+def test_a_full_cidr_is_reported_before_any_change() -> None:
     found = stage("10.200.0.0/24", pods="10.200.0.0/24")
     with pytest.raises(CheckFailed, match=r"no free /\d+ subnet"), registered_anew(found.scene("w1")):
         raise AssertionError("the work was begun")
@@ -64,7 +64,7 @@ def test_a_node_whose_pods_do_not_end_stays_registered() -> None:
     assert not any("replace" in command for command in found.ran["cp1"])
 
 
-def test_parts_do_not_overlap_those_of_another_size() -> None:
+def test_subnets_do_not_overlap_those_of_another_size() -> None:
     found = stage("10.200.0.0/25", node_prefix=24)
     with registered_anew(found.scene("w1")):
         assert str(IPv4Network("10.200.1.0/24")) in found.ran["cp1"][-1]

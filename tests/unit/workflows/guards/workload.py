@@ -1,4 +1,4 @@
-"""What the API says of a cluster's pods and of what decides over them, as a host prints it."""
+"""Fake API output for a cluster's pods, budgets and webhooks, as a host prints it."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -40,7 +40,7 @@ def budget(name: str, app: str, allowed: int, namespace: str = "default", health
 
 
 def webhook(resources: Sequence[str] = ("pods",), **changed: Any) -> Object:
-    """One that the Service guard/hook answers for."""
+    """Build a webhook that is served by the Service guard/hook."""
     return {
         "name": "pods.guard.example",
         "clientConfig": {"service": {"namespace": "guard", "name": "hook"}},
@@ -50,7 +50,7 @@ def webhook(resources: Sequence[str] = ("pods",), **changed: Any) -> Object:
 
 
 OTHERS: Object = {"matchExpressions": [{"key": "name", "operator": "NotIn", "values": ["guard"]}]}
-"""Leaves out the webhook's own namespace."""
+"""A namespaceSelector that excludes the webhook's own namespace."""
 
 
 def _lines(*objects: Object) -> bytes:
@@ -58,7 +58,7 @@ def _lines(*objects: Object) -> bytes:
 
 
 def admission(*webhooks: Object, service: bool = True) -> bytes:
-    """The answer with these webhooks, and the Service that answers for them, by its pods `hook-…`."""
+    """Return the API response with these webhooks and their Service, which selects the pods `hook-…`."""
     hook = {"metadata": {"namespace": "guard", "name": "hook"}, "spec": {"selector": {"app": "hook"}}}
     names = ("default", "guard", "kube-system")
     configuration = {"metadata": {"name": "guard"}, "webhooks": list(webhooks)}
@@ -78,7 +78,7 @@ METRICS: Object = {
 
 
 def api(*services: Object) -> bytes:
-    """The answer of an API with these APIServices."""
+    """Return the API response with these APIServices."""
     return _lines(
         {"kind": "NodeList", "items": []},
         {"kind": "LeaseList", "items": []},
@@ -93,7 +93,7 @@ def expect_workload(
     webhooks: bytes = admission(),
     services: bytes = api(),
 ) -> None:
-    """Declares what the host's API answers; declared again, the next answer."""
+    """Declare the response of the host's API. Each further call declares the next response."""
     expect_facts(
         host,
         {

@@ -1,4 +1,4 @@
-"""What hosts say, and that nobody waits for one that says nothing."""
+"""Gathering facts without waiting for a host that hangs."""
 
 import threading
 import time
@@ -17,7 +17,7 @@ CLUSTER = TOPOLOGIES["vip"]
 
 
 class Hanging(FakeConnection):
-    """One whose question ends when its connection is closed."""
+    """A host whose query ends only when its connection is closed."""
 
     ended: threading.Event
 

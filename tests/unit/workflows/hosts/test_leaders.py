@@ -1,4 +1,4 @@
-"""Who leads goes last, and only where it matters is anybody asked."""
+"""The leader goes last, and hosts are only queried where the order matters."""
 
 import json
 import secrets
@@ -35,7 +35,7 @@ def boundary(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def member(name: str, number: int, leader: int) -> FakeConnection:
-    """A host whose member is `number`, and knows this leader; 0: it does not answer."""
+    """Build a host whose member is `number` and reports this leader; 0 means no response."""
     host = FakeConnection(name)
     status = [{"Status": {"header": {"member_id": number}, "leader": leader}}]
     expect_facts(host, {EtcdStatus(LOCAL_BIN / "etcdctl"): json.dumps(status).encode() if number else b""})
@@ -62,7 +62,7 @@ def test_the_leader_of_etcd_goes_last(leader: int, expected: str) -> None:
     assert order(leaders_last(plan(*RESTARTS), dict(members(leader)))) == expected
 
 
-def test_a_member_that_does_not_answer_leads_nobody() -> None:
+def test_an_unreachable_member_is_not_the_leader() -> None:
     assert not leads_etcd(member("a", 0, 0))
     assert leads_etcd(member("a", 1, 1))
     assert not leads_etcd(member("a", 1, 0))  # knows of no leader
@@ -78,13 +78,13 @@ def test_a_member_that_does_not_answer_leads_nobody() -> None:
         ([Task("etcd", host, (), serving=True) for host in "abc"], ETCD),
     ],
 )
-def test_nobody_is_asked_where_it_does_not_matter(tasks: list[Task], phase: Phase) -> None:
+def test_no_host_is_queried_where_order_does_not_matter(tasks: list[Task], phase: Phase) -> None:
     hosts = members(1)
     assert order(leaders_last(plan(*tasks, phase=phase), dict(hosts))) == order(plan(*tasks))
     assert not any(host.ran for host in hosts.values())
 
 
-def test_only_who_is_restarted_is_asked() -> None:
+def test_only_restarted_hosts_are_queried() -> None:
     hosts = members(2)
     tasks = (*RESTARTS[:2], Task("etcd", "c", (), serving=True))
     assert order(leaders_last(plan(*tasks), dict(hosts))) == "acb"

@@ -1,4 +1,4 @@
-"""In which order a living host leaves, and what stays done when it has."""
+"""The order in which a running host is removed, and which changes are not undone."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
@@ -22,7 +22,7 @@ KEYS = ensure_key()
 
 
 class World:
-    """Notes what is done; guards would undo theirs afterwards."""
+    """Record the actions. Guards would normally undo theirs afterward."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, known: bool = True, drains: bool = True) -> None:
         self.done: list[str] = []
@@ -69,14 +69,14 @@ def test_a_host_that_cannot_be_drained_stays(monkeypatch: pytest.MonkeyPatch) ->
     assert world.done == []
 
 
-def test_a_run_that_was_cut_short_after_the_node_went(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_run_interrupted_after_the_node_was_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(monkeypatch, known=False)
     world.depart("w1")
     assert "drained" not in world.done
     assert world.done[-1] == "reset w1"
 
 
-def test_nobody_waits_for_a_host_that_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_host_that_is_gone_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World(monkeypatch)
     world.depart("cp3", gently=False)
     assert world.done == ["etcd", "reset cp3"]

@@ -1,4 +1,4 @@
-"""What speaks against replacing a host or taking it out, and what does not."""
+"""What blocks replacing or removing a host, and what does not."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -35,7 +35,7 @@ REPLACING = (
 
 
 class Hosts:
-    """A cluster as it is read; `off` hosts cannot be."""
+    """A fake cluster whose `off` hosts are unreachable."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, etcd: World, *off: str, cluster: Cluster = CLUSTER) -> None:
         self.etcd, self.off, self.cluster = etcd, off, cluster
@@ -104,7 +104,7 @@ def test_a_living_member_is_not_replaced(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 @pytest.mark.parametrize(("outcome", "alive"), [("started", ()), ("failed", ()), ("ok", ("cp3",))])
-def test_a_replacement_that_was_cut_short_is_gone_on_with(
+def test_an_interrupted_replacement_is_resumed(
     outcome: str, alive: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hosts = Hosts(monkeypatch, world())
@@ -151,7 +151,7 @@ def test_a_bare_machine_is_not_asked_for_volumes(monkeypatch: pytest.MonkeyPatch
     assert "shop/data-db-0: its volume is only on w1" in said(hosts.judge(Order(("cp1", "w1"), removes=True)))
 
 
-def test_volumes_that_nobody_tells_of(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_volumes_that_cannot_be_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world())
     hosts.volumes = None
     assert "cannot list the affected volumes" in said(hosts.judge(Order(("w1",), removes=True)))
@@ -165,7 +165,7 @@ def test_data_of_a_member_that_etcd_no_longer_has_are_no_replacement(monkeypatch
     assert hosts.judge(REPLACE).alive == ("cp3",)
 
 
-def test_every_reason_is_said_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_problems_are_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world(), "cp3", "w1")
     hosts.troubles = [
         Trouble("cp2", "its etcd database is large", "defrag"),
@@ -205,7 +205,7 @@ def test_a_dead_host_goes_before_a_living_one_whatever_was_named_first(monkeypat
 
 
 def test_every_member_that_goes_is_judged_and_not_only_the_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without cp4 two of three are well; without cp3 as well, cp2 and a dead cp1 would be left."""
+    """Without cp4, two of three are healthy. Without cp3 too, only cp2 and a dead cp1 would be left."""
     etcd = world(count=4)
     etcd.well.remove("cp1")
     case = Hosts(monkeypatch, etcd, cluster=site(4, 0)).judge(Order(("cp4", "cp3"), removes=True))
@@ -228,7 +228,7 @@ def test_a_member_and_a_node_that_have_left_the_inventory(monkeypatch: pytest.Mo
 
 
 def test_a_host_with_another_address_goes_first(monkeypatch: pytest.MonkeyPatch) -> None:
-    """`up` would refuse to go on with it, when the other has left already."""
+    """Otherwise `up` would refuse to continue after the other host has left."""
     hosts = Hosts(monkeypatch, world())
     hosts.etcd.there[1] = listed(2, peer_urls=("https://198.18.0.99:2380",))
     assert "kbootstrap node replace cp2 --force" in said(hosts.judge(REMOVE))
@@ -240,7 +240,7 @@ def test_the_last_control_plane_stays() -> None:
         examined(CLUSTER, Order(("cp1", "cp2", "cp3"), removes=True))
 
 
-def test_a_command_that_goes_on_is_the_same() -> None:
+def test_the_command_to_resume_is_the_same() -> None:
     assert Order(("w1", "w2"), removes=True, gone=True).command == "node remove w1 w2 --gone"
     assert Order(("cp3",), force=True).command == "node replace cp3 --force"
 
@@ -263,7 +263,7 @@ def test_pods_of_a_living_host_must_be_able_to_leave(
     assert hosts.drained == drained
 
 
-def test_what_was_allowed_is_allowed_to_the_run_that_goes_on() -> None:
+def test_allowed_losses_carry_over_to_the_resumed_run() -> None:
     order = Order(("w1",), removes=True, allowed=Losses(force=True, delete_emptydir_data=True))
     assert order.command == "node remove w1 --force --delete-emptydir-data"
 

@@ -1,4 +1,4 @@
-"""In which order several hosts leave, and who is asked meanwhile."""
+"""The order in which several hosts are removed, and which hosts are queried meanwhile."""
 
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -20,7 +20,7 @@ CLUSTER = site(3, 1)
 
 
 class World:
-    """cp3 is dead; notes what is done, and through whom etcd is asked."""
+    """Set up a cluster in which cp3 is dead. Records the actions, and the hosts through which etcd is queried."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.done: list[str] = []
@@ -62,7 +62,7 @@ class World:
 
 @pytest.mark.parametrize("names", [("cp3", "cp2"), ("cp2", "cp3")])
 def test_a_dead_member_leaves_before_a_living_one(names: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
-    """The living one is asked as well: of two that are left, both are a quorum."""
+    """The live member is queried too: with two members left, the quorum needs both."""
     world = World(monkeypatch)
     order = Order(names, removes=True, gone=True)
     workflow.remove(CLUSTER, Case(order, (), (), (), ()), ignore)
@@ -70,7 +70,7 @@ def test_a_dead_member_leaves_before_a_living_one(names: tuple[str, ...], monkey
 
 
 def test_the_next_host_leaves_without_the_help_of_one_that_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its programs are gone. A host that was bare before, as cp2 in the second run, is asked nothing, too."""
+    """Its binaries are gone. A host that was already reset, like cp2 in the second run, is not queried either."""
     order = Order(("cp2", "w1"), removes=True)
     world = World(monkeypatch)
     world.dead = {}

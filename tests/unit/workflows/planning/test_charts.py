@@ -1,4 +1,4 @@
-"""What is due with charts, as a plan finds it. Helm is a stand-in."""
+"""Planning chart releases, with a fake Helm."""
 
 import io
 import tarfile
@@ -77,7 +77,7 @@ def test_a_new_release(helm: Helm) -> None:
     assert "--kube-version=1.36.4 --include-crds" in told
 
 
-def test_a_second_run_is_empty_and_asks_nobody(helm: Helm) -> None:
+def test_a_second_run_is_empty_and_makes_no_queries(helm: Helm) -> None:
     [step] = planned(helm, {"web": archive(helm)})
     assert isinstance(step, Release)
     there = Revision(step.packed.key, 1, "deployed", "web", step.packed.label(1))
@@ -123,7 +123,7 @@ def test_a_registry_is_trusted_as_far_as_the_inventory_says(helm: Helm, tmp_path
     assert told == [" --ca-file=/ca.pem", " --insecure-skip-tls-verify", ""]
 
 
-def test_everything_wrong_is_told_at_once(helm: Helm) -> None:
+def test_all_problems_are_reported_at_once(helm: Helm) -> None:
     charts = {
         "a": {"chart": "oci://charts.example/broken", "version": "1.0.0"},
         "b": {"repository": "https://charts.example/broken", "chart": "b", "version": "1.0.0"},

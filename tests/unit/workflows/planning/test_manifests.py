@@ -1,4 +1,4 @@
-"""People's own objects, when a run is planned."""
+"""Loading the user's manifests during planning."""
 
 import hashlib
 from collections.abc import Iterator, Mapping
@@ -24,7 +24,7 @@ def objects_of(manifests: Mapping[str, object], program: Path, **sections: objec
 
 
 def kubectl(folder: Path, script: str) -> Path:
-    """A stand-in."""
+    """Create a fake kubectl."""
     program = folder / "kubectl"
     program.write_text(f"#!/bin/sh\n{script}\n")
     program.chmod(0o755)
@@ -43,7 +43,7 @@ def test_a_kustomization_is_built_by_kubectl(tmp_path: Path) -> None:
     assert [item["metadata"]["name"] for item in found["shop"]] == ["one"]
 
 
-def test_everything_wrong_is_told_at_once(tmp_path: Path) -> None:
+def test_all_problems_are_reported_at_once(tmp_path: Path) -> None:
     program = kubectl(tmp_path, "echo 'error: accumulating resources: no such file' >&2; exit 1")
     (tmp_path / "one.yaml").write_text("text")
     with pytest.raises(InvalidInput) as caught:
@@ -54,7 +54,7 @@ def test_everything_wrong_is_told_at_once(tmp_path: Path) -> None:
     ]
 
 
-def test_a_kubectl_of_other_processors(tmp_path: Path) -> None:
+def test_a_kubectl_for_another_architecture(tmp_path: Path) -> None:
     program = tmp_path / "kubectl"
     program.write_bytes(b"\x7fELF")
     program.chmod(0o755)

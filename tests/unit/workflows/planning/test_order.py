@@ -21,7 +21,7 @@ NAMES = tuple(host.name for host in VIP.hosts)
 
 
 @given(st.permutations(VIP.hosts))
-def test_hosts_stay_in_the_order_that_they_know(hosts: list) -> None:
+def test_hosts_keep_their_recorded_order(hosts: list) -> None:
     seen = {name: Facts({NAMED: NAMES if name != "w1" else ()}) for name in NAMES}
     assert in_known_order(replace(VIP, hosts=tuple(hosts)), seen) == VIP
 

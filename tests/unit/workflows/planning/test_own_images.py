@@ -1,4 +1,4 @@
-"""Which images come for the cluster's own registry, and how they get into the cache."""
+"""Which images are fetched for the in-cluster registry, and how they get into the cache."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""ufw: judged by what its rules do to the cluster's traffic."""
+"""ufw is checked by how its rules treat the cluster's traffic."""
 
 from dataclasses import replace
 from typing import Any
@@ -29,22 +29,22 @@ DEFAULT_RULES = """\
 -A ufw-before-input -j ufw-not-local
 -A ufw-user-input -p tcp --dport 22 -j ACCEPT
 """
-"""As ufw 0.36 has them in its files, with SSH allowed."""
+"""The rules as ufw 0.36 stores them, with SSH allowed."""
 
 
 def refused(name: str, *rules: str, policy: str = DROPS, visited: bool = False, of: Cluster = CLUSTER) -> list[str]:
-    """What is said about a host whose ufw has these rules, too."""
+    """Return the findings for a host whose ufw has these additional rules."""
     text = policy + DEFAULT_RULES + "".join(f"-A ufw-user-input {rule} -j ACCEPT\n" for rule in rules)
     facts: dict[Fact[Any], object] = {Ufw(): Ufw().value(text.encode()), VISITED: visited}
     seen = looks(of, **{name: look(of, name, facts)})
     return [f"{problem.message}\n{problem.hint}" for problem in (warnings if visited else findings)(of, seen)]
 
 
-def test_a_ufw_that_is_off_is_none() -> None:
+def test_a_disabled_ufw_is_ignored() -> None:
     assert Ufw().value(b"") is None
 
 
-def test_a_ufw_that_lets_only_ssh_in_is_refused_with_the_command_that_mends_it() -> None:
+def test_a_ufw_that_allows_only_ssh_is_rejected_with_a_fix() -> None:
     [said] = refused("w1")
     assert "w1: its firewall (ufw) blocks traffic that the cluster needs: tcp port 10250 from cp1" in said
     assert "for from in 198.18.0.11 198.18.0.12 198.18.0.13; do ufw allow from $from; done" in said
@@ -87,5 +87,5 @@ def test_lvs_needs_ports_of_its_own(name: str, rules: list[str], lacks: str) -> 
     assert all(lacks in one for one in said)
 
 
-def test_a_cluster_that_runs_is_only_told() -> None:
+def test_a_running_cluster_only_gets_a_warning() -> None:
     assert len(refused("w1", visited=True)) == 1

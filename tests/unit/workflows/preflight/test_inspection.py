@@ -1,4 +1,4 @@
-"""What `preflight` says beyond what every plan judges."""
+"""The checks that `preflight` runs in addition to those of every plan."""
 
 from typing import Any
 
@@ -22,21 +22,21 @@ def looked(remains: tuple[str, ...]) -> dict[str, FirstLook]:
     return found
 
 
-def test_data_of_a_cluster_whose_keys_are_gone_are_named_with_what_removes_them() -> None:
+def test_cluster_data_without_keys_is_reported_with_a_remedy() -> None:
     [finding] = unusable_keys(CLUSTER, looked(("/var/lib/etcd/member",)))
     assert finding.stops
     assert "remnants of a cluster (cp2: /var/lib/etcd/member)" in finding.message
     assert finding.hint.endswith("on these hosts: rm -r /var/lib/etcd/member")
 
 
-def test_nothing_is_said_of_bare_hosts_and_where_a_host_was_not_reached() -> None:
+def test_no_finding_for_new_hosts_or_when_a_host_is_unreachable() -> None:
     assert unusable_keys(CLUSTER, looked(())) == []
     some = looked(("/var/lib/etcd/member",))
     del some["cp1"]
     assert unusable_keys(CLUSTER, some) == []
 
 
-def test_what_a_host_says_that_lets_nobody_read_it_is_shown() -> None:
+def test_the_output_of_an_unreadable_host_is_shown() -> None:
     failure = Unreachable("the login of root runs no commands", output="Welcome\nrbash: exec: restricted", hint="chsh")
     [host] = [host for host in inspected(CLUSTER, {}, {"cp1": failure}) if host.findings]
     [finding] = host.findings

@@ -1,4 +1,4 @@
-"""What preflight finds: each thing that can be wrong, with host and remedy, and nothing on good hosts."""
+"""Preflight findings: each possible problem with its host and remedy, and none on healthy hosts."""
 
 from dataclasses import replace
 from ipaddress import IPv4Interface, IPv4Network
@@ -52,7 +52,7 @@ def warnings_of(name: str, changed: dict[Fact[Any], object] | None = None, **sai
     return warnings(CLUSTER, looks(CLUSTER, **{name: look(CLUSTER, name, changed, **said)}))
 
 
-def test_good_hosts_are_fit() -> None:
+def test_healthy_hosts_pass() -> None:
     assert findings(CLUSTER, looks(CLUSTER)) == []
     assert warnings(CLUSTER, looks(CLUSTER)) == []
     require_fit(CLUSTER, looks(CLUSTER), ignore)
@@ -80,7 +80,7 @@ def test_all_findings_of_all_hosts_come_at_once() -> None:
         ({"swap_bytes": 2 * GB}, "has swap enabled (2000 MB)"),
     ],
 )
-def test_machines_that_are_not_fit(said: dict[str, Any], words: str) -> None:
+def test_machines_that_fail_preflight(said: dict[str, Any], words: str) -> None:
     [problem] = errors_of("w1", **said)
     assert problem.message.startswith("w1: ")
     assert words in problem.message
@@ -97,7 +97,7 @@ def test_machines_that_are_not_fit(said: dict[str, Any], words: str) -> None:
         ({"cpus": 1}, "has 1 CPU"),
     ],
 )
-def test_machines_that_are_worth_a_word(said: dict[str, Any], words: str) -> None:
+def test_machines_that_get_a_warning(said: dict[str, Any], words: str) -> None:
     assert errors_of("cp1", **said) == []
     assert words in " ".join(problem.message for problem in warnings_of("cp1", **said))
 
@@ -113,7 +113,7 @@ def test_the_remedy_of_a_missing_tool_names_its_package() -> None:
 
 
 def test_swap_that_comes_back_with_the_next_boot() -> None:
-    """A kubelet that runs must not be refused for it."""
+    """A host with a running kubelet must not be rejected for it."""
     later: dict[Fact[Any], object] = {SwapAtBoot(): ("/etc/fstab", "zramswap.service")}
     [problem] = errors_of("w1", later)
     assert "will enable swap at the next boot (/etc/fstab, zramswap.service)" in problem.message
@@ -124,7 +124,7 @@ def test_swap_that_comes_back_with_the_next_boot() -> None:
     assert findings(site, looks(site, w1=look(site, "w1", later))) == []
 
 
-def test_settings_that_make_a_machine_fit() -> None:
+def test_settings_that_make_a_machine_pass() -> None:
     lenient = Settings(
         kubelet=Kubelet(config={"failCgroupV1": False}),
         kube_proxy=KubeProxy(mode="iptables"),
@@ -154,12 +154,12 @@ def test_a_full_disk_names_mount_free_and_needed() -> None:
     assert "/var/lib/etcd 500 MB" in problem.message
 
 
-def test_a_disk_that_fills_up_under_an_installed_part_still_has_room() -> None:
+def test_an_installed_part_needs_less_free_space() -> None:
     used = Space("/var/lib/etcd", 10 * GB, 100 * 10**6, 100_000, read_only=False, occupied=True)
     assert errors_of("cp2", {DiskSpace(PurePosixPath("/var/lib/etcd")): used}) == []
 
 
-def test_a_disk_without_any_room_is_refused_also_when_installed() -> None:
+def test_a_full_disk_is_rejected_even_after_installation() -> None:
     used = Space("/var/lib/etcd", 10 * GB, 0, 100_000, read_only=False, occupied=True)
     [problem] = errors_of("cp2", {DiskSpace(PurePosixPath("/var/lib/etcd")): used})
     assert "/var/lib/etcd has 0 MB free" in problem.message
@@ -189,7 +189,7 @@ def test_a_vip_outside_the_subnet() -> None:
 
 
 def test_a_network_that_pods_or_services_would_hide() -> None:
-    """A route to more than the range is no finding: the more exact one wins."""
+    """A route that is wider than the CIDR is not a finding: the more specific route wins."""
     said = {"routes": tuple(Route(IPv4Network(f"{net}"), "tun0") for net in ("10.96.128.0/20", "10.0.0.0/8"))}
     [problem] = warnings_of("w1", **said)
     assert (
@@ -273,7 +273,7 @@ def test_a_port_that_is_taken_names_its_process() -> None:
     assert "systemctl disable --now haproxy.service" in problem.hint
 
 
-def test_nobody_is_told_to_stop_the_ssh_server() -> None:
+def test_no_hint_suggests_stopping_the_ssh_server() -> None:
     [problem] = errors_of("cp1", {Listeners(): (foreign(6443, "python3", "ssh.service"),)})
     assert problem.hint == "on the host: stop it (kill 4711), or move it to another port"
 
@@ -307,7 +307,7 @@ def test_a_web_server_that_an_upgrade_has_enabled_is_turned_off() -> None:
 
 
 @pytest.mark.parametrize("path", ["/var/lib/dpkg", "/opt/kbootstrap"])
-def test_programs_cannot_run_from_everywhere(path: str) -> None:
+def test_noexec_mounts(path: str) -> None:
     """Scripts of packages matter only as long as a package is missing."""
     mounted: dict[Fact[Any], object] = {DiskSpace(PurePosixPath(path)): replace(ROOM, mount="/some", no_exec=True)}
     [problem] = errors_of("w1", mounted | {InstalledPackages(): {}})
@@ -350,7 +350,7 @@ def test_another_installation_is_in_the_way(unit: str) -> None:
     assert f"already runs {unit}" in problem.message
 
 
-def test_our_own_services_never_are() -> None:
+def test_our_own_services_do_not_conflict() -> None:
     everything = running(*(Service(unit, ours=True) for unit in ALL_UNITS))
     assert errors_of("cp1", everything) == []
     assert warnings_of("cp1", everything) == []
@@ -385,7 +385,7 @@ def test_static_pods_of_users_are_not_another_kubernetes(name: str, found: bool,
         ({RUNNING: ()}, "no time service"),
     ],
 )
-def test_neighbours_worth_a_word(changed: dict[Fact[Any], object], words: str) -> None:
+def test_other_software_that_gets_a_warning(changed: dict[Fact[Any], object], words: str) -> None:
     assert errors_of("w1", changed) == []
     assert words in " ".join(problem.message for problem in warnings_of("w1", changed))
 
@@ -471,13 +471,13 @@ def answers_at(address: str) -> tuple[Listener, ...]:
     ],
 )
 def test_a_resolver_that_pods_cannot_reach(lists: ResolverLists, listeners: tuple[Listener, ...], warned: bool) -> None:
-    """A host without any name server resolves nothing itself, and is left alone."""
+    """A host without a name server resolves nothing itself, so it is not reported."""
     found = warnings_of("w1", {Resolver(): lists, Listeners(): listeners})
     assert ["will not resolve names outside the cluster" in problem.message for problem in found] == [True] * warned
 
 
-def test_the_hint_for_such_a_resolver_is_taken() -> None:
-    """Who says himself which list pods get is not warned; so the key that the hint names is one that works."""
+def test_following_the_resolver_hint_clears_the_warning() -> None:
+    """Setting the pods' resolver file suppresses the warning, which shows that the key in the hint works."""
     [warning] = warnings_of("w1", {Resolver(): LOOPBACK})
     assert "kubelet: {config: {resolvConf: PATH}}" in str(warning.hint)
     told = cluster(Settings(endpoint=Endpoint(vip=VIP), kubelet=Kubelet(config={"resolvConf": "/etc/pods.conf"})))

@@ -1,4 +1,4 @@
-"""Load balancers before anything is installed: virtual IPs and router ids of somebody else, ports, programs, memory."""
+"""Preflight checks of load balancers: conflicting virtual IPs and router IDs, ports, software and memory."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -39,13 +39,13 @@ CLUSTER = replace(cluster(SETTINGS), hosts=(*cluster(SETTINGS).hosts, *BALANCERS
 
 
 def said(changed: dict[Fact[Any], object] | None = None, **identity: Any) -> list[str]:
-    """What is found on lb1."""
+    """Return the findings on lb1."""
     return [
         problem.message for problem in findings(CLUSTER, looks(CLUSTER, lb1=look(CLUSTER, "lb1", changed, **identity)))
     ]
 
 
-def test_good_load_balancers_are_fit() -> None:
+def test_healthy_load_balancers_pass() -> None:
     assert findings(CLUSTER, looks(CLUSTER)) == []
 
 
@@ -78,7 +78,7 @@ def test_an_old_nginx_is_refused() -> None:
 
 @pytest.mark.parametrize("unit", ["nginx.service", "keepalived.service"])
 def test_services_that_would_take_ports_or_addresses_at_the_next_boot(unit: str) -> None:
-    """Where kbootstrap has been, its packages may have started them."""
+    """Where kbootstrap has already run, its own packages may have started them."""
     lvs = LoadBalancer.model_validate({"lvs": {}})
     behind_lvs = replace(CLUSTER, settings=CLUSTER.settings.model_copy(update={"load_balancer": lvs}))
     theirs: dict[Fact[Any], object] = {RUNNING: (Service(unit, ours=False),)}
@@ -92,7 +92,7 @@ def test_services_that_would_take_ports_or_addresses_at_the_next_boot(unit: str)
 
 
 def heard(name: str, adverts: Sequence[Advert]) -> list[Finding]:
-    """What the hosts' way to each other makes of these routers."""
+    """Return the connectivity findings with these VRRP routers."""
     member = CLUSTER.host(name)
     facts = look(CLUSTER, name).facts
     quiet: dict[type[Fact[Any]], object] = {
@@ -138,7 +138,7 @@ def test_what_runs_on_a_load_balancer() -> None:
         ("cp1", "ipip", "a method other than tunnel"),
     ],
 )
-def test_a_kernel_without_what_lvs_needs_is_named_with_the_way_out(name: str, module: str, way_out: str) -> None:
+def test_a_kernel_without_lvs_modules_is_reported_with_a_remedy(name: str, module: str, way_out: str) -> None:
     with_lvs = SETTINGS.model_copy(update={"load_balancer": LoadBalancer(lvs=Lvs(method="tunnel", scheduler="sh"))})
     tier = replace(CLUSTER, settings=with_lvs)
     guards = [fact for fact in machine_facts(tier, tier.host(name)) if isinstance(fact, Guard)]

@@ -1,4 +1,4 @@
-"""Whom hosts try to reach, so that a firewall between any two kinds of hosts is found."""
+"""Which peers each host probes, so that a firewall between any two kinds of hosts is found."""
 
 from collections import Counter
 from dataclasses import replace
