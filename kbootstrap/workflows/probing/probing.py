@@ -46,9 +46,9 @@ REPLICA_HOSTS = 2
 WRITTEN = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "{name}"}})
 
 WRITE_NEW_RATE = 10.0
-"""Maximum requests per second of the most expensive probe: a write with its own TLS handshake (about 10 ms of CPU across
-the hosts). Other probes cover writes and new connections separately at the full rate, so workers do not send this
-one."""
+"""Maximum requests per second of the most expensive probe: a write with its own TLS handshake (about 10 ms of CPU
+across the hosts). Other probes cover writes and new connections separately at the full rate, so workers do not send
+this one."""
 
 Reader = Callable[[Stage], Iterable[str]]
 """Reads the names of the write probes' objects from a source such as an etcd member. Raises KbootstrapError."""

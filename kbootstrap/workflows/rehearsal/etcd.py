@@ -118,7 +118,7 @@ def start_member(scratch: Place, programs: Programs, database: Path, manifest: M
         "log-level": "warn",
     }
     scratch.start("etcd", (programs.etcd, *cluster, *(f"--{name}={value}" for name, value in arguments.items())))
-    wait(scratch, "etcd", lambda: _is_healthy(scratch, member), seconds=START_SECONDS)
+    wait(scratch, "etcd", lambda: _answers(scratch, member), seconds=START_SECONDS)
     return member
 
 
@@ -134,7 +134,7 @@ def _credentials(scratch: Place, pki: Pki, url: str, etcdctl: Path) -> Member:
     )
 
 
-def _is_healthy(scratch: Place, member: Member) -> bool:
+def _answers(scratch: Place, member: Member) -> bool:
     try:
         return bool(member.ask(scratch, "endpoint", "health"))
     except CommandFailed:

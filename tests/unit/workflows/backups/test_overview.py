@@ -1,4 +1,4 @@
-"""What hosts and targets have between them, and what could be recovered."""
+"""Merging the backups of hosts and targets, and finding the recovery point."""
 
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -16,14 +16,14 @@ def seen(**places: Copy) -> BackupsSeen:
     return BackupsSeen({place: (copy,) for place, copy in places.items()})
 
 
-def test_the_newest_good_one_is_the_recovery_point() -> None:
+def test_newest_valid_backup_is_the_recovery_point() -> None:
     found = summarize({"cp1": seen(local=GOOD), "cp2": seen(local=NEWER)}, None, [], NOW)
     assert [kept.id for kept in found.backups] == [NEWER.id, GOOD.id]
     assert found.recovery_point is not None
     assert found.recovery_point.id == NEWER.id
 
 
-def test_a_damaged_one_is_none() -> None:
+def test_damaged_backup_is_not_a_recovery_point() -> None:
     damaged = replace(NEWER, verified=Record(False, "2026-11-21T11:30:00Z", "flipped"))
     found = summarize({"cp1": seen(local=GOOD), "cp2": seen(local=damaged)}, None, [], NOW)
     assert found.recovery_point is not None
@@ -36,18 +36,18 @@ def test_one_good_copy_is_enough() -> None:
     found = summarize({"cp1": seen(local=cut, offsite=replace(GOOD, rehearsed=PROOF))}, "cp1", [], NOW)
     (kept,) = found.backups
     assert kept.good == ("offsite",)
-    assert kept.damaged == {"cp1": "its file does not have the right length"}
+    assert kept.damaged == {"cp1": "its file has the wrong size"}
     assert kept.proven
     assert kept.bytes == 100
 
 
-def test_of_the_targets_only_the_fresh_view_counts() -> None:
+def test_only_the_refreshed_target_listing_counts() -> None:
     views = {"cp1": seen(offsite=GOOD), "cp2": seen(offsite=NEWER)}
     assert [kept.id for kept in summarize(views, "cp2", [], NOW).backups] == [NEWER.id]
     assert len(summarize(views, None, [], NOW).backups) == 2
 
 
-def test_nothing_at_all() -> None:
+def test_no_backups() -> None:
     failed = LastRun("2026-11-21T06:00:00Z", ok=False, id="", error="no room")
     found = summarize({"cp1": BackupsSeen(last=failed)}, None, [None], NOW)
     assert (found.backups, found.recovery_point, found.revision) == ((), None, None)

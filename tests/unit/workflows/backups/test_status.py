@@ -1,4 +1,4 @@
-"""What `status` says of backups."""
+"""How `status` reports backups."""
 
 import io
 from dataclasses import replace
@@ -35,41 +35,41 @@ def wrong(backups: Overview | None, schedule: str | None = None) -> list[Trouble
     return troubles(replace(status(), backups=backups), settings)
 
 
-def test_where_none_are_wanted_none_are_missed() -> None:
-    assert "none are made" in shown(None)
+def test_disabled_backups_are_not_reported_missing() -> None:
+    assert "disabled: the inventory has no backup recipients" in shown(None)
     assert wrong(None) == []
 
 
-def test_the_last_good_one() -> None:
+def test_last_valid_backup() -> None:
     assert "last good 3 h ago: demo-20261121T010000Z-cp1 on cp1 (unproven)" in shown(overview(GOOD))
     proven = replace(GOOD, rehearsed=Record(True, "2026-11-21T02:00:00Z"))
     assert "(proven)" in shown(overview(proven))
     assert wrong(overview(GOOD)) == []
 
 
-def test_a_run_that_failed_says_why() -> None:
+def test_failed_run_reports_its_error() -> None:
     (trouble,) = wrong(overview(GOOD, last=FAILED))
     assert trouble.where == "cp1"
     assert "offsite: the credentials are refused" in trouble.what
-    assert "the last one failed" in shown(overview(GOOD, last=FAILED))
+    assert "the last backup failed" in shown(overview(GOOD, last=FAILED))
 
 
 def test_a_damaged_copy() -> None:
     damaged = replace(GOOD, verified=Record(False, "2026-11-21T03:30:00Z", "its digest is another"))
     (trouble,) = wrong(overview(damaged))
     assert "its digest is another" in trouble.what
-    assert "no good one is known" in shown(overview(damaged))
+    assert "no valid backup is known" in shown(overview(damaged))
 
 
-def test_scheduled_and_never_made() -> None:
+def test_scheduled_but_never_taken() -> None:
     assert [trouble.what for trouble in wrong(overview(), "hourly")] == ["there is none yet"]
     assert wrong(overview()) == []
 
 
-def test_one_that_is_overdue() -> None:
+def test_overdue_backup() -> None:
     in_time, late = (overview(GOOD, pause=timedelta(hours=hours)) for hours in (2.5, 1.5))
     assert wrong(in_time, "hourly") == []
     assert "overdue" not in shown(in_time)
     (trouble,) = wrong(late, "hourly")
-    assert trouble.what == "overdue: the last good one is 3:00:00 old, and one is due every 1:30:00"
+    assert trouble.what == "overdue: the last valid one is 3:00:00 old, and one is due every 1:30:00"
     assert "(unproven), overdue" in shown(late)

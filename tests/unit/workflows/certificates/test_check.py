@@ -1,4 +1,4 @@
-"""Which certificates need attention: all that our components issue, the authorities, those of applications."""
+"""Which certificates need attention: those of components, the CAs, and those of applications."""
 
 import io
 from collections.abc import Mapping
@@ -35,7 +35,7 @@ Files = Mapping[PurePosixPath, bytes]
 
 
 def good() -> dict[PurePosixPath, bytes]:
-    """All that a control-plane host has."""
+    """All certificate files of a control-plane host."""
     issued = {path: leaf(AUTHORITIES[authority]) for authority, of_it in ISSUED.items() for path in of_it}
     return issued | {path: authority.certificate for path, authority in AUTHORITIES.items()}
 
@@ -45,7 +45,7 @@ def leaf(authority: Authority, days: int = 365) -> bytes:
 
 
 def judged(changed: Files, *, later: int = 0, days: int | None = None) -> tuple[Judged, ...]:
-    """Of three hosts, one of which has other files than it should."""
+    """The faults of three hosts, one of which has unexpected files."""
     hosts = {"cp1": good() | dict(changed), "cp2": good(), "cp3": good()}
     files = {host: [CertificateFile(path, pem) for path, pem in held.items()] for host, held in hosts.items()}
     return judge(CLUSTER, files, NOW + timedelta(days=later), days)
@@ -57,8 +57,8 @@ def faults(changed: Files, *, later: int = 0, days: int | None = None) -> list[t
 
 
 @pytest.mark.parametrize("cluster", TOPOLOGIES.values(), ids=TOPOLOGIES.keys())
-def test_it_knows_who_issues_what(cluster: Cluster) -> None:
-    """Everything that any component has issued, and from whom."""
+def test_issuer_of_every_certificate_is_known(cluster: Cluster) -> None:
+    """Covers every certificate that any component issues."""
     wanted = {
         step.cert_path if isinstance(step, Certificate) else step.path: step.authority
         for host in cluster.hosts
@@ -70,12 +70,12 @@ def test_it_knows_who_issues_what(cluster: Cluster) -> None:
     assert {path: known.get(path) for path in wanted} == wanted
 
 
-def test_good_ones_need_nothing_and_the_first_to_expire_comes_first() -> None:
+def test_valid_certificates_have_no_faults_and_are_sorted_by_expiry() -> None:
     assert faults({}) == []
     assert [one.days_left for one in judged({SERVING: leaf(AUTHORITIES[paths.CA_CERTIFICATE], 300)})][:2] == [300, 365]
 
 
-def test_what_runs_out() -> None:
+def test_expiring_certificates() -> None:
     short = {SERVING: leaf(AUTHORITIES[paths.CA_CERTIFICATE], 30)}
     assert faults(short, later=5) == []  # it has more than two thirds of its life, so `up` leaves it
     assert faults(short, later=15) == [("cp1", SERVING, "it has 15 days left")]
@@ -84,23 +84,23 @@ def test_what_runs_out() -> None:
     assert len(faults({}, later=306)) == len(judged({})) - 3 * len(AUTHORITIES)
 
 
-def test_what_is_from_elsewhere() -> None:
+def test_wrong_issuer() -> None:
     stranger = {SERVING: leaf(STRANGER)}
     assert faults(stranger) == [("cp1", SERVING, "it was not issued by the cluster's ca.crt")]
     other = {paths.ETCD_CA_CERTIFICATE: STRANGER.certificate}
-    assert faults(other) == [("cp1", paths.ETCD_CA_CERTIFICATE, "most hosts have another authority")]
+    assert faults(other) == [("cp1", paths.ETCD_CA_CERTIFICATE, "most hosts have a different CA")]
     mistaken = {paths.PKI / "apiserver-etcd-client.crt": leaf(AUTHORITIES[paths.CA_CERTIFICATE])}
     assert [why for _, _, why in faults(mistaken)] == ["it was not issued by the cluster's etcd/ca.crt"]
 
 
-def test_what_is_damaged() -> None:
+def test_damaged_certificates() -> None:
     assert faults({SERVING: b""}) == [("cp1", SERVING, "it cannot be read")]
     assert faults({SERVING: leaf(STRANGER)[:200]}) == [("cp1", SERVING, "it cannot be read")]
     assert faults({paths.CA_CERTIFICATE: b""}) == [("cp1", paths.CA_CERTIFICATE, "it cannot be read")]
     assert faults({paths.KUBERNETES / "resolv.conf": b""}) == []
 
 
-def test_without_any_authority_nothing_is_known_to_be_good() -> None:
+def test_without_a_ca_no_certificate_is_valid() -> None:
     found = judge(CLUSTER, {"cp1": [CertificateFile(SERVING, leaf(STRANGER))]}, NOW)
     assert [one.faults for one in found if one.path == SERVING] == [("it was not issued by the cluster's ca.crt",)]
 
@@ -114,23 +114,23 @@ def test_files_that_are_missing_or_empty_need_attention() -> None:
     }
 
 
-def test_applications_and_their_chains_are_others_to_renew() -> None:
+def test_application_certificates_and_chains_are_not_renewed_by_kbootstrap() -> None:
     chain = {APPLICATION: leaf(STRANGER, 90) + STRANGER.certificate}
     assert [one.days_left for one in judged(chain) if one.path == APPLICATION] == [90, 3650]
     assert faults(chain, later=70) == []
     assert faults(chain, later=80) == [("cp1", APPLICATION, "it has 10 days left")]
     assert "inventory" in remedy(APPLICATION)
     assert "certs renew" in remedy(SERVING)
-    assert "not kbootstrap's" in remedy(paths.KUBERNETES / "webhook.pem")
+    assert "not managed by kbootstrap" in remedy(paths.KUBERNETES / "webhook.pem")
     assert "docs/certificates.md" in remedy(paths.CA_CERTIFICATE)
 
 
-def test_the_screen() -> None:
+def test_output() -> None:
     found = Certificates(judged({SERVING: leaf(STRANGER)}), {"w1": Unread("no route to host", "look")})
     console = Console(width=200, record=True, file=io.StringIO())
     show_certificates(found, console)
     screen = console.export_text()
     assert screen.splitlines()[1].split()[:4] == ["✗", "cp1", "365", str(SERVING)]
     assert "✗ w1: no route to host" in screen
-    assert "next: `kbootstrap certs renew` issues it anew" in screen
+    assert "next: `kbootstrap certs renew` reissues it" in screen
     assert f"{len(found.listed)} certificates, 1 needs attention." in screen

@@ -1,4 +1,4 @@
-"""Kubeconfigs for people: what is in them."""
+"""The content of user kubeconfigs."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,7 +26,7 @@ WANTED = Wanted("ada", ("readers",), timedelta(hours=8))
 
 
 def on_hosts(monkeypatch: pytest.MonkeyPatch, held: dict[str, bool], failures: dict[str, KbootstrapError]) -> None:
-    """Control-plane hosts that have the authority, or not."""
+    """Control-plane hosts with or without the CA."""
 
     @contextmanager
     def reached(*_: object) -> Iterator[tuple[dict[str, FakeConnection], dict[str, KbootstrapError]]]:
@@ -45,7 +45,7 @@ def on_hosts(monkeypatch: pytest.MonkeyPatch, held: dict[str, bool], failures: d
     monkeypatch.setattr(workflow, "read", read)
 
 
-def test_it_is_signed_by_the_authority_for_whom_and_how_long_was_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_certificate_is_signed_by_the_ca_for_the_requested_user_and_lifetime(monkeypatch: pytest.MonkeyPatch) -> None:
     on_hosts(monkeypatch, {"cp1": False, "cp2": True}, {})
     has = embedded(make_kubeconfig(CLUSTER, WANTED).encode())
     said = inspect(has.certificate)
@@ -55,9 +55,9 @@ def test_it_is_signed_by_the_authority_for_whom_and_how_long_was_asked(monkeypat
     assert timedelta(hours=7) < said.not_after - NOW < timedelta(hours=9)
 
 
-def test_without_a_cluster_there_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fails_without_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     on_hosts(monkeypatch, {"cp1": False}, {})
-    with pytest.raises(CheckFailed, match="authority"):
+    with pytest.raises(CheckFailed, match="cluster CA"):
         make_kubeconfig(CLUSTER, WANTED)
 
 

@@ -1,4 +1,4 @@
-"""A person's kubeconfig: nothing that is in it gets lost."""
+"""Merging into a user's kubeconfig loses no existing entry."""
 
 import stat
 import threading
@@ -47,7 +47,7 @@ def access(name: str = "demo", *, user: str = "ada", server: str = "https://demo
 
 
 def has(path: Path) -> dict[str, Any]:
-    """Without the timestamps that YAML knows."""
+    """Parsed without converting YAML timestamps."""
     return yaml.load(path.read_text(), yaml.BaseLoader)
 
 
@@ -70,14 +70,14 @@ def test_a_new_file_can_be_read_by_its_owner_alone(tmp_path: Path) -> None:
     assert list(target.parent.iterdir()) == [target]
 
 
-def test_a_place_that_cannot_be_written_is_a_clear_error(tmp_path: Path) -> None:
+def test_unwritable_path_is_a_clear_error(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     for path in (tmp_path / "file" / "config", tmp_path):
         with pytest.raises(KbootstrapError, match="cannot be written"):
             write_kubeconfig(access(), path)
 
 
-def test_what_is_there_stays(config: Path) -> None:
+def test_existing_entries_are_kept(config: Path) -> None:
     before = has(config)
     write_kubeconfig(access(), config)
     after = has(config)
@@ -97,7 +97,7 @@ def test_it_becomes_the_current_context_when_that_is_wanted_or_there_is_none(con
     assert has(config)["current-context"] == "ada@demo"
 
 
-def test_the_same_clusters_entry_is_renewed_and_keeps_what_its_user_has_set(config: Path) -> None:
+def test_existing_cluster_entry_is_updated_and_keeps_user_settings(config: Path) -> None:
     write_kubeconfig(access(), config)
     mine = has(config)
     mine["clusters"][1]["cluster"] |= {"proxy-url": "socks5://here", "server": "https://old:6443"}
@@ -113,7 +113,7 @@ def test_the_same_clusters_entry_is_renewed_and_keeps_what_its_user_has_set(conf
     assert "token" not in renewed["users"][1]["user"]
 
 
-def test_a_cluster_that_was_made_anew_is_the_same(config: Path) -> None:
+def test_recreated_cluster_counts_as_the_same(config: Path) -> None:
     write_kubeconfig(access(authority="old"), config)
     write_kubeconfig(access(authority="new"), config)
     assert names(config)["clusters"] == ["work", "demo"]
@@ -122,13 +122,13 @@ def test_a_cluster_that_was_made_anew_is_the_same(config: Path) -> None:
 def test_another_cluster_of_the_same_name_is_not_replaced(config: Path) -> None:
     write_kubeconfig(access(), config)
     before = config.read_text()
-    with pytest.raises(InvalidInput, match="another cluster that is called demo") as caught:
+    with pytest.raises(InvalidInput, match="a different cluster named demo") as caught:
         write_kubeconfig(access(server="https://other:6443", authority="other"), config)
     assert "--name" in str(caught.value.hint)
     assert config.read_text() == before
 
 
-def test_the_user_of_an_older_entry_goes_with_it_unless_somebody_needs_it(config: Path) -> None:
+def test_replaced_user_is_removed_unless_still_referenced(config: Path) -> None:
     old = access(user="kubernetes-admin").replace("name: kubernetes-admin@demo", "name: kubernetes-admin", 1)
     config.write_text(old.replace('user: "kubernetes-admin@demo"', "user: kubernetes-admin"))
     write_kubeconfig(access(user="kubernetes-admin"), config)
@@ -138,7 +138,7 @@ def test_the_user_of_an_older_entry_goes_with_it_unless_somebody_needs_it(config
     assert names(config)["users"] == ["kubernetes-admin", "kubernetes-admin@demo"]
 
 
-def test_alone_a_file_for_this_cluster_has_one_user_and_can_be_handed_on(config: Path) -> None:
+def test_alone_leaves_a_single_user_so_the_file_can_be_shared(config: Path) -> None:
     own = config.with_name("demo.kubeconfig")
     write_kubeconfig(access(user="kubernetes-admin"), own, alone=True)
     write_kubeconfig(access(), own, alone=True)
@@ -161,10 +161,10 @@ NO_KUBECONFIGS = [
 
 
 @pytest.mark.parametrize("there", NO_KUBECONFIGS)
-def test_what_is_no_kubeconfig_is_replaced_by_force_alone(tmp_path: Path, there: bytes) -> None:
+def test_other_content_is_replaced_only_with_force(tmp_path: Path, there: bytes) -> None:
     path = tmp_path / "file"
     path.write_bytes(there)
-    with pytest.raises(InvalidInput, match="is no kubeconfig"):
+    with pytest.raises(InvalidInput, match="is not a kubeconfig"):
         write_kubeconfig(access(), path)
     assert path.read_bytes() == there
     write_kubeconfig(access(), path, force=True)
@@ -179,7 +179,7 @@ def test_a_link_stays_a_link(config: Path) -> None:
     assert names(config)["clusters"] == ["work", "demo"]
 
 
-def test_what_is_no_file_is_written_to(tmp_path: Path) -> None:
+def test_special_file_is_written_directly(tmp_path: Path) -> None:
     link = tmp_path / "null"
     link.symlink_to("/dev/null")
     write_kubeconfig(access(), link)
@@ -195,11 +195,11 @@ def test_it_waits_for_kubectl(config: Path) -> None:
     assert not lock.exists()
 
 
-def test_a_lock_that_was_left_over_is_named(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stale_lock_is_reported(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kubeconfig_file, "LOCK_SECONDS", 0)
     lock = config.with_name("config.lock")
     lock.touch()
-    with pytest.raises(KbootstrapError, match="changed by somebody else") as caught:
+    with pytest.raises(KbootstrapError, match="locked by another process") as caught:
         write_kubeconfig(access(), config)
     assert str(lock) in str(caught.value.hint)
     assert config.read_text() == OTHERS

@@ -1,4 +1,4 @@
-"""Whose rights a member of a tenant gets."""
+"""The RBAC permissions of a tenant's member."""
 
 from dataclasses import replace
 
@@ -30,7 +30,9 @@ CLUSTER = replace(cluster(), settings=Settings.model_validate({"tenants": TENANT
         (("trainees", "support"), Membership(("trainees", "support"), ("shop", "shop-test"))),
     ],
 )
-def test_a_member_gets_the_namespaces_where_the_group_has_rights(groups: tuple[str, ...], expected: Membership) -> None:
+def test_member_gets_the_namespaces_where_the_group_has_permissions(
+    groups: tuple[str, ...], expected: Membership
+) -> None:
     assert membership(CLUSTER, "shop", groups) == expected
 
 
@@ -39,12 +41,12 @@ def test_a_member_gets_the_namespaces_where_the_group_has_rights(groups: tuple[s
     [
         ("shpo", (), "the inventory has no tenant shpo", "did you mean 'shop'?"),
         ("x", (), "the inventory has no tenant x", "tenants: shop, billing, bare, ops"),
-        ("billing", (), "tenant billing: no group may edit there", "--group with one of: support"),
-        ("billing", ("leads",), "tenant billing: leads has no rights there", "--group with one of: support"),
-        ("bare", (), "tenant bare: no group may edit there", "tenants.bare.access: {edit: [GROUP]}"),
+        ("billing", (), "tenant billing: no group has edit access", "--group with one of: support"),
+        ("billing", ("leads",), "tenant billing: leads has no permissions there", "--group with one of: support"),
+        ("bare", (), "tenant bare: no group has edit access", "tenants.bare.access: {edit: [GROUP]}"),
     ],
 )
-def test_nobody_gets_rights_that_the_tenant_does_not_give(
+def test_groups_without_permissions_in_the_tenant_are_rejected(
     tenant: str, groups: tuple[str, ...], message: str, hint: str
 ) -> None:
     with pytest.raises(InvalidInput) as caught:

@@ -1,4 +1,4 @@
-"""Since when certificates must have been issued: a run that was cut short is gone on with, and no other."""
+"""The cutoff time for renewal: only an interrupted run is resumed."""
 
 import json
 import secrets
@@ -32,7 +32,7 @@ def entry(time: str, outcome: str, command: str = ALL) -> str:
 def since(
     monkeypatch: pytest.MonkeyPatch, *journal: str, everything: bool = True, emit: Sink = ignore
 ) -> datetime | None:
-    """What `renew` asks for, on a host that has this journal."""
+    """The cutoff that `renew` requests on a host with this journal."""
     host = FakeConnection("cp1")
     monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
     expect_facts(host, {LastLines(HOST_JOURNAL, 20): "\n".join(journal).encode()})
@@ -50,7 +50,7 @@ def since(
     return asked[0].certificates_since
 
 
-def test_without_all_only_what_runs_out_is_due(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_all_only_expiring_certificates_are_due(monkeypatch: pytest.MonkeyPatch) -> None:
     assert since(monkeypatch, everything=False) is None
 
 
@@ -60,14 +60,14 @@ def test_without_all_only_what_runs_out_is_due(monkeypatch: pytest.MonkeyPatch) 
         (),
         (entry("060000", "started"), entry("060000", "ok")),
         (entry("060000", "started"), entry("061000", "started", "up"), entry("061000", "ok", "up")),
-        (entry("001500", "started"),),  # whoever asks after so many hours wants other ones
+        (entry("001500", "started"),),  # after this many hours, the user wants new certificates
     ],
 )
-def test_everything_that_is_there_now(monkeypatch: pytest.MonkeyPatch, journal: tuple[str, ...]) -> None:
+def test_all_renews_every_existing_certificate(monkeypatch: pytest.MonkeyPatch, journal: tuple[str, ...]) -> None:
     assert since(monkeypatch, *journal) == NOW
 
 
-def test_what_an_unfinished_run_has_issued_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_certificates_from_an_unfinished_run_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     events: list[Event] = []
     ended = (entry("050000", "started"), entry("050000", "ok"))
     unfinished = (entry("060000", "started"), entry("061000", "started"), entry("061000", "failed"))

@@ -1,4 +1,4 @@
-"""Applications by name: asked for as users do, each with the certificate of the inventory and no other."""
+"""Probing applications by hostname as users do, trusting only the inventory's certificate."""
 
 from contextlib import ExitStack
 from dataclasses import replace
@@ -31,7 +31,7 @@ class Loopback(Routes):
 
 
 def shop(certificate: Path) -> Application:
-    """Made without a look at its files: `validate` has done that."""
+    """Created without checking its files, which is the job of `validate`."""
     return Application.model_construct(protocol="https", server_names=("*.shop.example",), certificate=certificate)
 
 
@@ -40,7 +40,7 @@ def plain() -> Application:
 
 
 def made(server: Server, **applications: Application) -> tuple[list[Probe], list[str]]:
-    """The probes, and what was told of those that there are not."""
+    """The probes, and the warnings about skipped applications."""
     told: list[Event] = []
     found = list(workflow.probes(Loopback(server, applications), 50, told.append))
     return found, [event.text for event in told if isinstance(event, Note)]
@@ -57,7 +57,7 @@ def certificate(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("status", ["200 OK", "404 Not Found", "503 Busy"])
-def test_whatever_an_application_says_it_is_there(tmp_path: Path, status: str) -> None:
+def test_any_response_counts_as_available(tmp_path: Path, status: str) -> None:
     with serving(tmp_path, lambda _: Reaction(answer(status)), plain=True) as server:
         [probe], told = made(server, notes=plain())
     assert (probe.name, probe.rate, probe.strict, told) == ("edge.notes", 50, False, [])
@@ -65,12 +65,12 @@ def test_whatever_an_application_says_it_is_there(tmp_path: Path, status: str) -
 
 
 @pytest.mark.parametrize("status", ["502 Bad Gateway", "504 Gateway Time-out"])
-def test_one_that_no_worker_answers_for_is_told_and_left_out(tmp_path: Path, status: str) -> None:
+def test_unresponsive_application_is_reported_and_skipped(tmp_path: Path, status: str) -> None:
     with serving(tmp_path, lambda _: Reaction(answer(status, b"")), plain=True) as server:
         assert made(server, notes=plain()) == ([], [f"the application notes is not probed: status {status[:3]}"])
 
 
-def test_one_that_has_just_begun_is_asked_again(tmp_path: Path) -> None:
+def test_starting_application_is_retried(tmp_path: Path) -> None:
     statuses = iter(["502 Bad Gateway", "200 OK"])
     with serving(tmp_path, lambda _: Reaction(answer(next(statuses))), plain=True) as server:
         [probe], told = made(server, notes=plain())
@@ -78,7 +78,7 @@ def test_one_that_has_just_begun_is_asked_again(tmp_path: Path) -> None:
 
 
 def test_the_certificate_must_be_the_inventory_s(tmp_path: Path, certificate: Path) -> None:
-    """Nobody knows who has issued it, and that is as it should be."""
+    """The issuer is unknown, which is expected."""
     with serving(tmp_path, names=(), server_names=("*.shop.example",), anybody=True) as server:
         certificate.write_bytes(server.certificate)
         [probe], told = made(server, shop=shop(certificate))
@@ -91,7 +91,7 @@ def test_the_certificate_must_be_the_inventory_s(tmp_path: Path, certificate: Pa
     assert "its certificate is refused" in why
 
 
-def test_all_of_them_together_send_at_the_rate(tmp_path: Path) -> None:
+def test_probes_share_the_rate(tmp_path: Path) -> None:
     with serving(tmp_path, plain=True) as server:
         probes, _ = made(server, one=plain(), two=plain(), queue=Application.model_construct(protocol="tcp"))
     assert {probe.name: probe.rate for probe in probes} == {"edge.one": 25, "edge.two": 25}

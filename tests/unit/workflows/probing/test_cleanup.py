@@ -1,4 +1,4 @@
-"""Taking the writing probes' objects away: all of theirs, a thousand at a time, and nothing else."""
+"""Deleting the write probes' objects: all of them, a thousand at a time, and nothing else."""
 
 import re
 
@@ -33,8 +33,8 @@ def test_they_are_deleted_in_the_namespace_of_the_run() -> None:
     assert told == []
 
 
-def test_what_cannot_be_deleted_is_told_and_fails_nothing() -> None:
+def test_failed_deletion_is_reported_and_not_fatal() -> None:
     host, told = FakeConnection(), list[Event]()
     host.expect(re.compile(".*"), error=Unreachable("no route to host"))
     sweep([host], STAGE, [Track("write-kept", highest=3)], told.append)
-    assert "left to the namespace's controller" in str(told[0])
+    assert "left to the namespace controller" in str(told[0])

@@ -1,4 +1,4 @@
-"""Writes straight into etcd: who is asked, with what, and that nothing of it stays."""
+"""Direct writes to etcd: which members get them, with which credentials, and their cleanup."""
 
 import json
 import re
@@ -52,7 +52,7 @@ def member(name: str = "cp1", revoking: Exception | None = None) -> FakeConnecti
     return host
 
 
-def test_each_key_is_put_once_and_hangs_on_the_lease(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_key_is_put_once_and_attached_to_the_lease(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     played = PlayedEtcd()
     with serving(tmp_path, played) as server:
         monkeypatch.setattr(etcd_writes, "SERVER_NAME", "127.0.0.1")
@@ -75,7 +75,7 @@ def with_authority(server: Server) -> FakeConnection:
     return host
 
 
-def test_the_keys_are_taken_away_at_the_end_and_those_of_killed_runs_first() -> None:
+def test_stale_keys_are_deleted_first_and_own_keys_at_the_end() -> None:
     host, told = member(), list[Event]()
     with leased([host], told.append) as lease:
         assert lease == LEASE
@@ -84,28 +84,28 @@ def test_the_keys_are_taken_away_at_the_end_and_those_of_killed_runs_first() -> 
     assert told == []
 
 
-def test_another_member_takes_the_keys_away_when_the_first_is_gone() -> None:
+def test_another_member_deletes_the_keys_when_the_first_is_down() -> None:
     first, second = member("cp1", revoking=Unreachable("no route to host")), member("cp2")
     with leased([first, second], lambda _event: None):
         pass
     assert second.commands == [f"{ETCDCTL}lease revoke {LEASE:x}"]
 
 
-def test_keys_that_cannot_be_taken_away_are_told_and_fail_nothing() -> None:
+def test_failed_key_deletion_is_reported_and_not_fatal() -> None:
     host, told = FakeConnection(), list[Event]()
     host.expect(re.compile(".*del.*"), "0")
     host.expect(re.compile(".*grant.*"), f"lease {LEASE:x} granted with TTL(7200s)")
     host.expect(re.compile(".*revoke.*"), exit_code=1, stderr="context deadline exceeded")
     with leased([host], told.append):
         pass
-    assert "expire by themselves" in str(told[0])
+    assert "will expire" in str(told[0])
 
 
 def test_no_lease_no_writes() -> None:
     host = FakeConnection()
     host.expect(re.compile(".*del.*"), "0")
     host.expect(re.compile(".*grant.*"), "Error: no quorum")
-    with pytest.raises(CommandFailed, match="no lease"), leased([host], lambda _event: None):
+    with pytest.raises(CommandFailed, match="did not grant a lease"), leased([host], lambda _event: None):
         pass
 
 
@@ -113,18 +113,18 @@ def test_no_lease_no_writes() -> None:
     ("hurt", "asked"),
     [((), ["cp1", "cp2", "cp3"]), (("cp2",), ["cp1", "cp3"]), (("cp1", "cp2", "cp3"), [])],
 )
-def test_members_that_are_hurt_are_not_written_to(
+def test_members_with_a_fault_are_not_written_to(
     hurt: Sequence[str], asked: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No way there but SSH: where all are hurt, none of these connections lasts."""
-    monkeypatch.setattr("kbootstrap.workflows.probing.routes._answers", answering(False))
+    """Only SSH reaches the members: if all get a fault, none of these connections survives."""
+    monkeypatch.setattr("kbootstrap.workflows.probing.routes._is_reachable", answering(False))
     with ExitStack() as stack:
         found = reachable(cluster(), routes(stack), hurt)
     assert [(target.name, target.host) for target in found] == [(name, "127.0.0.1") for name in asked]
 
 
-def test_where_all_members_are_hurt_they_are_written_to_all_the_same(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kbootstrap.workflows.probing.routes._answers", answering(True))
+def test_all_members_are_written_to_if_all_get_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kbootstrap.workflows.probing.routes._is_reachable", answering(True))
     addresses = {str(host.address) for host in cluster().etcd_members}
     with ExitStack() as stack:
         found = reachable(cluster(), routes(stack), ("cp1", "cp2", "cp3"))

@@ -1,4 +1,4 @@
-"""An upgrade is watched with as many requests as its hosts bear, and goes on where they bear none."""
+"""An upgrade is probed at the rate that its hosts sustain, and continues even if they sustain none."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,7 +17,7 @@ from tests.unit.drills.stage import track
 
 
 class Hosts:
-    """They answer quickly up to a rate, and this machine leaves so many requests out."""
+    """Hosts that respond quickly up to a given rate, and a prober that skips a given number of requests."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, bear: float, unsent: int = 0) -> None:
         self.bear, self.unsent, self.rates = bear, unsent, list[float]()
@@ -40,7 +40,7 @@ class Hosts:
         return None if self.rates[-1] <= self.bear else Jitter("api-new", 0.1, 0.4, 1.0)
 
     def upgrade(self, rate: float | None = None) -> str:
-        """Why failures would tell nothing."""
+        """Why failures would be inconclusive."""
         with paced(TOPOLOGIES["vip"], {}, self.events.append, rate) as recording:
             self.events.append(Note("the work"))
             self.rates.append(recording.limit)
@@ -61,5 +61,5 @@ def test_busy_hosts_get_the_work_and_hardly_any_probes(monkeypatch: pytest.Monke
     assert hosts.events[-1] == Note("the work")
 
 
-def test_a_machine_that_is_too_busy_to_ask_does_not_measure(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_overloaded_prober_does_not_measure(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "this machine was too busy" in Hosts(monkeypatch, 50, unsent=300).upgrade()

@@ -1,4 +1,4 @@
-"""A cluster under probes, from one end to the other, with a server that plays its API and its application."""
+"""Probing end to end, against a server that simulates the API and the application."""
 
 import json
 import re
@@ -32,7 +32,7 @@ POD = {"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "Tr
 SETTINGS = ProbeSettings(rate=20)
 
 HERE, NOBODY = IPv4Address("127.0.0.1"), IPv4Address("127.0.0.2")
-"""Where the servers listen, and where nobody does."""
+"""An address with listening servers, and one without."""
 
 
 @dataclass
@@ -120,7 +120,7 @@ def run(world: World, settings: ProbeSettings = SETTINGS) -> Recording:
     return recording
 
 
-def test_nothing_happens_and_nobody_notices(world: World) -> None:
+def test_no_fault_means_no_failed_requests(world: World) -> None:
     recording = run(world)
     found = summarize(recording.observation())
     assert found.problems == ()
@@ -146,7 +146,7 @@ def test_probes_start_at_the_lowest_rate(world: World, monkeypatch: pytest.Monke
     assert (ceilings, [limit for _, limit in recording.samples().limits]) == ([50], [5])
 
 
-def test_the_application_is_asked_for_through_each_ingress_controller(world: World) -> None:
+def test_application_is_probed_through_each_ingress_controller(world: World) -> None:
     port, other = world.web.target.port, {"https_port": 2, "http_port": 3, "namespaces": ["shop"]}
     addons = {"traefik": {"http_port": port, "https_port": 1, "instances": {"shop": other}}}
     settings = world.cluster.settings.model_copy(update={"addons": Addons.model_validate(addons)})
@@ -182,7 +182,7 @@ def test_a_budget_that_is_broken_is_seen(world: World) -> None:
     assert summarize(run(world).observation()).problems == ("the application had 0 ready replicas; its budget is 1",)
 
 
-def test_everything_is_taken_away_and_told_when_the_work_fails(world: World) -> None:
+def test_everything_is_removed_and_reported_when_the_operation_fails(world: World) -> None:
     recording = None
     with pytest.raises(ZeroDivisionError):  # noqa: SIM117
         with probed(world.cluster, world.connections, world.told.append, SETTINGS) as recording:
@@ -194,7 +194,7 @@ def test_everything_is_taken_away_and_told_when_the_work_fails(world: World) -> 
     assert world.played.deleted
 
 
-def test_without_a_way_from_here_it_goes_through_a_worker(world: World) -> None:
+def test_tunnels_through_a_worker_without_a_direct_route(world: World) -> None:
     endpoint = Endpoint(mode="external", address=str(NOBODY), port=1)
     far = tuple(replace(host, address=NOBODY) for host in world.cluster.hosts)
     world.cluster = replace(world.cluster, hosts=far, settings=Settings(endpoint=endpoint))
@@ -207,7 +207,7 @@ def test_without_a_way_from_here_it_goes_through_a_worker(world: World) -> None:
     assert found.probes[0].requests <= 2 * routes.TUNNEL_RATE
 
 
-def test_proxies_on_every_host_are_asked_at_a_workers(world: World) -> None:
+def test_local_proxy_mode_uses_a_workers_proxy(world: World) -> None:
     port = 6443
     local = Settings(endpoint=Endpoint(mode="local", port=port))
     world.cluster = replace(world.cluster, settings=local)
@@ -217,14 +217,14 @@ def test_proxies_on_every_host_are_asked_at_a_workers(world: World) -> None:
     assert found.probes[0].requests <= 2 * routes.TUNNEL_RATE
 
 
-def test_the_application_can_be_asked_for_at_the_endpoint(world: World) -> None:
+def test_application_can_be_probed_at_the_endpoint(world: World) -> None:
     down = replace(world.cluster.host("w1"), address=NOBODY)
     world.cluster = replace(world.cluster, hosts=(world.cluster.host("cp1"), down))
     assert summarize(run(world, replace(SETTINGS, entry="endpoint")).observation()).problems == ()
 
 
-def test_a_worker_sends_the_same(world: World) -> None:
-    """Through SSH; the objects that it creates have names of their own, and are looked for like all others."""
+def test_worker_sends_the_same_requests(world: World) -> None:
+    """Over SSH. Its objects have their own names, and are read back like all others."""
     world.connections["w1"].expect(":")
     recording = run(world, replace(SETTINGS, worker_rate=10.0))
     found = summarize(recording.observation())
@@ -247,7 +247,7 @@ def test_nothing_is_sent_from_a_worker_that_is_lost(world: World, reason: str) -
 
 def test_without_a_control_plane_host_there_is_no_certificate(world: World) -> None:
     del world.connections["cp1"]
-    with pytest.raises(Unreachable, match="authority"):
+    with pytest.raises(Unreachable, match="cluster CA"):
         run(world)
 
 

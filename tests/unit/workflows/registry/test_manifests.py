@@ -1,4 +1,4 @@
-"""Which images a registry may forget."""
+"""Which images a registry may delete."""
 
 from kbootstrap.workflows.registry.manifests import abandoned, parse
 

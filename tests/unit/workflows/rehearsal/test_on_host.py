@@ -1,4 +1,4 @@
-"""A scratch place on a host, with this machine's shell in its place: what runs there ends, and nothing is left."""
+"""A scratch environment on a host, simulated by the local shell: its processes exit and nothing is left behind."""
 
 import shutil
 import subprocess
@@ -63,14 +63,14 @@ def pid_of(folder: Path, name: str) -> int:
 
 
 def runs(pid: int) -> bool:
-    """Also after its end it has a number, until its parent has looked at it."""
+    """Whether a process is alive. One that has exited keeps its PID until its parent reaps it."""
     try:
         return bool(Path(f"/proc/{pid}/cmdline").read_bytes())
     except OSError:
         return False
 
 
-def test_what_runs_there_ends_with_it(here: Here, tmp_path: Path) -> None:
+def test_processes_end_with_the_environment(here: Here, tmp_path: Path) -> None:
     with host_scratch(here, 0, str(tmp_path)) as place:
         folder = place.path(".")
         assert folder.stat().st_mode & 0o777 == 0o700
@@ -79,7 +79,7 @@ def test_what_runs_there_ends_with_it(here: Here, tmp_path: Path) -> None:
         assert place.exit_code("sleeper") is None
     assert not folder.exists()
     deadline = time.monotonic() + 10
-    while runs(pid):  # a busy machine takes a moment to end what is killed
+    while runs(pid):  # a killed process takes a moment to exit on a busy machine
         assert time.monotonic() < deadline
         time.sleep(0.02)
 
@@ -92,16 +92,16 @@ def test_programs_and_files(here: Here, tmp_path: Path) -> None:
         secret = place.write("secret", b"it is")
         assert secret.stat().st_mode & 0o777 == 0o600
         assert place.run((there, secret), seconds=10, environment={"WHO": "me and you"}) == "me and you: it is\n"
-        with pytest.raises(Rejected, match="ended with exit code 3") as error:
+        with pytest.raises(Rejected, match="exited with code 3") as error:
             place.run(("sh", "-c", "echo no >&2; exit 3"), seconds=10)
         assert error.value.output == "no"
 
 
-def test_a_process_that_ends_says_why(here: Here, tmp_path: Path) -> None:
+def test_exited_process_reports_its_log(here: Here, tmp_path: Path) -> None:
     with host_scratch(here, 0, str(tmp_path)) as place:
         place.start("etcd", ("sh", "-c", "echo the disk is broken; exit 1"))
         pid_of(place.path("."), "etcd")
-        with pytest.raises(Unproven, match="etcd ended with exit code 1 on the restored data") as error:
+        with pytest.raises(Unproven, match="etcd exited with code 1 on the restored data") as error:
             wait(place, "etcd", lambda: False, seconds=30)
         assert error.value.output == "the disk is broken"
 
@@ -113,7 +113,7 @@ def test_ports_are_free_and_differ(here: Here, tmp_path: Path) -> None:
     assert all(LOWEST_PORT <= port <= HIGHEST_PORT for port in ports)
 
 
-def test_without_room_nothing_is_begun(here: Here, tmp_path: Path) -> None:
+def test_nothing_starts_without_free_space(here: Here, tmp_path: Path) -> None:
     with pytest.raises(CommandFailed, match="checking the backup needs"), host_scratch(here, 2**60, str(tmp_path)):
         pass
     assert list(tmp_path.iterdir()) == []
@@ -129,7 +129,7 @@ NO_VERDICTS = {
 
 @pytest.mark.parametrize("remote", [False, True], ids=["here", "on a host"])
 @pytest.mark.parametrize("case", NO_VERDICTS)
-def test_trouble_of_the_machine_is_no_verdict(here: Here, tmp_path: Path, case: str, remote: bool) -> None:
+def test_machine_errors_are_not_blamed_on_the_backup(here: Here, tmp_path: Path, case: str, remote: bool) -> None:
     program = tmp_path / "etcdutl"
     program.write_bytes(NO_VERDICTS[case][0])
     program.chmod(NO_VERDICTS[case][1])
@@ -139,6 +139,6 @@ def test_trouble_of_the_machine_is_no_verdict(here: Here, tmp_path: Path, case: 
         with pytest.raises(CommandFailed):  # not BackupDamaged
             require_snapshot(place, program, tmp_path / "etcd.db", Mock())
         place.start("etcd", (program,))
-        with pytest.raises(CommandFailed, match="etcd ended"):  # not Unproven
+        with pytest.raises(CommandFailed, match="etcd exited"):  # not Unproven
             wait(place, "etcd", lambda: False, seconds=30)
         place.stop()

@@ -1,4 +1,4 @@
-"""Rehearsals by themselves: the job."""
+"""The systemd job for scheduled rehearsals."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +12,7 @@ def timetable(calendar: str = "Sun 04:00") -> Timetable:
     return Timetable("demo", calendar, Path("/srv/my 100% cluster/inventory.yml"), Path("/root/key.txt"), "offsite")
 
 
-def test_a_timer_is_set_and_taken_away(systemd: LocalSystemd) -> None:
+def test_timer_is_installed_and_removed(systemd: LocalSystemd) -> None:
     schedule(timetable(), systemd)
     service = (systemd.folder / "kbootstrap-rehearse-demo.service").read_text()
     assert '"backup" "rehearse" "latest" "--json" "--inventory" "/srv/my 100%% cluster/inventory.yml"' in service
@@ -26,7 +26,7 @@ def test_a_timer_is_set_and_taken_away(systemd: LocalSystemd) -> None:
     assert "systemctl disable --now kbootstrap-rehearse-demo.timer" in asked(systemd)
 
 
-def test_everything_that_was_asked_for_is_in_it(systemd: LocalSystemd) -> None:
+def test_job_includes_all_options(systemd: LocalSystemd) -> None:
     schedule(replace(timetable(), keys=Path("/root/keys.tar.age"), on="w1"), systemd)
     service = (systemd.folder / "kbootstrap-rehearse-demo.service").read_text()
     assert '"--from" "offsite" "--keys" "/root/keys.tar.age" "--on" "w1"' in service

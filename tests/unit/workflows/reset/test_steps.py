@@ -1,4 +1,4 @@
-"""Reset: which steps there are, that they are shell, and that deleting stops where it must."""
+"""Reset: its steps, their shell syntax, and the limits of what they delete."""
 
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
@@ -33,7 +33,7 @@ def commands(of: Cluster = CLUSTER, name: str = "cp1") -> list[Command]:
     return [step for step in steps(EVERYTHING, of, name) if isinstance(step, Command)]
 
 
-FORWARDING = [command for command in commands(TOPOLOGIES["lvs-dr"], "lb1") if "forward" in command.title]
+FORWARDING = [command for command in commands(TOPOLOGIES["lvs-dr"], "lb1") if "IPVS service" in command.title]
 
 
 def test_the_playbook_and_the_steps_know_the_same_phases() -> None:
@@ -52,12 +52,12 @@ def test_scripts_and_guards_are_shell(command: Command) -> None:
         assert result.ok, f"{text}\n{result.errors}"
 
 
-def test_the_question_whether_a_host_is_ours_is_shell() -> None:
+def test_managed_host_guard_is_valid_shell() -> None:
     for removal in (EVERYTHING, Removal()):
         assert shell(concerned(removal).command, "-n").ok
 
 
-def test_volumes_go_and_what_else_is_in_their_folder_stays(tmp_path: Path) -> None:
+def test_volumes_are_deleted_and_other_files_in_their_directory_are_kept(tmp_path: Path) -> None:
     folder = tmp_path / "my volumes"
     volumes = {"addons": Addons.model_validate({"local-path": {"path": str(folder)}})}
     of = replace(CLUSTER, settings=CLUSTER.settings.model_copy(update=volumes))
@@ -86,7 +86,7 @@ def test_nftables_that_are_not_ours_stay(tmp_path: Path) -> None:
     assert deleted.read_text().split() == list(ours)
 
 
-def test_a_director_forwards_no_longer() -> None:
+def test_director_loses_its_ipvs_service() -> None:
     """Only where the API's service is in the table."""
     [command] = FORWARDING
     assert command.script == "ipvsadm --delete-service --tcp-service 198.18.0.100:6443"
@@ -94,16 +94,16 @@ def test_a_director_forwards_no_longer() -> None:
         table = f"ipvsadm() {{ echo '-A -t {service} -s wlc'; }}\n"
         guard = command.unless.replace("/proc/net/ip_vs", "/proc/self")
         assert shell(table + guard).ok is not there
-    assert not [one for one in commands(TOPOLOGIES["lvs-dr"], "cp1") if "forward" in one.title]
+    assert not [one for one in commands(TOPOLOGIES["lvs-dr"], "cp1") if "IPVS service" in one.title]
 
 
 def test_data_are_kept_only_when_asked() -> None:
     titles = [step.title for step in steps(Removal()) if isinstance(step, Command)]
-    assert not any("aside" in title or "packages" in title for title in titles)
+    assert not any("move etcd's data" in title or "packages" in title for title in titles)
     kept = [step.title for step in steps() if isinstance(step, Command)]
-    assert "put etcd's data, the keys and the backups aside, in /var/backups/kbootstrap/run" in kept
+    assert "move etcd's data, the keys and the backups to /var/backups/kbootstrap/run" in kept
     assert kept.index("delete the data") > kept.index(
-        "put etcd's data, the keys and the backups aside, in /var/backups/kbootstrap/run"
+        "move etcd's data, the keys and the backups to /var/backups/kbootstrap/run"
     )
 
 
@@ -112,7 +112,7 @@ def test_what_is_needed_is_read_at_once() -> None:
     assert len(needs(wanted)) >= len(PHASES)
 
 
-def test_folders_areemptied_and_a_second_time_there_is_nothing_to_do(tmp_path: Path) -> None:
+def test_directories_are_emptied_idempotently(tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "precious").touch()
@@ -127,7 +127,7 @@ def test_folders_areemptied_and_a_second_time_there_is_nothing_to_do(tmp_path: P
     assert due(step) is None
 
 
-def test_an_empty_folder_goes_too(tmp_path: Path) -> None:
+def test_empty_directory_is_removed_too(tmp_path: Path) -> None:
     empty = tmp_path / "empty"
     empty.mkdir()
     make(emptied("delete", (PurePosixPath(empty),)))

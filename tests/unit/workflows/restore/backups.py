@@ -1,4 +1,4 @@
-"""Makes backups in the format that hosts write, and spoils them."""
+"""Create backups in the format that hosts write, and corrupt them."""
 
 import hashlib
 import io
@@ -24,12 +24,12 @@ Spoil = Callable[[dict[str, bytes]], None]
 
 
 def leave(_members: dict[str, bytes]) -> None:
-    """Spoils nothing."""
+    """Leave the backup intact."""
 
 
 @dataclass(frozen=True, slots=True)
 class Maker:
-    """Writes backups to a folder, encrypted for `identity`."""
+    """Writes backups to a directory, encrypted for `identity`."""
 
     folder: Path
     database: bytes = b"an etcd database"
@@ -77,7 +77,7 @@ class Maker:
 
 
 def told(content: bytes) -> dict[str, Any]:
-    """What a manifest says of a file."""
+    """The manifest entry for a file."""
     return {"sha256": hashlib.sha256(content).hexdigest(), "bytes": len(content)}
 
 

@@ -1,4 +1,4 @@
-"""Reading backups: a good one is opened whole, and of every bad one it is said what is wrong with it."""
+"""Reading backups: a valid one opens completely, and an invalid one gets a specific error."""
 
 import json
 import tempfile
@@ -31,7 +31,7 @@ def maker(tmp_path: Path) -> Maker:
 
 @pytest.fixture
 def scratch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Where temporary folders are made."""
+    """The parent of temporary directories."""
     folder = tmp_path / "tmp"
     folder.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(folder))
@@ -43,7 +43,7 @@ def try_to_open(maker: Maker, identity: Path | None = None) -> None:
         pass
 
 
-def test_a_good_one_is_opened_and_leaves_nothing(maker: Maker, scratch: Path) -> None:
+def test_valid_backup_opens_and_leaves_nothing_behind(maker: Maker, scratch: Path) -> None:
     maker.make()
     with opened(maker.folder, BACKUP, maker.identity, CLUSTER) as archive:
         assert archive.database.read_bytes() == maker.database
@@ -75,7 +75,7 @@ def test_an_ssh_key_will_do_as_well(maker: Maker) -> None:
 
 
 def restate(folder: Path, encrypted: bytes) -> None:
-    """Replaces the encrypted file, with a listing that agrees."""
+    """Replace the encrypted file, with a matching listing."""
     listing = json.loads((folder / f"{BACKUP}.json").read_text())
     listing["file"] |= told(encrypted)
     (folder / f"{BACKUP}.tar.age").write_bytes(encrypted)
@@ -142,25 +142,25 @@ def listing_says(key: str, value: object) -> Callable[[Maker, Path], None]:
 @pytest.mark.parametrize(
     ("spoil", "kind", "says"),
     [
-        (truncate, BackupDamaged, "is cut off"),
+        (truncate, BackupDamaged, "is truncated"),
         (empty, BackupDamaged, "is empty"),
-        (flip, BackupDamaged, "its SHA-256 is another"),
-        (truncate_and_restate, BackupDamaged, "cut off or altered"),
-        (flip_and_restate, BackupDamaged, "cut off or altered"),
+        (flip, BackupDamaged, "its SHA-256 does not match"),
+        (truncate_and_restate, BackupDamaged, "truncated or altered"),
+        (flip_and_restate, BackupDamaged, "truncated or altered"),
         (empty_and_restate, BackupDamaged, "cannot be decrypted"),
         (no_file, BackupIncomplete, "is missing beside"),
         (no_listing, BackupIncomplete, "was never finished"),
         (neither, BackupMissing, "there is no backup"),
-        (half_a_listing, BackupDamaged, "not a backup's manifest"),
+        (half_a_listing, BackupDamaged, "not a backup manifest"),
         (empty_listing, BackupDamaged, "is empty"),
         (listing_says("cluster", "other"), WrongCluster, "of the cluster 'other', not of 'demo'"),
-        (listing_says("kind", "kbootstrap-backup/v9"), WrongVersion, "not of the kind"),
+        (listing_says("kind", "kbootstrap-backup/v9"), WrongVersion, "not of kind"),
         (listing_says("revision", 43), BackupDamaged, "differ: one was altered"),
         (listing_says("id", "demo-20261121T070000Z-cp1"), BackupDamaged, "was renamed or altered"),
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )
-def test_what_is_wrong_is_said(
+def test_each_fault_has_its_own_error(
     maker: Maker, scratch: Path, spoil: Callable[[Maker, Path], None], kind: type[BackupUnusable], says: str
 ) -> None:
     spoil(maker, maker.make())
@@ -173,14 +173,14 @@ def test_what_is_wrong_is_said(
 @pytest.mark.parametrize(
     ("after", "kind", "says"),
     [
-        (lambda members: members.pop("etcd.db"), BackupIncomplete, "has no etcd.db"),
-        (lambda members: members.pop("keys.tar"), BackupIncomplete, "has no keys.tar"),
-        (lambda members: members.pop("manifest.json"), BackupIncomplete, "has no manifest.json"),
-        (lambda members: members.update({"etcd.db": b"another database"}), BackupDamaged, "etcd.db .* is not what"),
-        (lambda members: members.update({"manifest.json": b"{}"}), BackupDamaged, "not a backup's manifest"),
+        (lambda members: members.pop("etcd.db"), BackupIncomplete, "does not contain etcd.db"),
+        (lambda members: members.pop("keys.tar"), BackupIncomplete, "does not contain keys.tar"),
+        (lambda members: members.pop("manifest.json"), BackupIncomplete, "does not contain manifest.json"),
+        (lambda members: members.update({"etcd.db": b"another database"}), BackupDamaged, "etcd.db .* does not match"),
+        (lambda members: members.update({"manifest.json": b"{}"}), BackupDamaged, "not a backup manifest"),
     ],
 )
-def test_members_are_what_the_manifest_says(
+def test_members_must_match_the_manifest(
     maker: Maker, scratch: Path, after: Callable[[dict[str, bytes]], None], kind: type[BackupUnusable], says: str
 ) -> None:
     maker.make(after=after)
@@ -192,7 +192,7 @@ def test_members_are_what_the_manifest_says(
 def test_no_tar_inside(maker: Maker) -> None:
     maker.make()
     restate(maker.folder, pyrage.encrypt(b"no tar" * 1000, [maker.key.to_public()]))
-    with pytest.raises(BackupDamaged, match="holds no tar archive"):
+    with pytest.raises(BackupDamaged, match="does not contain a tar archive"):
         try_to_open(maker)
 
 
@@ -202,9 +202,9 @@ def test_keys_are_read_as_far_as_they_are_there(maker: Maker) -> None:
         assert archive.keys == {paths.CA_KEY: maker.pki.kubernetes.key}
 
 
-def test_keys_that_are_no_tar(maker: Maker) -> None:
+def test_keys_that_are_not_a_tar_archive(maker: Maker) -> None:
     maker.make(spoil=lambda members: members.update({"keys.tar": b"no tar" * 1000}))
-    with pytest.raises(BackupDamaged, match=r"keys\.tar is no tar archive"):
+    with pytest.raises(BackupDamaged, match=r"keys\.tar is not a tar archive"):
         try_to_open(maker)
 
 
@@ -214,12 +214,12 @@ def test_keys_that_are_no_tar(maker: Maker) -> None:
         (f"{pyrage.x25519.Identity.generate()}\n", "was not encrypted for the key"),
         ("", "is empty"),
         ("# only a comment\n", "is empty"),
-        ("AGE-SECRET-KEY-1NONSENSE\n", "holds no age identity"),
-        ("something else\n", "holds no age identity"),
+        ("AGE-SECRET-KEY-1NONSENSE\n", "contains no age identity"),
+        ("something else\n", "contains no age identity"),
     ],
     ids=["another", "empty", "comment", "damaged", "none"],
 )
-def test_a_wrong_key_is_said_to_be_one(maker: Maker, scratch: Path, content: str, says: str) -> None:
+def test_wrong_key_is_reported_as_such(maker: Maker, scratch: Path, content: str, says: str) -> None:
     maker.make()
     identity = maker.folder / "wrong.txt"
     identity.write_text(content)

@@ -71,15 +71,15 @@ def test_another_key(maker: Maker) -> None:
 @pytest.mark.parametrize(
     "note", [b"", b"[]", b"{}", json.dumps({"kind": "kbootstrap-keys/v9", "cluster": CLUSTER}).encode()]
 )
-def test_what_is_no_export(maker: Maker, note: bytes) -> None:
+def test_invalid_export(maker: Maker, note: bytes) -> None:
     file = written(maker, {**members(maker), NOTE: note})
-    with pytest.raises(BackupDamaged, match="is no export of keys"):
+    with pytest.raises(BackupDamaged, match="is not a key export"):
         exported_keys(file, maker.identity, CLUSTER)
-    with pytest.raises(BackupDamaged, match="is no export of keys"):
+    with pytest.raises(BackupDamaged, match="is not a key export"):
         exported_keys(maker.make(), maker.identity, CLUSTER)
 
 
-def test_a_folder_that_cannot_be_written(maker: Maker) -> None:
+def test_unwritable_directory(maker: Maker) -> None:
     (maker.folder / "file").write_text("")
     with pytest.raises(InvalidInput, match="cannot be written"):
         _write(maker.folder / "file" / "keys.tar.age", b"")

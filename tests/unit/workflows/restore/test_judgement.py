@@ -1,4 +1,4 @@
-"""What speaks against a restore, and what it would cost."""
+"""What prevents a restore, and what a restore would lose."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -62,7 +62,7 @@ def test_the_same_minor_and_the_one_before_can_be_read(kubernetes: str) -> None:
 @pytest.mark.parametrize(
     "changed", [{"kubernetes": "1.37.0"}, {"kubernetes": "1.34.1"}, {"etcd": "3.4.9"}, {"etcd": "3.7.0"}]
 )
-def test_other_versions_cannot(changed: dict[str, str]) -> None:
+def test_other_versions_are_rejected(changed: dict[str, str]) -> None:
     with pytest.raises(WrongVersion, match=next(iter(changed.values()))) as error:
         require_versions(manifest(**changed), cluster(), RELEASE)
     assert "kubernetes:" in str(error.value.hint)
@@ -85,7 +85,7 @@ def rooms(data: tuple[str, int], stage: tuple[str, int]) -> dict[str, Facts]:
         (("/var/lib/etcd", 10_000), ("/", 355), False),
     ],
 )
-def test_room_is_counted_by_file_system(data: tuple[str, int], stage: tuple[str, int], fits: bool) -> None:
+def test_free_space_is_counted_by_file_system(data: tuple[str, int], stage: tuple[str, int], fits: bool) -> None:
     seen = rooms(data, stage)
     if fits:
         require_room(manifest(), seen, cluster())
@@ -103,12 +103,12 @@ def asked(*states: MemberStatus | None) -> dict[str, Facts]:
     return {name: Facts({STATUS: state}) for name, state in zip(("cp1", "cp2", "cp3"), states, strict=True)}
 
 
-def test_what_is_lost_is_told_in_revisions() -> None:
+def test_loss_is_reported_in_revisions() -> None:
     told = loss(manifest(), asked(member(1200), None, member(1234)), cluster(), MADE + timedelta(hours=2))
     assert (told.revisions, told.running, told.age_seconds) == (234, True, 7200)
 
 
-def test_what_is_lost_of_a_cluster_that_is_down_cannot_be_told() -> None:
+def test_loss_is_unknown_when_the_cluster_is_down() -> None:
     told = loss(manifest(), asked(None, None, None), cluster(), MADE)
     assert (told.revisions, told.running) == (None, False)
 
@@ -128,18 +128,18 @@ def noted(record: Record | None, ended: Record | None = None) -> Facts:
 RECORD = Record(backup=BACKUP, run="20261121-070000-abcd", began="2026-11-21T07:00:00+00:00")
 
 
-def test_only_the_restore_that_was_begun_is_gone_on_with() -> None:
+def test_only_the_unfinished_restore_can_be_resumed() -> None:
     seen = {"cp1": noted(RECORD), "cp2": noted(None, RECORD), "w1": Facts()}
     assert begun(seen) == {"cp1": RECORD}
     require_no_other(begun(seen), BACKUP)
-    with pytest.raises(PreflightFailed, match="begun and not ended") as error:
+    with pytest.raises(PreflightFailed, match="is unfinished") as error:
         require_no_other(begun(seen), "demo-20261121T080000Z-cp2")
     assert BACKUP in str(error.value.hint)
 
 
-def test_hosts_are_given_up_by_name() -> None:
+def test_hosts_are_abandoned_by_name() -> None:
     assert [host.name for host in remaining(cluster(), ("cp2", "w1")).hosts] == ["cp1", "cp3"]
-    with pytest.raises(InvalidInput, match="no host is called cp9"):
+    with pytest.raises(InvalidInput, match="no host is named cp9"):
         remaining(cluster(), ("cp9",))
     with pytest.raises(InvalidInput, match="no control-plane host is left"):
         remaining(cluster(), ("cp1", "cp2", "cp3"))

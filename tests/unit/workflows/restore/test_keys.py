@@ -1,4 +1,4 @@
-"""Which keys a restored cluster goes on with."""
+"""Which keys a restored cluster uses."""
 
 from dataclasses import replace
 from pathlib import PurePosixPath
@@ -42,7 +42,7 @@ def on_hosts(*pkis: Pki | None) -> dict[str, Facts]:
     return {host.name: seen(pki) for host, pki in zip(cluster().control_planes, pkis, strict=True)}
 
 
-def test_bare_hosts_get_those_of_the_backup() -> None:
+def test_bare_hosts_get_the_backups_keys() -> None:
     assert restored_keys(cluster(), on_hosts(None, None, None), files(OLD), MADE) == OLD
 
 
@@ -63,13 +63,13 @@ def with_keys(*keys: Provider) -> Pki:
     return replace(OLD, encryption=Encryption({SECRETS: (*keys, IDENTITY)}))
 
 
-def test_a_key_of_encryption_that_was_changed_goes_on_writing_and_that_of_the_backup_reads() -> None:
+def test_rotated_encryption_key_keeps_writing_and_the_backups_key_decrypts() -> None:
     changed = with_keys(OWN_KEY)
     found = restored_keys(cluster(), on_hosts(changed, changed, changed), files(OLD), MADE)
     assert found == with_keys(OWN_KEY, OLD_KEY)
 
 
-def test_a_key_of_encryption_that_hosts_know_already_is_not_added_twice() -> None:
+def test_known_encryption_key_is_not_added_twice() -> None:
     changed = with_keys(OWN_KEY, OLD_KEY)
     assert restored_keys(cluster(), on_hosts(changed, changed, None), files(OLD), MADE) == changed
 
@@ -95,23 +95,23 @@ def test_a_backup_from_before_a_ca_was_replaced_restores_with_the_new_one() -> N
 
 
 def test_keys_of_another_cluster_are_not_replaced() -> None:
-    with pytest.raises(PkiUnusable, match="not those of the backup") as error:
+    with pytest.raises(PkiUnusable, match="do not match the backup") as error:
         restored_keys(cluster(), on_hosts(OTHER, OTHER, OTHER), files(OLD), MADE)
     assert "reset" in str(error.value.hint)
     assert any("the backup" in problem.message for problem in error.value.problems)
 
 
-def test_keys_of_the_backup_that_do_not_fit_together() -> None:
+def test_inconsistent_keys_in_the_backup() -> None:
     mixed = {**files(OLD), paths.CA_KEY: OTHER.kubernetes.key}
-    with pytest.raises(BackupDamaged, match="do not fit together") as error:
+    with pytest.raises(BackupDamaged, match="are inconsistent") as error:
         backup_pki(mixed, "demo")
     assert "ca.key" in str(error.value.output)
-    with pytest.raises(BackupDamaged, match="do not fit together"):
+    with pytest.raises(BackupDamaged, match="are inconsistent"):
         restored_keys(cluster(), on_hosts(None, None, None), mixed, MADE)
 
 
 PARTS = {path: content for path, content in files(OLD).items() if "ca.key" not in path.name}
-"""What a host of etcd alone may have."""
+"""The files that a dedicated etcd host may have."""
 
 
 def test_what_the_backup_lacks_is_taken_from_the_hosts() -> None:
@@ -120,7 +120,7 @@ def test_what_the_backup_lacks_is_taken_from_the_hosts() -> None:
 
 
 @pytest.mark.parametrize("kept", [PARTS, {}])
-def test_what_is_nowhere_is_never_made_anew(kept: dict[PurePosixPath, bytes]) -> None:
+def test_missing_keys_are_never_regenerated(kept: dict[PurePosixPath, bytes]) -> None:
     with pytest.raises(BackupIncomplete, match=r"lacks .*ca\.key"):
         restored_keys(cluster(), on_hosts(None, None, None), kept, MADE)
     with pytest.raises(BackupIncomplete, match=r"lacks .*ca\.key"):

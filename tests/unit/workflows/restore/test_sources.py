@@ -1,4 +1,4 @@
-"""Which backup is meant, and from where it is taken."""
+"""Choosing a backup and its source."""
 
 import re
 from dataclasses import dataclass, field
@@ -17,7 +17,7 @@ from tests.unit.workflows.restore.backups import BACKUP, Maker
 
 @dataclass
 class Place:
-    """A source that has files by name, or cannot be asked."""
+    """A source with named files, or one that fails."""
 
     name: str
     files: tuple[str, ...] = ()
@@ -43,32 +43,32 @@ def complete(*ids: str) -> tuple[str, ...]:
 OLD, NEW = "demo-20261120T060000Z-cp3", "demo-20261121T060000Z-cp2"
 
 
-def test_the_latest_is_that_of_the_time_in_its_name_wherever_it_is() -> None:
+def test_latest_is_chosen_by_the_timestamp_in_its_name_across_sources() -> None:
     places = [Place("a", complete(OLD)), Place("b", complete(OLD, NEW))]
     assert choose("demo", "latest", places, ignore) == (places[1], NEW)
 
 
-def test_what_is_not_finished_or_of_another_cluster_is_not_the_latest() -> None:
+def test_latest_ignores_unfinished_backups_and_other_clusters() -> None:
     later, other = "demo-20261122T060000Z-cp1", "demo2-20261122T060000Z-cp1"
     place = Place("a", (*complete(OLD, other), f"{later}.tar.age", f"{OLD}.rehearsed.json"))
     assert choose("demo", "latest", [place], ignore) == (place, OLD)
 
 
-def test_a_place_that_does_not_answer_is_told_and_passed_over() -> None:
+def test_unreachable_source_is_reported_and_skipped() -> None:
     told: list[Event] = []
     good = Place("good", complete(NEW))
     assert choose("demo", "latest", [Place("bad", error="no route"), good], told.append) == (good, NEW)
     assert any(isinstance(event, Note) and "no route" in event.text for event in told)
 
 
-def test_none_at_all_says_where_was_looked() -> None:
+def test_missing_backup_lists_the_searched_sources() -> None:
     with pytest.raises(BackupMissing, match="no backup of this cluster") as error:
         choose("demo", "latest", [Place("a"), Place("b", complete("other-20261122T060000Z-cp1"))], ignore)
     assert "looked in: a, b" in str(error.value.output)
     assert "other-20261122T060000Z-cp1" in str(error.value.output)
 
 
-def test_one_that_is_named_is_taken_up_also_where_it_is_not_finished(tmp_path: Path) -> None:
+def test_named_backup_is_chosen_even_if_unfinished(tmp_path: Path) -> None:
     maker = Maker(tmp_path)
     maker.make()
     (tmp_path / f"{BACKUP}.json").unlink()
@@ -76,7 +76,7 @@ def test_one_that_is_named_is_taken_up_also_where_it_is_not_finished(tmp_path: P
         pass
 
 
-def test_a_folder_of_this_machine(tmp_path: Path) -> None:
+def test_local_directory(tmp_path: Path) -> None:
     Maker(tmp_path).make()
     with found(cluster(), "latest", str(tmp_path), ignore) as backup:
         assert backup.listing.id == BACKUP
@@ -87,7 +87,7 @@ def test_a_folder_of_this_machine(tmp_path: Path) -> None:
     assert (tmp_path / f"{BACKUP}.tar.age").exists()
 
 
-def test_a_folder_that_is_not_there() -> None:
+def test_missing_directory() -> None:
     with pytest.raises(BackupMissing, match="cannot be read"), found(cluster(), "latest", "/nowhere", ignore):
         pass
 
@@ -100,7 +100,7 @@ def test_a_target_by_its_name(tmp_path: Path) -> None:
         pass
 
 
-def test_a_result_goes_through_the_host_s_own_program_or_beside_the_backup() -> None:
+def test_result_is_stored_by_the_hosts_script_or_next_to_the_backup() -> None:
     host = FakeConnection("cp1")
     note = re.compile(rf".*etcd-backup note {BACKUP} rehearsed")
     host.expect(note)
@@ -113,7 +113,7 @@ def test_a_result_goes_through_the_host_s_own_program_or_beside_the_backup() -> 
     assert list(bare.written) == [f"/var/lib/kbootstrap/backups/{BACKUP}.rehearsed.json"]
 
 
-def test_a_large_file_of_a_host_comes_in_pieces(tmp_path: Path) -> None:
+def test_large_file_is_fetched_in_chunks(tmp_path: Path) -> None:
     host = FakeConnection("cp1")
     host.expect(re.compile("stat .*"), str(40 * 2**20))
     host.expect(re.compile(r"dd .* skip=0 .*"), b"a" * 32 * 2**20)

@@ -1,4 +1,4 @@
-"""The scripts of a restore, run in this machine's shell: old data are kept, and what dies half-way is gone on with."""
+"""The restore scripts, run in the local shell: old data is kept, and interrupted steps resume."""
 
 from pathlib import Path, PurePosixPath
 from types import ModuleType, SimpleNamespace
@@ -34,7 +34,7 @@ done
 
 
 class World:
-    """A host's folder, with stand-ins for systemctl and etcdutl."""
+    """A host's directory, with stand-ins for systemctl and etcdutl."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.data = folder / "etcd"
@@ -57,7 +57,7 @@ class World:
 
     @property
     def present(self) -> str:
-        """What the member would start on."""
+        """The data that the member would start with."""
         for name in ("db", "snap/db"):
             if (self.data / "member" / name).exists():
                 return (self.data / "member" / name).read_text().strip()
@@ -91,7 +91,7 @@ def back() -> Step:
 def restored(world: World) -> Step:
     hosts = cluster()
     site = SimpleNamespace(cluster=hosts, host=hosts.host("cp2"))
-    return module._restored(site, Restoration(RECORD))  # type: ignore[arg-type]
+    return module._restore_snapshot(site, Restoration(RECORD))  # type: ignore[arg-type]
 
 
 def test_old_data_are_moved_not_deleted(world: World) -> None:
@@ -108,7 +108,7 @@ def test_a_host_without_data_is_no_problem(world: World) -> None:
     assert not carry_out(aside())
 
 
-def test_killed_between_moving_and_noting_it(world: World) -> None:
+def test_killed_between_moving_and_writing_the_marker(world: World) -> None:
     world.old_data()
     world.aside.mkdir()
     (world.data / "member").rename(world.aside / "member")
@@ -116,7 +116,7 @@ def test_killed_between_moving_and_noting_it(world: World) -> None:
     assert (world.aside / "member" / "db").read_text() == "old"
 
 
-def test_restored_data_are_never_taken_for_old_ones(world: World) -> None:
+def test_restored_data_is_never_mistaken_for_old_data(world: World) -> None:
     world.old_data()
     carry_out(aside())
     assert carry_out(restored(world))
@@ -139,7 +139,7 @@ def test_all_members_restore_alike_but_for_their_own_names(world: World) -> None
     assert "--bump-revision=1000000000 --mark-compacted" in said
 
 
-def test_what_a_killed_etcdutl_left_is_made_anew(world: World) -> None:
+def test_leftovers_of_a_killed_etcdutl_are_recreated(world: World) -> None:
     carry_out(aside())
     (world.data / ".restoring" / "member").mkdir(parents=True)
     assert carry_out(restored(world))
@@ -193,8 +193,8 @@ def test_members_that_start_together_do_not_wait_for_each_other(
     unit = next(step for step in steps if isinstance(step, File) and step.path.name == etcd.UNIT)
     (tmp_path / etcd.UNIT).write_bytes(unit.content)
     monkeypatch.setattr(module, "unit_path", lambda name: PurePosixPath(tmp_path / name))
-    monkeypatch.setattr(module, "_TOGETHER", PurePosixPath(tmp_path / "run" / "restore.conf"))
-    assert carry_out(module._together())
+    monkeypatch.setattr(module, "_ETCD_DROP_IN", PurePosixPath(tmp_path / "run" / "restore.conf"))
+    assert carry_out(module._skip_corruption_check())
     command = unit.content.decode().partition("ExecStart=")[2].partition("\nExecStartPost")[0]
     assert "InitialCorruptCheck=true" in command
     changed = command.replace("InitialCorruptCheck=true", "InitialCorruptCheck=false")
@@ -202,18 +202,16 @@ def test_members_that_start_together_do_not_wait_for_each_other(
     assert "daemon-reload" in world.log.read_text()
 
 
-def test_apiservers_of_the_past_are_forgotten_before_any_may_start(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stale_apiserver_leases_are_deleted_before_unfencing(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     tools = world.log.parent / "tools"
     (tools / "etcdctl").write_text('#!/bin/sh\necho "etcdctl $@" >>"$LOG"\n')
     (tools / "etcdctl").chmod(0o755)
     monkeypatch.setattr(module, "LOCAL_BIN", tools)
     monkeypatch.setattr(module, "STAGE", PurePosixPath(world.data / "stage"))
     monkeypatch.setattr(module, "FENCE", PurePosixPath(world.data / "fence.d" / "restore.conf"))
-    monkeypatch.setattr(module, "_TOGETHER", PurePosixPath(world.data / "run" / "restore.conf"))
+    monkeypatch.setattr(module, "_ETCD_DROP_IN", PurePosixPath(world.data / "run" / "restore.conf"))
     for step in module.unfence(site(TOPOLOGIES["vip"], "cp2"), Restoration(RECORD)):
         carry_out(step)
     forgotten, *others = world.log.read_text().splitlines()
     assert forgotten == "etcdctl --command-timeout=10s del --prefix /registry/masterleases/"
-    assert others == ["daemon-reload"] * 2  # the fence goes after it
+    assert others == ["daemon-reload"] * 2  # the fence is removed afterward

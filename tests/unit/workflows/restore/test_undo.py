@@ -1,4 +1,4 @@
-"""What is done when a restore is taken back, in order."""
+"""The order of steps when a restore is undone."""
 
 from types import SimpleNamespace
 from typing import Any, cast

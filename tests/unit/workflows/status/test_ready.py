@@ -1,4 +1,4 @@
-"""`up` ends with the verdict of `status`."""
+"""`up` ends with the health check of `status`."""
 
 from types import SimpleNamespace
 
@@ -16,7 +16,7 @@ BROKEN = {"w1": {fact("w1", Guard, "kube-proxy"): False}}
 
 
 def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1"), changes=1):
-    """Ends a run; the hosts give one reading after another, and the last one for ever."""
+    """End a run. The hosts return the readings in order, then repeat the last one."""
     slept = []
     monkeypatch.setattr(ready, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
     monkeypatch.setattr(ready, "datetime", SimpleNamespace(now=lambda _zone: NOW))
@@ -35,11 +35,11 @@ def test_a_healthy_cluster_is_not_waited_for(monkeypatch):
     assert finish(monkeypatch, [{}]) == 0
 
 
-def test_what_settles_is_waited_for(monkeypatch):
+def test_transient_problems_are_waited_for(monkeypatch):
     assert finish(monkeypatch, [BROKEN, BROKEN, {}]) == 60
 
 
-def test_a_run_without_changes_is_judged_too_and_a_first_bad_reading_is_repeated(monkeypatch):
+def test_run_without_changes_is_checked_too_and_retries_a_bad_reading(monkeypatch):
     assert finish(monkeypatch, [BROKEN, {}], changes=0) == 30
     with pytest.raises(Unhealthy):
         finish(monkeypatch, [BROKEN], changes=0)
@@ -53,13 +53,13 @@ def test_what_stays_broken_fails_the_run_with_its_advice(monkeypatch):
     assert (problem.hint, raised.value.exit_code) == ("next: `kbootstrap up` repairs it", 7)
 
 
-def test_what_no_wait_repairs_fails_the_run_soon(monkeypatch):
+def test_problems_that_waiting_cannot_fix_fail_quickly(monkeypatch):
     drifted = {"w1": {fact("w1", DriftedFiles): {"/etc/x": "missing"}}}
     with pytest.raises(Unhealthy):
         finish(monkeypatch, [drifted, drifted, {}])
 
 
-def test_a_limited_run_answers_for_its_own_hosts(monkeypatch):
+def test_limited_run_checks_only_its_own_hosts(monkeypatch):
     assert finish(monkeypatch, [BROKEN], hosts=("cp1",)) == 0
     with pytest.raises(Unhealthy):
         finish(monkeypatch, [BROKEN], hosts=("w1",))

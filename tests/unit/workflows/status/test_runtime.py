@@ -1,4 +1,4 @@
-"""The closer look of `status`: each cause is named, with the command that repairs it."""
+"""The runtime checks of `status`: each cause is named, with the command that repairs it."""
 
 from dataclasses import replace
 from ipaddress import IPv4Network
@@ -124,7 +124,7 @@ def test_a_fault_of_the_data_path_is_named_and_up_repairs_it(words):
     assert planned(seen({"w1": changed}), list(NODES.values())) == repairs
 
 
-def test_a_deleted_node_is_registered_again_and_a_silent_api_is_no_reason_to():
+def test_deleted_node_is_registered_again_but_not_if_the_api_is_unreachable():
     others = [node for name, node in NODES.items() if name != "w1"]
     assert "restart kubelet.service" in planned(seen({}), others)
     assert planned(seen({}), None) == []
@@ -137,7 +137,7 @@ def test_a_node_that_flannel_has_not_announced_is_at_fault_and_not_the_others():
     assert [where for where, _, _ in reported(**changed)] == ["w1"]
 
 
-def test_routes_are_not_judged_while_the_pod_cidr_moves():
+def test_routes_are_not_checked_while_the_pod_cidr_moves():
     network = CLUSTER.settings.network.model_copy(update={"former_pods": (IPv4Network("10.200.0.0/16"),)})
     moving = replace(CLUSTER, settings=CLUSTER.settings.model_copy(update={"network": network}))
     assert not any(isinstance(one, Flannel | DetachedPods) for one in data_path_facts(moving, moving.host("w1")))
@@ -164,7 +164,7 @@ def test_a_member_is_replaced_only_for_damaged_data(error, advice):
     assert (where, error in what, next_step.startswith(advice)) == ("cp3", True, True), next_step
 
 
-def test_a_member_that_was_removed_is_replaced_whatever_its_last_words():
+def test_removed_member_is_replaced_whatever_its_last_error():
     listed = tuple(ListedMember(n, f"cp{n}", (etcd.peer_url(CLUSTER.host(f"cp{n}")),), (), False) for n in (1, 2))
     others = {name: {fact(name, EtcdMembers): listed} for name in ("cp1", "cp2")}
     removed = {

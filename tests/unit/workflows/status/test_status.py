@@ -1,4 +1,4 @@
-"""A cluster's condition and what follows from it: healthy, broken in every part, and unreadable."""
+"""A cluster's status and its diagnosis: healthy, broken in each component, and unreadable."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -79,7 +79,7 @@ def facts(host: Host, changed: Mapping[Fact[Any], object] | None = None) -> Fact
 
 
 def certificate(file: str, days: int) -> tuple[CertificateFile]:
-    """Issued a year before it ends; that is in so many days and an hour."""
+    """A one-year certificate that expires in the given number of days plus an hour."""
     issued = NOW + timedelta(days=days - 365, hours=1)
     return (CertificateFile(paths.KUBERNETES / file, issue(AUTHORITY, CertificateSpec("admin"), issued, 365)[0]),)
 
@@ -140,7 +140,7 @@ def fact_of(name: str, kind: type[Fact[Any]]) -> Fact[Any]:
     return next(fact for fact in status_facts(CLUSTER, CLUSTER.host(name)) if isinstance(fact, kind))
 
 
-def test_a_healthy_cluster_has_no_troubles() -> None:
+def test_healthy_cluster_has_no_problems() -> None:
     found = status()
     assert wrong(found) == []
     assert found.vip_holders == ("cp1",)
@@ -153,16 +153,16 @@ def test_a_healthy_cluster_has_no_troubles() -> None:
     assert (found.last_run.outcome, found.last_run.seconds) == ("ok", 35.1)
 
 
-def test_a_disk_without_room_for_etcd() -> None:
+def test_full_etcd_disk() -> None:
     full = replace(ROOM, mount="/var/lib/etcd", free_bytes=3 * 2**20)
     [trouble] = wrong(status({"cp2": {fact_of("cp2", DiskSpace): full}}))
     assert (trouble.where, trouble.what) == (
         "cp2",
-        "its disk with etcd's data is full: 3 MiB are left on /var/lib/etcd",
+        "its etcd data disk is full: 3 MiB are left on /var/lib/etcd",
     )
 
 
-def test_apiservers_that_proxies_pass_over() -> None:
+def test_apiservers_that_proxies_do_not_use() -> None:
     addresses = [str(host.address) for host in CLUSTER.control_planes]
     said = (
         f"{addresses[0]}\tin\tready\t-\n{addresses[1]}\tout\tplanned, for 9 s more; ready\t-\n"
@@ -212,23 +212,23 @@ def test_no_quorum() -> None:
     first = wrong(found)[0]
     assert (first.where, first.what) == (
         "etcd",
-        "1 of 3 members answer, 2 are a quorum: nothing can be written",
+        "1 of 3 members respond, quorum is 2: nothing can be written",
     )
 
 
 def test_members_without_a_leader() -> None:
     etcd = fact_of("cp1", EtcdStatus)
     found = status({name: {etcd: member(name, leader=0)} for name in MEMBERS})
-    assert [trouble.what for trouble in wrong(found)] == ["no member knows of a leader: nothing can be written"]
+    assert [trouble.what for trouble in wrong(found)] == ["no member has a leader: nothing can be written"]
 
 
-def test_a_member_that_counts_on_one_that_is_gone() -> None:
+def test_member_that_still_lists_a_removed_one() -> None:
     others = tuple(ListedMember(number, "", (), (), learner=False) for number in (0, 1, 7))
     [trouble] = wrong(status({"cp2": {fact_of("cp2", EtcdMembers): others}}))
     assert (trouble.where, trouble.next) == ("cp2", "`kbootstrap node replace cp2 --force`")
 
 
-def test_a_lone_member_without_a_leader_tells_that_the_others_are_gone() -> None:
+def test_lone_member_without_a_leader_indicates_that_the_others_are_down() -> None:
     found = status({"cp1": {fact_of("cp1", EtcdStatus): member("cp1", leader=0)}}, unreachable=("cp2", "cp3"))
     assert [trouble.where for trouble in wrong(found)] == ["cp2", "cp3", "etcd"]
 
@@ -237,12 +237,12 @@ def test_a_lone_member_without_a_leader_tells_that_the_others_are_gone() -> None
     ("changed", "words"),
     [
         ({"leader": 0}, "cut off from the leader"),
-        ({"learner": True}, "no vote yet"),
+        ({"learner": True}, "cannot vote"),
         ({"raft_index": 10}, "89990 entries behind"),
         ({"db_bytes": 7 * 2**30}, "7168 MiB of 8192"),
     ],
 )
-def test_members_that_need_a_hand(changed: dict[str, Any], words: str) -> None:
+def test_members_that_need_attention(changed: dict[str, Any], words: str) -> None:
     [trouble] = wrong(status({"cp3": {fact_of("cp3", EtcdStatus): member("cp3", **changed)}}))
     assert trouble.where == "cp3"
     assert words in trouble.what
@@ -253,12 +253,12 @@ def test_a_member_that_the_leader_has_forgotten() -> None:
     assert trouble.next.endswith("on cp2, the leader, and if that helps, `kbootstrap node replace cp2 --force`")
 
 
-def test_a_host_that_cannot_be_read_may_be_dead_for_good() -> None:
+def test_unreadable_host_may_be_permanently_lost() -> None:
     [trouble] = wrong(status(unreachable=("w1",)))
-    assert trouble.next == "look; dead for good: `kbootstrap node replace w1`, or `node remove w1 --gone`"
+    assert trouble.next == "look; if it is lost permanently: `kbootstrap node replace w1`, or `node remove w1 --gone`"
 
 
-def test_services_that_do_not_run_are_said_once_a_host() -> None:
+def test_stopped_services_are_reported_once_per_host() -> None:
     failed = UnitStatus(True, "failed", "failed", "enabled", False, "", "")
     [trouble] = wrong(status({"w1": {UnitState("kubelet.service"): failed, UnitState("flanneld.service"): failed}}))
     assert (trouble.where, trouble.what) == ("w1", "failed (failed): kubelet, flanneld")
@@ -281,16 +281,16 @@ def test_an_apiserver_that_is_not_ready() -> None:
     assert trouble.what == "kube-apiserver.service is not healthy: HTTP 500"
 
 
-def test_the_endpoint_answers_nobody() -> None:
+def test_endpoint_responds_to_no_host() -> None:
     found = status(everywhere(Health, Answer(0, 2.0, "Connection timed out")))
-    assert "answers nobody" in wrong(found)[0].what
+    assert "no host gets a response" in wrong(found)[0].what
     assert found.endpoint.failed["w1"] == "Connection timed out"
 
 
-def test_the_endpoint_answers_some() -> None:
+def test_endpoint_responds_to_some_hosts() -> None:
     health = fact_of("w1", Health)
     [trouble] = wrong(status({"w1": {health: Answer(0, 2.0, "Connection timed out")}}))
-    assert trouble.what == "does not reach the API at its endpoint: Connection timed out"
+    assert trouble.what == "cannot reach the API endpoint: Connection timed out"
 
 
 def test_nodes_that_are_not_ready_or_missing() -> None:
@@ -302,21 +302,21 @@ def test_nodes_that_are_not_ready_or_missing() -> None:
     ]
 
 
-def test_a_node_without_a_host_is_taken_out_and_not_logged_in_to() -> None:
+def test_node_without_a_host_gets_removal_advice() -> None:
     there = ApiView((*map(node, ("cp1", "cp2", "cp3", "w1")), node("w9", ready="Unknown")), ())
     [trouble] = wrong(status(everywhere(KubeNodes, there)))
     assert trouble.where == "w9"
     assert "`kbootstrap node remove w9 --gone`" in trouble.next
 
 
-def test_any_control_plane_host_can_tell_of_the_nodes() -> None:
+def test_any_control_plane_host_can_list_the_nodes() -> None:
     nodes = fact_of("cp1", KubeNodes)
     assert wrong(status({"cp1": {nodes: None}, "cp2": {nodes: None}})) == []
     assert [trouble.where for trouble in wrong(status(everywhere(KubeNodes, None)))] == ["nodes"]
 
 
 @pytest.mark.parametrize(("days", "words"), [(12, "expires in 12 days"), (-1, "has expired")])
-def test_certificates_that_run_out(days: int, words: str) -> None:
+def test_expiring_certificates(days: int, words: str) -> None:
     [trouble] = wrong(status({"w1": {CertificateFiles(): certificate("kubelet.conf", days)}}))
     assert trouble.what == f"the certificate /etc/kubernetes/kubelet.conf {words}"
 
@@ -341,15 +341,15 @@ def test_a_ca_is_named_rather_than_what_expires_with_it() -> None:
     assert status({"w1": {CertificateFiles(): files}}).certificates["w1"].path == paths.CA_CERTIFICATE
 
 
-def test_a_run_that_was_cut_short() -> None:
+def test_interrupted_run() -> None:
     [trouble] = wrong(status(everywhere(LastLines, STARTED)))
-    assert "was cut short" in trouble.what
+    assert "was interrupted" in trouble.what
 
 
-def test_a_drill_that_was_cut_short_is_not_carried_on() -> None:
+def test_interrupted_drill_is_not_resumed() -> None:
     [trouble] = wrong(status(everywhere(LastLines, STARTED.replace('"up"', '"drill run nginx-stop"'))))
     assert "`drill run nginx-stop`" in trouble.what
-    assert trouble.next == "the next drill puts right what it has left"
+    assert trouble.next == "the next drill cleans up after it"
 
 
 @pytest.mark.parametrize("outcome", ["failed", "interrupted"])
@@ -369,7 +369,7 @@ def test_the_newest_run_of_each_drill_is_known_whoever_ran_it() -> None:
     assert [(run.run, run.command, run.outcome) for run in found.drilled] == [("r2", "drill run nginx-stop", "ok")]
 
 
-def test_a_run_that_is_under_way_is_no_trouble() -> None:
+def test_run_in_progress_is_not_a_problem() -> None:
     note = '548 {"who": "root@vm", "run": "r1", "command": "up", "since": "2026-11-21T03:46:37+00:00"}'
     found = status({**everywhere(LastLines, STARTED), "cp1": {fact_of("cp1", LockNote): note}})
     assert found.lock is not None
@@ -377,7 +377,7 @@ def test_a_run_that_is_under_way_is_no_trouble() -> None:
 
 
 def proxied(state: str, reason: str) -> dict[str, dict[Fact[Any], object]]:
-    """What all proxies make of cp1's apiserver."""
+    """The status when all proxies report the same state for cp1's API server."""
     servers = tuple(
         Proxied(str(host.address), *((state, reason) if host.name == "cp1" else ("in", "ready")), "-")
         for host in CLUSTER.control_planes
@@ -390,7 +390,7 @@ def test_a_ready_apiserver_that_a_failed_run_left_out() -> None:
     [trouble] = wrong(status(found))
     assert trouble.where == "cp1"
     assert "gets no connections from cp1, cp2, cp3" in trouble.what
-    assert trouble.next == "`kbootstrap up` puts it in again"
+    assert trouble.next == "`kbootstrap up` puts it back into rotation"
 
 
 def test_a_ready_apiserver_that_proxies_cannot_reach() -> None:
@@ -399,7 +399,7 @@ def test_a_ready_apiserver_that_proxies_cannot_reach() -> None:
     assert wrong(status(proxied("unready", "recovering"))) == []
 
 
-def test_an_apiserver_is_out_while_somebody_works_on_it() -> None:
+def test_apiserver_is_out_of_rotation_during_maintenance() -> None:
     note = '548 {"who": "root@vm", "run": "r1", "command": "up", "since": "2026-11-21T03:46:37+00:00"}'
     found = proxied("out", "planned, for 731 s more; ready")
     assert wrong(status({**found, "cp1": found["cp1"] | {fact_of("cp1", LockNote): note}})) == []
@@ -408,7 +408,7 @@ def test_an_apiserver_is_out_while_somebody_works_on_it() -> None:
 def test_a_node_that_a_failed_run_left_cordoned() -> None:
     [trouble] = wrong(status(everywhere(KubeNodes, view(node("w1", schedulable=False, cordoned_by="r1")))))
     assert (trouble.where, trouble.next) == ("w1", "`kbootstrap up` uncordons it")
-    assert wrong(status(everywhere(KubeNodes, view(node("w1", schedulable=False))))) == []  # somebody else's
+    assert wrong(status(everywhere(KubeNodes, view(node("w1", schedulable=False))))) == []  # cordoned by a user
 
 
 def test_ready_nodes_that_verify_would_reject() -> None:
@@ -465,14 +465,14 @@ def test_coredns_without_all_its_pods(ready: int, says: list[str]) -> None:
 @pytest.mark.parametrize(
     ("command", "due", "next_step"),
     [
-        ("up", (), "`kbootstrap up` goes on"),
-        ("upgrade 1.36.4 -> 1.37.1", (), "`kbootstrap upgrade --to 1.37.1` goes on"),
-        ("node remove w1 --gone", (), "`kbootstrap node remove w1 --gone` goes on"),
-        ("reboot", ("cp3", "w1"), "`kbootstrap reboot` goes on with cp3, w1, and boots no others"),
-        ("reboot", (), "its hosts have booted: `kbootstrap up` puts right what it has left, and boots none"),
+        ("up", (), "`kbootstrap up` resumes it"),
+        ("upgrade 1.36.4 -> 1.37.1", (), "`kbootstrap upgrade --to 1.37.1` resumes it"),
+        ("node remove w1 --gone", (), "`kbootstrap node remove w1 --gone` resumes it"),
+        ("reboot", ("cp3", "w1"), "`kbootstrap reboot` resumes with cp3, w1, and reboots no others"),
+        ("reboot", (), "its hosts have rebooted: `kbootstrap up` cleans up after it, and reboots none"),
     ],
 )
-def test_what_ends_a_run_that_failed(command: str, due: tuple[str, ...], next_step: str) -> None:
+def test_advice_for_a_failed_run(command: str, due: tuple[str, ...], next_step: str) -> None:
     ended = STARTED.replace('"up"', f'"{command}"').replace('"started"', '"failed"')
     found = everywhere(LastLines, ended)
     for name in due:
@@ -481,7 +481,7 @@ def test_what_ends_a_run_that_failed(command: str, due: tuple[str, ...], next_st
     assert trouble.next == next_step
 
 
-def test_damaged_notes_are_passed_over() -> None:
+def test_damaged_marker_files_are_ignored() -> None:
     lines, notes = everywhere(LastLines, "{half a li"), everywhere(LockNote, "garbage")
     found = status({name: lines[name] | notes[name] for name in lines})
     assert (found.last_run, found.lock) == (None, None)

@@ -1,4 +1,4 @@
-"""What `status` makes of directors: of their tables, and of where they cannot ask."""
+"""How `status` handles directors: their IPVS tables, and the endpoint that they cannot query."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -23,18 +23,18 @@ assert CLUSTER.lvs is not None
 FULL = virtual_server(CLUSTER, CLUSTER.lvs)
 
 
-def test_directors_are_asked() -> None:
+def test_directors_are_queried() -> None:
     asked = [host.name for host in CLUSTER.hosts if VirtualServers() in status_facts(CLUSTER, host)]
     assert asked == ["lb1", "lb2"]
     tier = TOPOLOGIES["load-balancers"]
     assert not any(VirtualServers() in status_facts(tier, host) for host in tier.hosts)
 
 
-def test_full_tables_pass_nobody_over() -> None:
+def test_complete_tables_report_no_unused_server() -> None:
     assert not_forwarded_to(CLUSTER, [Forwarding(name, FULL.address, FULL) for name in ("lb1", "lb2")]) == []
 
 
-def test_who_is_missing_or_has_no_weight_is_passed_over() -> None:
+def test_missing_or_zero_weight_servers_are_reported_as_unused() -> None:
     first, second, third = FULL.servers
     tables = [
         Forwarding("lb1", FULL.address, replace(FULL, servers=(first, replace(second, weight=0)))),
@@ -47,7 +47,7 @@ def test_who_is_missing_or_has_no_weight_is_passed_over() -> None:
     ]
 
 
-def test_a_director_that_forwards_nothing_at_all_is_a_trouble_of_its_own() -> None:
+def test_director_that_forwards_nothing_is_a_separate_problem() -> None:
     assert not_forwarded_to(CLUSTER, [Forwarding("lb1", FULL.address, None)]) == []
 
 
@@ -55,7 +55,7 @@ SILENT = Answer(0, 2.0, "Connection timed out")
 
 
 def about_the_endpoint(cluster: Cluster, answers: Mapping[str, Answer], unreachable: tuple[str, ...] = ()) -> Status:
-    """A cluster that is well, but for what some hosts hear of the API at its endpoint."""
+    """A healthy cluster, except for the responses that some hosts get from the API endpoint."""
     endpoint = f"{cluster.settings.endpoint.vip}:6443"
 
     def value(host: Host, fact: Fact[Any]) -> object:
@@ -78,8 +78,8 @@ def whats(status: Status, cluster: Cluster) -> list[tuple[str, str]]:
 
 
 @pytest.mark.parametrize("topology", ["lvs-dr", "lvs-tunnel", "lvs-nat"])
-def test_directors_are_not_asked_for_what_their_own_address_answers(topology: str) -> None:
-    """The one that holds the virtual IP would be silent for ever."""
+def test_directors_do_not_query_their_own_address(topology: str) -> None:
+    """The holder of the virtual IP would never get a response."""
     cluster = TOPOLOGIES[topology]
     status = about_the_endpoint(cluster, dict.fromkeys(("lb1", "lb2"), SILENT))
     assert status.endpoint.answered == ("cp1", "cp2", "cp3", "w1", "w2")
@@ -87,12 +87,12 @@ def test_directors_are_not_asked_for_what_their_own_address_answers(topology: st
     assert whats(status, cluster) == []
 
 
-def test_load_balancers_with_nginx_are_asked() -> None:
+def test_load_balancers_with_nginx_query_the_endpoint() -> None:
     cluster = TOPOLOGIES["load-balancers"]
     status = about_the_endpoint(cluster, {"lb2": SILENT})
-    assert whats(status, cluster) == [("lb2", "does not reach the API at its endpoint: Connection timed out")]
+    assert whats(status, cluster) == [("lb2", "cannot reach the API endpoint: Connection timed out")]
 
 
-def test_where_only_directors_can_be_read_nobody_knows_whether_the_endpoint_answers() -> None:
+def test_endpoint_state_is_unknown_if_only_directors_can_be_read() -> None:
     status = about_the_endpoint(CLUSTER, {}, unreachable=("cp1", "cp2", "cp3", "w1", "w2"))
     assert whats(status, CLUSTER) == []

@@ -1,4 +1,4 @@
-"""Which hosts a run marks for a boot, and that one which was cut short is gone on with."""
+"""Which hosts a run marks for reboot, and resuming an interrupted run."""
 
 import re
 import secrets
@@ -29,7 +29,7 @@ WRITE = re.compile(f"umask 022; mkdir -p /run/kbootstrap; echo {RUN} >{MARK}")
 
 
 class World:
-    """Hosts, of which some are marked already; `converge` goes no further than to mark them."""
+    """Hosts, some of them already marked. `converge` stops after marking them."""
 
     def __init__(self, marked: Mapping[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
         self.hosts = {host.name: FakeConnection(host.name) for host in CLUSTER.hosts}
@@ -77,17 +77,17 @@ class World:
         (Reboots(limit=("w1",)), {"w2": "20261120-000000-0000"}, {"w1"}),
     ],
 )
-def test_who_is_marked(
+def test_which_hosts_are_marked(
     wanted: Reboots, marked: dict[str, str], marks: set[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert World(marked, monkeypatch).reboot(wanted) == marks
 
 
-def test_a_run_that_goes_on_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resumed_run_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World({"cp3": "20261120-000000-0000", "w2": "20261120-000000-0000"}, monkeypatch)
     world.reboot(Reboots())
     [note] = [event for event in world.events if isinstance(event, Note)]
-    assert note.text == "going on with a run that was cut short: cp3, w2, and no others"
+    assert note.text == "resuming an interrupted run: only cp3, w2"
 
 
 def test_a_host_that_cannot_be_marked_stops_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -96,11 +96,11 @@ def test_a_host_that_cannot_be_marked_stops_it(monkeypatch: pytest.MonkeyPatch) 
     expect_facts(broken, {RebootDue(): b"run=\n"})
     broken.expect(WRITE, exit_code=1, stderr="No space left on device")
     world.hosts["w1"] = broken
-    with pytest.raises(Exception, match="could not mark the host"):
+    with pytest.raises(Exception, match="could not write the reboot marker file"):
         world.reboot(Reboots())
 
 
-def test_the_mark_that_is_written_is_the_mark_that_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_written_marker_file_is_read_back(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
     host = FakeConnection()
     expect_facts(host, {RebootDue(): f"run={RUN}\n".encode()})
@@ -109,17 +109,17 @@ def test_the_mark_that_is_written_is_the_mark_that_is_read(monkeypatch: pytest.M
     assert f"cat {MARK}" in host.commands[0]
 
 
-def test_what_may_be_lost_is_told_to_the_drains(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_allowed_losses_are_passed_to_the_drains(monkeypatch: pytest.MonkeyPatch) -> None:
     world = World({}, monkeypatch)
     world.reboot(Reboots(allowed=Losses(delete_emptydir_data=True)))
     assert world.allowed == Losses(delete_emptydir_data=True)
 
 
 @pytest.mark.parametrize(("run", "stays"), [(RUN, False), ("20261120-000000-0000", True)])
-def test_a_refused_run_takes_its_own_marks_away(
+def test_refused_run_removes_its_own_marker_files(
     run: str, stays: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Else the next `reboot` would take it for one that was cut short, and boot only these hosts."""
+    """Otherwise the next `reboot` would treat it as interrupted, and reboot only these hosts."""
     world = World({}, monkeypatch)
     world.is_refused = True
     for host in world.hosts.values():

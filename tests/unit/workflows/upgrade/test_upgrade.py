@@ -1,4 +1,4 @@
-"""What an upgrade refuses before anything is touched, and what it then plans."""
+"""What an upgrade rejects before it changes anything, and what it plans otherwise."""
 
 import json
 import secrets
@@ -128,18 +128,18 @@ def test_another_minor_of_kubelets_without_draining_is_not_supported(
     assert [event for event in world.events if isinstance(event, Note)] == [Note(UNDRAINED, level="warning")] * told
 
 
-def test_a_skipped_minor_is_refused_before_anything_is_asked(world: World) -> None:
-    with pytest.raises(InvalidInput, match=r"go 1\.36\.4 -> 1\.37\.\d+ -> 1\.38\.0"):
+def test_skipped_minor_is_refused_before_any_query(world: World) -> None:
+    with pytest.raises(InvalidInput, match=r"upgrade 1\.36\.4 -> 1\.37\.\d+ -> 1\.38\.0"):
         world.plan(Order(target=Version(1, 38, 0)))
     assert (world.planned, world.asked_for_requests()) == ([], [])
 
 
-def test_back_is_where_the_journals_say(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_back_uses_the_version_in_the_journals(monkeypatch: pytest.MonkeyPatch) -> None:
     ran = Entry("r1", "2026-11-21T03:46:41+00:00", "root@vm", f"upgrade {OLD} -> {NEW}", "ok")
     world = in_place(World(everywhere(site(3, 2), NEW), journal={"w2": [ran]}), monkeypatch)
     rollout = world.plan(Order(back=True))
     assert (rollout.route.target, rollout.plan.playbook.name) == (OLD, "downgrade")
-    assert world.asked_for_requests() == []  # what is gone in the newer one is there in the older one
+    assert world.asked_for_requests() == []  # APIs removed in the newer version exist in the older one
 
 
 def test_back_from_the_middle(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,10 +149,10 @@ def test_back_from_the_middle(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [stage.phase for stage in rollout.stages] == ["apiservers"] * 3
 
 
-def test_back_without_a_past_is_refused(world: World) -> None:
+def test_back_without_history_is_refused(world: World) -> None:
     with pytest.raises(InvalidInput) as caught:
         world.plan(Order(back=True))
-    assert caught.value.hint == "name the version: `upgrade --to`"
+    assert caught.value.hint == "specify the version: `upgrade --to`"
 
 
 def test_removed_apis_in_use_are_refused_by_name(world: World) -> None:
@@ -163,8 +163,8 @@ def test_removed_apis_in_use_are_refused_by_name(world: World) -> None:
     with pytest.raises(PreflightFailed) as caught:
         world.plan(Order(target=NEW))
     assert [problem.message for problem in caught.value.problems] == [
-        "flowschemas in flowcontrol.apiserver.k8s.io/v1, gone in 1.37",
-        "flowschemas in other.k8s.io/v1, gone in 1.37",
+        "flowschemas in flowcontrol.apiserver.k8s.io/v1, removed in 1.37",
+        "flowschemas in other.k8s.io/v1, removed in 1.37",
     ]
     assert "nothing was changed" in caught.value.message
     assert "--accept-removed-apis" in (caught.value.hint or "")
@@ -183,21 +183,21 @@ def test_removed_apis_may_be_accepted(world: World) -> None:
     world.count("cp2", "1.37")
     assert world.plan(Order(target=NEW, removed_apis=True)).plan.changes
     [note] = [event for event in world.events if isinstance(event, Note)]
-    assert (note.level, "gone in 1.37.1: flowschemas" in note.text) == ("warning", True)
+    assert (note.level, "removed in 1.37.1: flowschemas" in note.text) == ("warning", True)
 
 
 @pytest.mark.parametrize(
     ("removed", "target"), [("1.38", NEW), ("1.37", Version(1, 36, 9)), ("1.40", NEW), ("2.0", NEW)]
 )
-def test_apis_that_the_target_still_has_are_nobodys_business(removed: str, target: Version, world: World) -> None:
+def test_apis_that_the_target_still_has_are_ignored(removed: str, target: Version, world: World) -> None:
     world.count("cp1", removed)
     world.plan(Order(target=target))
     assert world.events == []
 
 
-def test_a_way_that_would_break_the_policy_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_route_that_would_violate_the_skew_policy_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(upgrade, "builtin", lambda _name: builtin("downgrade"))
     with pytest.raises(PreflightFailed) as caught:
         world.plan(Order(target=NEW))
-    assert "would break the version skew policy; nothing was changed" in caught.value.message
+    assert "would violate the version skew policy; nothing was changed" in caught.value.message
     assert caught.value.problems[0].message.startswith("after workers on w1: kubelet 1.37.1 on w1 is newer than")
