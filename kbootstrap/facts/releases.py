@@ -87,7 +87,7 @@ def known_releases(seen: Mapping[str, Facts]) -> tuple[Revision, ...]:
 
 def newest(revisions: Sequence[Revision]) -> Mapping[ReleaseKey, Revision]:
     """Return the latest revision of each release."""
-    return {entry.key: entry for entry in sorted(revisions, key=lambda entry: entry.number)}
+    return {revision.key: revision for revision in sorted(revisions, key=lambda revision: revision.number)}
 
 
 def _revision(metadata: Mapping[str, Any]) -> Revision:
@@ -111,11 +111,11 @@ class StoredRevisions(Single[Mapping[Revision, Mapping[str, Any]]]):
 
     @property
     def command(self) -> str:
-        paths = [f"/api/v1/namespaces/{entry.key.namespace}/secrets/{entry.secret}" for entry in self.revisions]
+        paths = [f"/api/v1/namespaces/{item.key.namespace}/secrets/{item.secret}" for item in self.revisions]
         return ask(paths, patient=True) if paths else ":"
 
     def value(self, output: bytes) -> Mapping[Revision, Mapping[str, Any]]:
-        by_place = {(entry.key.namespace, entry.secret): entry for entry in self.revisions}
+        by_place = {(item.key.namespace, item.secret): item for item in self.revisions}
         return {
             by_place[secret["metadata"]["namespace"], secret["metadata"]["name"]]: secret for secret in answers(output)
         }

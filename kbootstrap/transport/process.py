@@ -58,7 +58,7 @@ def execute(
     on_line: Callable[[str], None] | None = None,
 ) -> Outcome:
     """Run an invocation with its payload, for at most `timeout` seconds. Raises Unreachable (with no host set)."""
-    with _translate_errors(), closing(_open_session(transport)) as channel:
+    with _translate_errors(), closing(_session(transport)) as channel:
         channel.exec_command(invocation.line)
         return Process(channel, invocation.mark, timeout, on_line).finish(invocation, payload)
 
@@ -70,7 +70,7 @@ def held(transport: Transport, invocation: Invocation, timeout: float) -> Iterat
     Raises Unreachable (with no host set).
     """
     with _translate_errors():
-        channel = _open_session(transport)
+        channel = _session(transport)
     try:
         with _translate_errors():
             channel.exec_command(invocation.line)
@@ -129,7 +129,7 @@ class _SessionRefused(Exception):
     stop=tenacity.stop_after_delay(SESSION_PATIENCE),
     reraise=True,
 )
-def _open_session(transport: Transport) -> OrderedChannel:
+def _session(transport: Transport) -> OrderedChannel:
     """Open a session channel. Retry if sshd allows fewer sessions than we use, or still counts a closed one."""
     try:
         channel = transport.open_session()

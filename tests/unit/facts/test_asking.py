@@ -1,4 +1,4 @@
-"""Asking the API with curl, for real: what is refused for a moment is asked again by who has the time."""
+"""API requests with the real curl, including retries of transient errors."""
 
 import base64
 import subprocess
@@ -41,27 +41,27 @@ def kinds(folder: Path, *, refusals: int, patient: bool, refused: Reaction = REF
     return [found["kind"] for found in answers(done.stdout)]
 
 
-def test_a_moments_refusal_is_asked_again(tmp_path: Path) -> None:
+def test_a_transient_error_is_retried(tmp_path: Path) -> None:
     assert kinds(tmp_path, refusals=1, patient=True) == ["NodeList"]
 
 
 @pytest.mark.parametrize("missing", [3, 20, 50])
-def test_a_connection_that_breaks_in_the_middle_of_an_answer(tmp_path: Path, missing: int) -> None:
+def test_a_connection_that_breaks_mid_response(tmp_path: Path, missing: int) -> None:
     broken = Reaction(NODES.send[:-missing], "close")
     assert kinds(tmp_path, refusals=2, patient=True, refused=broken) == ["NodeList"]
     assert kinds(tmp_path, refusals=9, patient=True, refused=broken) == []
 
 
-def test_who_waits_in_a_loop_of_its_own_does_not_wait_here(tmp_path: Path) -> None:
+def test_requests_are_not_retried_by_default(tmp_path: Path) -> None:
     assert kinds(tmp_path, refusals=1, patient=False) == []
 
 
-def test_nobody_there_is_no_answer(tmp_path: Path) -> None:
+def test_an_unreachable_apiserver_gives_no_response(tmp_path: Path) -> None:
     assert kinds(tmp_path, refusals=9, patient=True) == []
 
 
-def test_an_apiserver_that_ends_the_connection_is_asked_the_rest_on_another(tmp_path: Path) -> None:
-    """Each takes the client's key again. Apiservers do that with one request of a thousand (--goaway-chance)."""
+def test_remaining_requests_use_a_new_connection_after_a_close(tmp_path: Path) -> None:
+    """Each connection rereads the client key. Apiservers close one request in a thousand (--goaway-chance)."""
     queries = [f"/api/v1/namespaces/{name}" for name in "abc"]
 
     def react(asked: Asked) -> Reaction:

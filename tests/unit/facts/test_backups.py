@@ -1,4 +1,4 @@
-"""What a host knows of backups, read from files as the program leaves them."""
+"""Backup facts, read from files as the backup script writes them."""
 
 import json
 import os
@@ -33,7 +33,7 @@ def folder(tmp_path: Path) -> Path:
 def read(folder: Path, **environment: str) -> BackupsSeen:
     at = PurePosixPath(folder)
     fact = HostBackups(at, at / ".targets", at / "last.json", "no-such.timer")
-    # As a fact is read: in a subshell, with what goes wrong said to nobody.
+    # Run it like a fact: in a subshell, with errors discarded.
     done = subprocess.run(
         ["sh", "-c", f"(\n{fact.command}\n) 2>/dev/null </dev/null"],
         capture_output=True,
@@ -43,7 +43,7 @@ def read(folder: Path, **environment: str) -> BackupsSeen:
     return fact.value(done.stdout)
 
 
-def test_a_backup_and_what_was_found_out_about_it(folder: Path) -> None:
+def test_a_backup_and_its_check_results(folder: Path) -> None:
     (folder / f"{ID}.rehearsed.json").write_text('{"id": "x", "ok": true, "at": "2026-11-21T07:00:00Z", "by": "me"}\n')
     (folder / f"{ID}.verified.json").write_text('{"ok": false, "at": "2026-11-21T08:00:00Z", "error": "flipped"}\n')
     (copy,) = read(folder).places["local"]
@@ -61,7 +61,7 @@ def test_a_file_that_is_cut_off_or_missing_makes_it_incomplete(folder: Path) -> 
     assert read(folder).places["local"][0].bytes == 0
 
 
-def test_what_is_at_a_target_is_told_by_its_listing(folder: Path) -> None:
+def test_copies_at_a_target_come_from_its_listing(folder: Path) -> None:
     other = ID.replace("cp1", "cp2")
     target = folder / ".targets/offsite"
     (target / f"{other}.json").write_text(index(other, host="cp2"))
@@ -71,7 +71,7 @@ def test_what_is_at_a_target_is_told_by_its_listing(folder: Path) -> None:
     assert found.places["offsite"][0].good
 
 
-def test_how_the_last_run_went(folder: Path) -> None:
+def test_last_run_result(folder: Path) -> None:
     said = {"at": "2026-11-21T06:00:09Z", "ok": False, "id": ID, "error": "offsite: no", "seconds": 3}
     targets = {"offsite": {"ok": False, "error": "no"}, "vault": {"ok": True, "error": None}}
     (folder / "last.json").write_text(json.dumps({**said, "targets": targets}) + "\n")
@@ -81,12 +81,12 @@ def test_how_the_last_run_went(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "{", "[]\n", "{}\n", index(ID, made="yesterday"), index(ID, file=3)])
-def test_what_is_not_ours_is_passed_over(folder: Path, text: str) -> None:
+def test_foreign_files_are_skipped(folder: Path, text: str) -> None:
     (folder / f"{ID}.json").write_text(text)
     assert read(folder).places["local"] == ()
 
 
-def test_a_host_without_any(tmp_path: Path) -> None:
+def test_a_host_without_backups(tmp_path: Path) -> None:
     found = read(tmp_path / "nothing")
     assert (found.places, found.last, found.next) == ({}, None, "")
 
@@ -100,8 +100,8 @@ def test_a_host_without_any(tmp_path: Path) -> None:
         ("2001-01-01 00:00:00", None),
     ],
 )
-def test_how_long_the_timer_pauses(folder: Path, calendar: str, pause: timedelta | None) -> None:
-    """With the real systemd-analyze; what systemctl says is as on a host."""
+def test_longest_timer_interval(folder: Path, calendar: str, pause: timedelta | None) -> None:
+    """Uses the real systemd-analyze, with systemctl output as on a host."""
     systemctl = folder / "systemctl"
     systemctl.write_text(f"#!/bin/sh\necho '{{ OnCalendar={calendar} ; next_elapse=Sun 2026-11-22 03:00:00 UTC }}'\n")
     systemctl.chmod(0o755)

@@ -1,4 +1,4 @@
-"""What a running cluster was told, read from the files that kbootstrap writes."""
+"""A running cluster's configuration, read from the files that kbootstrap writes."""
 
 import subprocess
 from ipaddress import IPv4Address

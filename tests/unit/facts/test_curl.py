@@ -1,4 +1,4 @@
-"""What is asked with curl does not go through a proxy, whatever a host's environment and ~/.curlrc say."""
+"""curl requests bypass HTTP proxies, regardless of the host's environment and ~/.curlrc."""
 
 import os
 import re
@@ -14,7 +14,7 @@ ROOT = Path(kbootstrap.__file__).parent
 SOURCES = [*ROOT.rglob("*.py"), *(ROOT.parent / "templates").rglob("*.sh.j2")]
 
 
-def test_no_proxy_comes_between(tmp_path: Path) -> None:
+def test_curl_bypasses_the_proxy(tmp_path: Path) -> None:
     with serving(tmp_path, lambda _: Reaction(answer(body=b"here")), plain=True) as server, socket.socket() as nobody:
         nobody.bind(("127.0.0.1", 0))  # and does not listen: a proxy that refuses
         proxy = f"http://127.0.0.1:{nobody.getsockname()[1]}"
@@ -29,7 +29,7 @@ def test_no_proxy_comes_between(tmp_path: Path) -> None:
     assert said == [b"here", b""]
 
 
-def test_every_curl_is_told_so() -> None:
+def test_every_curl_call_disables_the_proxy() -> None:
     """`curl` with an option is one that is run; comments and hints name it, too."""
     told = re.compile(r"curl --disable .*--noproxy '\*'|curl --disable --parallel --parallel-immediate \{probes\}")
     asks = [

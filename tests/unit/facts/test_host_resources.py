@@ -148,16 +148,16 @@ NEIGHBOUR = Neighbour(IPv4Address("198.18.7.100"), PurePosixPath("/nowhere"))
         (b"", None),
     ],
 )
-def test_who_answers_for_an_address(shown: bytes, answer: str | None) -> None:
+def test_mac_address_of_an_ip(shown: bytes, answer: str | None) -> None:
     assert NEIGHBOUR.value(shown) == answer
 
 
-def test_an_own_address_is_nobody_elses() -> None:
+def test_a_local_address_has_no_neighbor() -> None:
     result = shell(Neighbour(IPv4Address("127.0.0.1"), PurePosixPath("/nowhere")).command)
     assert (result.exit_code, result.text) == (0, "")
 
 
-def test_this_machine_says_who_it_is() -> None:
+def test_identity_of_this_machine() -> None:
     here = read_here(Identity())[Identity()]
     assert (here.hostname, here.kernel, here.arch) == tuple(os.uname()[number] for number in (1, 2, 4))
     assert here.cpus == len(os.sched_getaffinity(0))

@@ -1,4 +1,4 @@
-"""Reachability, latency and the daemons' own words: real output of a real cluster, and this machine."""
+"""Reachability, latency and daemon status: output recorded from a real cluster, and this machine."""
 
 import socket
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ REFUSED = PeerPort(IPv4Address("198.18.7.21"), 10250)
 SILENT = PeerPort(IPv4Address("198.18.7.22"), 10250)
 
 
-def test_a_refusal_by_the_host_itself_proves_that_it_is_reached() -> None:
+def test_a_refused_connection_proves_reachability() -> None:
     output = f"{OPEN} open\n{CLOSED} closed\n{REFUSED} blocked\n".encode()
     found = PeerPorts((OPEN, CLOSED, REFUSED, SILENT)).value(output)
     assert found == {OPEN: "open", CLOSED: "closed", REFUSED: "blocked", SILENT: "blocked"}
@@ -50,7 +50,7 @@ def test_ports_here() -> None:
         assert read_here(fact)[fact] == {closed: "closed", opened: "open"}
 
 
-def test_a_lone_host_has_nobody_to_reach() -> None:
+def test_a_single_host_has_no_peers() -> None:
     fact = PeerPorts(())
     assert read_here(fact)[fact] == {}
 
@@ -72,7 +72,7 @@ def test_latency_here(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
-def test_latency_as_dd_says_it() -> None:
+def test_latency_is_parsed_from_dd() -> None:
     said = b"2300 bytes (2.3 kB, 2.2 KiB) copied, 0.0284925 s, 80.7 kB/s\n2300 bytes copied, 9.7e-05 s, 23 MB/s\n"
     assert SyncLatency(PurePosixPath("/")).value(said) == (9.7e-05, 0.0284925)
 
@@ -106,7 +106,7 @@ def test_health_of_several_daemons_at_once() -> None:
     assert "connect" in seen[gone].error
 
 
-def test_health_that_was_not_told() -> None:
+def test_health_without_output() -> None:
     fact = Health("http://127.0.0.1/")
     assert Health.parse((fact,), b"") == {fact: NO_ANSWER}
 
@@ -132,7 +132,7 @@ def test_an_etcd_member() -> None:
 @pytest.mark.parametrize(
     "output", [b"", b"null", b"[]", b"[{}]", b"Error: context deadline exceeded", b'[{"Status":1}]']
 )
-def test_a_member_that_does_not_answer(output: bytes) -> None:
+def test_an_unreachable_member(output: bytes) -> None:
     assert ETCDCTL.value(output) is None
 
 
@@ -169,7 +169,7 @@ def test_nodes_and_leases() -> None:
     assert view.leases == (Lease("kube-scheduler", "cp2_c2db46ec-282d-47aa-9e89-b2a31124d488", renewed),)
 
 
-def test_a_node_that_has_never_said_how_it_is() -> None:
+def test_a_node_that_never_reported_status() -> None:
     node = (
         b'{"metadata":{"name":"w9","creationTimestamp":"2026-11-22T03:02:23Z"},"spec":{},'
         b'"status":{"nodeInfo":{"kubeletVersion":""}}}'
@@ -197,11 +197,11 @@ def test_what_is_missing_of_the_api() -> None:
 
 
 @pytest.mark.parametrize("output", [b"", GET[:-9], GET.splitlines()[0], b"The connection was refused\n"])
-def test_half_an_answer_is_none(output: bytes) -> None:
+def test_a_partial_response_is_none(output: bytes) -> None:
     assert KubeNodes().value(output) is None
 
 
-def test_an_empty_cluster_is_an_answer() -> None:
+def test_an_empty_cluster_is_a_valid_response() -> None:
     view = KubeNodes().value(b'{"kind":"NodeList","items":[]}\n{"kind":"LeaseList","items":[]}\n')
     assert view is not None
     assert view.nodes == ()

@@ -1,4 +1,4 @@
-"""Which range a node's pods have their addresses from: the API's word, and flannel's configuration without it."""
+"""A node's pod CIDR: from the API, or else from flannel's configuration."""
 
 import json
 from ipaddress import IPv4Network
@@ -23,7 +23,7 @@ CONFIG = json.dumps({"Network": "10.244.0.0/16", "Backend": {}}, indent=2)
         ("", "10.244.0.0/16"),
     ],
 )
-def test_the_api_knows_best(tmp_path: Path, answer: str, range_: str | None) -> None:
+def test_the_api_takes_precedence(tmp_path: Path, answer: str, range_: str | None) -> None:
     config = tmp_path / "net-conf.json"
     config.write_text(CONFIG)
     fact = NodeRange("w1", PurePosixPath(config))

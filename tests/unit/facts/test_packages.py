@@ -26,7 +26,7 @@ def test_a_host_without_dpkg_has_none() -> None:
 
 
 @pytest.mark.parametrize(("published", "answers"), [(True, True), (False, False)])
-def test_a_package_source_answers_or_does_not(tmp_path, published, answers):
+def test_package_source_reachability(tmp_path, published, answers):
     """By apt itself, which is asked for a source in a folder."""
     release = tmp_path / "source/dists/stable/InRelease"
     release.parent.mkdir(parents=True)

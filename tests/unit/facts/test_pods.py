@@ -86,7 +86,7 @@ def test_pods() -> None:
     assert found["proxy-abcde"].ready
 
 
-def test_who_is_unwell_and_why() -> None:
+def test_unhealthy_pods_and_their_reasons() -> None:
     assert {name: pod.why for name, pod in pods().items() if pod.unwell} == {
         "alone": "default/alone (Pending on w1)",
         "web-5d8f-pppp9": "default/web-5d8f-pppp9 (Pending)",
@@ -95,7 +95,7 @@ def test_who_is_unwell_and_why() -> None:
 
 
 @pytest.mark.parametrize("output", [b"", b"default\talone\t\t\tw1\tPending\t\t\t\t\t\n", PODS[:-1] + b"!\n"])
-def test_no_answer_is_not_a_cluster_without_pods(output: bytes) -> None:
+def test_no_response_differs_from_no_pods(output: bytes) -> None:
     assert PodStates("kubectl").value(output) is None
 
 
@@ -107,31 +107,31 @@ def test_a_pod_that_moves_may_change_its_name() -> None:
     assert newly_unwell([pod("ReplicaSet a", ready=False)], [pod("ReplicaSet a", ready=False)]) == []
 
 
-def test_one_more_of_an_owner_is_worse() -> None:
+def test_an_additional_unhealthy_pod_is_reported() -> None:
     before, now = [pod("ReplicaSet a", ready=False)], [pod("ReplicaSet a", ready=False)] * 2
     assert newly_unwell(before, now) == now
     assert newly_unwell(now, before) == []
 
 
-def test_owners_of_the_same_name_elsewhere_are_others() -> None:
+def test_owners_are_scoped_by_namespace() -> None:
     worse = pod("ReplicaSet a", ready=False, namespace="other")
     before = [pod("ReplicaSet a", ready=False), pod("ReplicaSet a", namespace="other")]
     assert newly_unwell(before, [worse]) == [worse]
 
 
-def test_pods_that_somebody_has_made_since_are_not_waited_for() -> None:
+def test_pods_of_new_owners_are_ignored() -> None:
     """`up` itself makes those of CoreDNS while a host's containerd restarts; they may need a node that comes later."""
     assert newly_unwell([pod("ReplicaSet a")], [pod("ReplicaSet a"), pod("ReplicaSet b", ready=False)]) == []
 
 
-def test_what_is_done_or_going_is_not_unwell() -> None:
+def test_completed_and_terminating_pods_are_not_unhealthy() -> None:
     before, now = [pod("Job a"), pod("DaemonSet proxy")], [pod("Job a", ready=False, phase="Succeeded")]
     going = replace(pod("DaemonSet proxy", ready=False), terminating=True)
     assert newly_unwell(before, [*now, going]) == []
 
 
 @given(st.lists(st.sampled_from([pod("ReplicaSet a", ready=False), pod("DaemonSet b"), pod("Pod c", ready=False)])))
-def test_nothing_is_worse_than_itself(some: list[PodState]) -> None:
+def test_unchanged_pods_are_not_newly_unhealthy(some: list[PodState]) -> None:
     assert newly_unwell(some, some) == []
     assert newly_unwell([replace(each, ready=True) for each in some], some) == [each for each in some if each.unwell]
 
@@ -147,14 +147,14 @@ def test_budgets() -> None:
     assert budgets()["expressions"].allowed == 0  # nobody has counted yet
 
 
-def test_which_pods_a_budget_keeps() -> None:
+def test_which_evictions_a_budget_blocks() -> None:
     found = pods()
     covered = {name: [pod for pod in found if budget.covers(found[pod])] for name, budget in budgets().items()}
     assert covered == {"unselected": [], "web": ["web-5d8f-pppp9", "web-5d8f-x2x4z"], "expressions": []}
 
 
 @pytest.mark.parametrize("output", [b"", b"\n", b'{"items": [{"meta'])
-def test_no_answer_has_no_budgets(output: bytes) -> None:
+def test_no_response_gives_no_budgets(output: bytes) -> None:
     assert Budgets("kubectl").value(output) == ()
 
 

@@ -1,4 +1,4 @@
-"""Reading a batch that does not come back, or slowly: errors show nothing of what was read: there are keys among it."""
+"""Failed and slow fact batches. Errors must not show the partial output, which may contain private keys."""
 
 import re
 from collections.abc import Callable
@@ -29,7 +29,7 @@ def test_a_batch_that_was_cut_short(error: KbootstrapError) -> None:
     assert raised.value.output is None
 
 
-def test_where_a_batch_hung_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_hanging_fact_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("secrets.token_hex", lambda _: "boundary")
     host = FakeConnection()
     host.expect(EVERYTHING, error=CommandFailed("did not end", output=f"{KEY}\nboundary\nFilesys"))
@@ -39,9 +39,9 @@ def test_where_a_batch_hung_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
     assert raised.value.output is None
 
 
-def test_what_a_login_says_in_place_of_facts_is_shown() -> None:
+def test_login_output_is_shown_when_no_command_runs() -> None:
     host = FakeConnection()
-    host.expect(EVERYTHING, error=RunsNothing("runs no commands", output="This account is not available."))
+    host.expect(EVERYTHING, error=RunsNothing("does not run commands", output="This account is not available."))
     with pytest.raises(Unreachable) as raised:
         read(host, [DiskSpace(PurePosixPath("/var"))])
     assert raised.value.output == "This account is not available."
@@ -56,7 +56,7 @@ def test_a_batch_without_its_end() -> None:
     assert raised.value.hint
 
 
-def test_nothing_to_ask_is_no_failure() -> None:
+def test_nothing_to_read_is_not_an_error() -> None:
     nothing = ManagedObjects(())
     assert read(LocalConnection(), [nothing])[nothing] == {}
 
@@ -94,7 +94,7 @@ def test_slow_hosts_and_their_daemons_have_more_time(scale: float, patience: int
 
 @dataclass(frozen=True, slots=True)
 class Said(Single[str]):
-    """What somebody says at once."""
+    """A fact that responds immediately."""
 
     word: str
 
@@ -108,7 +108,7 @@ class Said(Single[str]):
 
 @dataclass(frozen=True, slots=True)
 class Met(Said):
-    """Somebody who answers only when the other, who is asked in the same batch, has been met too."""
+    """A fact that responds only once another fact in the same batch has started."""
 
     waits = True
     folder: Path
@@ -124,7 +124,7 @@ class AlsoMet(Met):
     """Another class, and so another script."""
 
 
-def test_those_who_are_waited_for_hold_up_nobody(tmp_path: Path) -> None:
+def test_waiting_facts_run_concurrently(tmp_path: Path) -> None:
     asked: list[Said] = [Met("etcd", tmp_path, "api"), Said("first"), AlsoMet("api", tmp_path, "etcd"), Said("second")]
     facts = read(LocalConnection("cp1"), asked)
     assert [facts[fact] for fact in asked] == ["etcd", "first", "api", "second"]
@@ -132,7 +132,7 @@ def test_those_who_are_waited_for_hold_up_nobody(tmp_path: Path) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Talkative(Single[int]):
-    """How much somebody has said, which is more than a pipe holds."""
+    """The size of an output that exceeds the pipe buffer."""
 
     waits = True
 
@@ -144,7 +144,7 @@ class Talkative(Single[int]):
         return len(output)
 
 
-def test_a_long_answer_comes_whole() -> None:
+def test_long_output_is_complete() -> None:
     said = Said("beside it")
     facts = read(LocalConnection("cp1"), [Talkative(), said])
     assert (facts[Talkative()], facts[said]) == (1_000_000, "beside it")

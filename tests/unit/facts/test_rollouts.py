@@ -1,4 +1,4 @@
-"""What upgrades and boots want to know of a host: versions in use, deprecated requests, whether a boot is due."""
+"""Facts for upgrades and reboots: versions in use, deprecated requests, and whether a reboot is due."""
 
 import os
 import shutil
@@ -30,12 +30,12 @@ subresource="",version="v1beta3"} 1
 def test_requests_for_what_is_going_to_be_removed() -> None:
     [found] = DeprecatedRequests("kubectl").value(METRICS)
     assert found == DeprecatedRequest("flowcontrol.apiserver.k8s.io", "v1beta3", "flowschemas", "1.37")
-    assert str(found) == "flowschemas in flowcontrol.apiserver.k8s.io/v1beta3, gone in 1.37"
-    assert str(DeprecatedRequest("", "v1", "bindings", "1.40")) == "bindings in v1, gone in 1.40"
+    assert str(found) == "flowschemas in flowcontrol.apiserver.k8s.io/v1beta3, removed in 1.37"
+    assert str(DeprecatedRequest("", "v1", "bindings", "1.40")) == "bindings in v1, removed in 1.40"
 
 
 @pytest.mark.parametrize("metrics", [b"", METRICS[: METRICS.index(b'apiserver_requested_deprecated_apis{group="flow')]])
-def test_nobody_asks_for_it(metrics: bytes) -> None:
+def test_no_deprecated_requests(metrics: bytes) -> None:
     assert DeprecatedRequests("kubectl").value(metrics) == ()
 
 
@@ -77,7 +77,7 @@ def test_versions_in_use(installed: Path, monkeypatch: pytest.MonkeyPatch) -> No
     }
 
 
-def test_a_host_with_nothing_of_ours(tmp_path: Path) -> None:
+def test_a_host_without_managed_binaries(tmp_path: Path) -> None:
     fact = VersionsInUse(str(tmp_path), ("kubelet",))
     assert read_here(fact)[fact] == {}
 
@@ -92,7 +92,7 @@ def test_a_host_with_nothing_of_ours(tmp_path: Path) -> None:
         ("required\n", False, BootState("required", required=False)),
     ],
 )
-def test_whether_a_boot_is_due(
+def test_whether_a_reboot_is_due(
     mark: str | None, required: bool, state: BootState, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(boot, "MARK", tmp_path / "mark")
@@ -106,7 +106,7 @@ def test_whether_a_boot_is_due(
 
 
 @pytest.mark.parametrize(("seconds", "required"), [(-60, True), (60, False)])
-def test_a_kernel_that_is_newer_than_the_boot_wants_another(
+def test_a_kernel_installed_since_boot_requires_a_reboot(
     seconds: int, required: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Debian 12 says so by itself only where unattended-upgrades is installed."""

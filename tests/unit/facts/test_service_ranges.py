@@ -1,4 +1,4 @@
-"""Which ranges Services have addresses from, as the API says it."""
+"""Service CIDRs, as the API reports them."""
 
 import json
 from ipaddress import IPv4Address
@@ -23,7 +23,7 @@ OURS = {
 TABLE = {"kind": "Table", "rows": [{"cells": ["10.96.0.9", "services/shop/web", "1d"]}, {"cells": ["fd00::1", "", ""]}]}
 
 
-def test_a_cluster_as_it_was_made() -> None:
+def test_the_initial_service_cidr() -> None:
     assert KnownServiceRanges().value(listed(OWN)) == ServiceRanges((ServiceRange("kubernetes", "10.96.0.0/16"),))
 
 
@@ -38,5 +38,5 @@ def test_a_range_that_others_follow() -> None:
     )
 
 
-def test_no_answer() -> None:
+def test_no_response() -> None:
     assert KnownServiceRanges().value(b'{"kind":"Status"}') is None

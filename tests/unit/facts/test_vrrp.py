@@ -13,7 +13,7 @@ def test_each_router_is_an_advert() -> None:
     assert found == (Advert(IPv4Address("198.18.0.92"), 100), Advert(IPv4Address("198.18.0.66"), 7))
 
 
-def test_where_nobody_can_listen_nobody_is_heard() -> None:
+def test_no_adverts_if_listening_fails() -> None:
     assert FACT.value(b"") == ()
 
 

@@ -1,4 +1,4 @@
-"""How many pods workloads have, from what the API answers."""
+"""Replica counts of workloads, from API responses."""
 
 import json
 
@@ -13,7 +13,7 @@ FOUND = (
 )
 
 
-def test_what_the_api_answers() -> None:
+def test_replica_counts_are_parsed() -> None:
     named = [{"metadata": {"name": "one", "namespace": "ns"}, **item} for item in FOUND]
     assert WorkloadPods(()).value("\n".join(map(json.dumps, named)).encode()) == {
         Workload("ns", "deployments/one"): Replicas(2, 1),

@@ -27,7 +27,7 @@ def found(
     return defects(spec, certificate, key, CA, NOW + timedelta(days=days), timedelta(days=before))
 
 
-def test_a_good_one_has_none() -> None:
+def test_a_valid_certificate_has_no_defects() -> None:
     assert found() == ()
     reordered = replace(SPEC, names=("b", "a"))
     assert found(reordered) == ()
@@ -78,8 +78,8 @@ def test_missing_damaged_and_foreign() -> None:
     assert found(certificate=CERTIFICATE.replace(b"M", b"N", 1)) == ("the certificate cannot be read",)
     assert found(key=b"") == ("there is no key",)
     assert found(key=b"junk") == ("the key cannot be read",)
-    assert found(key=other_key) == ("the key belongs to another certificate",)
-    assert found(certificate=other, key=other_key) == ("it was issued by another authority",)
+    assert found(key=other_key) == ("the key does not match the certificate",)
+    assert found(certificate=other, key=other_key) == ("it was issued by another CA",)
 
 
 names = st.sampled_from(["a", "b.c", "kubernetes"])

@@ -1,4 +1,4 @@
-"""The facts, asked of this machine's own shell."""
+"""PKI facts, gathered with the local shell."""
 
 import subprocess
 from collections.abc import Mapping
@@ -61,8 +61,8 @@ def test_gathers_from_whichever_host_has_it() -> None:
     assert gather_pki(CLUSTER, {"cp1": facts("cp1"), "cp2": facts("cp2")}, NOW) is None
 
 
-def test_a_silent_host_or_a_workers_remains_forbid_a_new_one() -> None:
-    with pytest.raises(PkiUnusable, match="cp2 could not be asked"):
+def test_an_unreachable_host_or_cluster_remnants_prevent_a_new_pki() -> None:
+    with pytest.raises(PkiUnusable, match="cp2 could not be queried"):
         gather_pki(CLUSTER, {"cp1": facts("cp1")}, NOW)
     worker = facts("w1", remains=("/var/lib/kubelet/pki/kubelet.crt",))
     with pytest.raises(PkiUnusable, match=r"w1: /var/lib/kubelet/pki/kubelet\.crt"):

@@ -66,7 +66,7 @@ def test_openssl_reads_the_text() -> None:
     assert openssl("pkey", "-pubout", stdin=key).stdout == public_of(key)
 
 
-def test_authorities_are_valid_roots(tmp_path: Path) -> None:
+def test_cas_are_valid_roots(tmp_path: Path) -> None:
     for authority, name in ((PKI.kubernetes, "kubernetes-ca"), (PKI.etcd, "etcd-ca")):
         assert verify(tmp_path, authority, authority.certificate)
         text = openssl("x509", "-noout", "-text", stdin=authority.certificate).stdout.decode()
@@ -75,7 +75,7 @@ def test_authorities_are_valid_roots(tmp_path: Path) -> None:
         assert "Certificate Sign, CRL Sign" in text
 
 
-def test_old_rsa_authority_signs_too(tmp_path: Path) -> None:
+def test_old_rsa_ca_signs_too(tmp_path: Path) -> None:
     openssl(
         *("req", "-x509", "-newkey", "rsa:2048", "-noenc", "-subj", "/CN=kubernetes", "-days", "100"),
         *("-addext", "keyUsage=critical,keyCertSign"),
@@ -87,7 +87,7 @@ def test_old_rsa_authority_signs_too(tmp_path: Path) -> None:
     assert defects(SERVER, certificate, key, authority, NOW, timedelta(days=10)) == ()
 
 
-def test_validity_is_bounded_by_the_authority() -> None:
+def test_validity_is_bounded_by_the_ca() -> None:
     authority = create_authority("short", "demo", NOW, 10)
     said = inspect(issue(authority, SERVER, NOW, 365)[0])
     assert said.not_after == NOW + timedelta(days=10)

@@ -87,8 +87,8 @@ def test_any_subset_converges_or_lacks_a_key(written: dict[str, set[PurePosixPat
 
 
 @given(subsets, st.sampled_from(["remains", "unread"]))
-def test_nothing_is_made_for_a_cluster_that_may_exist(written: dict[str, set[PurePosixPath]], sign: str) -> None:
-    """With remains or a silent host there is either exactly what was there, or an error."""
+def test_nothing_is_generated_for_a_cluster_that_may_exist(written: dict[str, set[PurePosixPath]], sign: str) -> None:
+    """With cluster remnants or an unreachable host, the result is either exactly the existing PKI or an error."""
     files = {name: {path: WRITTEN[path] for path in has} for name, has in written.items()}
     survey = (
         Survey(files, remains={"cp1": ("/var/lib/etcd/member",)})
@@ -137,17 +137,17 @@ def test_a_key_of_another_certificate_is_refused(public: PurePosixPath, private:
     assert [problem.file for problem in raised.value.problems] == [str(private)]
 
 
-def test_every_problem_is_told_at_once() -> None:
+def test_all_problems_are_reported_at_once() -> None:
     with pytest.raises(PkiUnusable) as raised:
         recover({"cp1": WRITTEN, "cp2": FOREIGN})
     assert {problem.file for problem in raised.value.problems} == {str(path) for pair in PAIRS for path in pair}
 
 
 @pytest.mark.parametrize("path", ORDER)
-def test_damaged_copies_give_way_and_empty_ones_do_not_count(path: PurePosixPath) -> None:
+def test_damaged_copies_are_replaced_and_empty_ones_ignored(path: PurePosixPath) -> None:
     for content in (b"", b"\n", b"junk", WRITTEN[path][:40]):
         assert recover({"cp1": {**WRITTEN, path: content}, "cp2": WRITTEN}) == PKI
-    with pytest.raises(PkiUnusable, match="do not fit"):
+    with pytest.raises(PkiUnusable, match="inconsistent"):
         recover({"cp1": {**WRITTEN, path: b"junk"}})
 
 

@@ -19,7 +19,7 @@ from kbootstrap.transport.ssh import connect
 from kbootstrap.transport.timeouts import Timeouts
 
 QUICK = Timeouts(connect=2, banner=2, auth=5, channel=5)
-"""For servers that do not answer: those that do may be slow, on a busy machine."""
+"""Timeouts for unresponsive servers only: working servers may be slow on a busy machine."""
 
 _KEEPERS: list[socket.socket] = []
 
@@ -86,7 +86,7 @@ class Server:
         return f"[127.0.0.1]:{self.port} {name} {blob}\n"
 
     def certify(self, authority: Path, options: str) -> None:
-        """From now on it shows a certificate by this authority; `options` are ssh-keygen's."""
+        """Make the server present a certificate signed by this CA; `options` are passed to ssh-keygen."""
         self.stop()
         command = ["ssh-keygen", "-q", "-s", authority, "-I", "host", "-h", *options.split()]
         subprocess.run([*command, self.host_key.with_suffix(".pub")], check=True)

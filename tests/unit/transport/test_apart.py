@@ -1,4 +1,4 @@
-"""Tunnels that a process of its own keeps."""
+"""Tunnels in a separate process."""
 
 import socket
 from collections.abc import Callable
@@ -24,10 +24,10 @@ def test_each_remote_has_a_port_and_all_end_together(make_server: Callable[..., 
                 socket.create_connection(("127.0.0.1", way), 1)
 
 
-def test_a_host_that_does_not_let_us_in_is_told(make_server: Callable[..., Server]) -> None:
+def test_a_connection_failure_is_reported(make_server: Callable[..., Server]) -> None:
     server = make_server()
     server.stop()
     with pytest.raises(Unreachable) as caught, tunnels_apart(server.host(), [("127.0.0.1", 1)], Timeouts()):
         pass
     assert caught.value.host == "cp1"
-    assert "refuses connections" in caught.value.message
+    assert "refused the connection" in caught.value.message

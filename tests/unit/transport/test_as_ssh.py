@@ -243,7 +243,7 @@ class TestFiles:
         configuration.write(f"Host elsewhere\n Include {tmp_path}/site\n{block('target', server)}")
         assert configuration.works()
 
-    def test_included_folders_have_hidden_files(
+    def test_included_directories_have_hidden_files(
         self, server: Server, configuration: Configuration, tmp_path: Path
     ) -> None:
         (tmp_path / "config.d").mkdir()

@@ -20,7 +20,7 @@ def test_keeps_all_or_both_ends(parts: list[bytes], limit: int) -> None:
     else:
         assert kept.startswith(whole[: limit // 2])
         assert kept.endswith(whole[-limit // 2 :])
-        assert f"{len(whole) - limit} bytes left out".encode() in kept
+        assert f"{len(whole) - limit} bytes omitted".encode() in kept
 
 
 @given(chunks)

@@ -1,4 +1,4 @@
-"""Who is let in, whom we trust, and what the user reads when it does not work."""
+"""Authentication, host key verification, and connection error messages."""
 
 import resource
 import socket
@@ -53,7 +53,7 @@ def test_accept_new_writes_a_first_key_down_and_refuses_another(server: Server) 
         assert old in error.message
         assert fingerprint(server.host_key) in error.message
         assert "ssh-keygen -R" in (error.hint or "")
-    command = (error.hint or "").partition("forget the old key with: ")[2].splitlines()[0]
+    command = (error.hint or "").partition("remove the old key with: ")[2].splitlines()[0]
     subprocess.run(["sh", "-c", command], check=True, capture_output=True)
     assert works(connect(host))
 
@@ -93,7 +93,7 @@ def test_a_wrong_key_is_refused_with_what_was_tried(server: Server, tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    ("content", "reason"), [(None, "no such file"), ("junk", "not a private key"), ("locked", "ssh-add")]
+    ("content", "reason"), [(None, "no such file"), ("junk", "not a readable private key"), ("locked", "ssh-add")]
 )
 def test_a_key_that_cannot_be_used_is_named(server: Server, tmp_path: Path, content: str | None, reason: str) -> None:
     key = tmp_path / "key"
@@ -137,7 +137,9 @@ def test_a_key_of_the_agent_may_be_named_by_its_public_half(
         make_key(tmp_path / f"other{number}")
         agent(tmp_path / f"other{number}")
     public = server.user_key.with_suffix(".pub")
-    assert "the agent must have it" in (refusal(server.host(identity_file=public, agent=True)).output or "")
+    assert "the agent must have the private key" in (
+        refusal(server.host(identity_file=public, agent=True)).output or ""
+    )
     agent(server.user_key)
     assert works(connect(server.host(identity_file=public, agent=True)))
     config = tmp_path / "config"
@@ -153,14 +155,14 @@ def test_the_agent_is_enough(server: Server, agent: Callable[[Path], None], monk
     assert works(connect(host))
 
 
-def test_a_closed_port_is_said(server: Server) -> None:
+def test_a_closed_port_is_reported(server: Server) -> None:
     error = refusal(replace(server.host(), ssh=replace(server.host().ssh, port=free_port())))
-    assert "refuses connections" in error.message
-    assert "is sshd running" in (error.hint or "")
+    assert "refused the connection" in error.message
+    assert "sshd is running" in (error.hint or "")
 
 
 @pytest.mark.parametrize("greeting", [b"", b"HTTP/1.1 400 Bad Request\r\n\r\n", b"SSH-2.0-half\r\n"])
-def test_something_that_does_not_speak_ssh_is_said_in_time(server: Server, greeting: bytes) -> None:
+def test_a_non_ssh_service_is_reported_in_time(server: Server, greeting: bytes) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         accepted: list[socket.socket] = []
 
@@ -178,17 +180,17 @@ def test_something_that_does_not_speak_ssh_is_said_in_time(server: Server, greet
         accepted[0].close()
 
 
-def test_a_name_that_does_not_exist_is_said(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "this is no name" in refusal(replace(server.host(), ssh_address="two..dots")).message
+def test_an_unknown_hostname_is_reported(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "invalid hostname" in refusal(replace(server.host(), ssh_address="two..dots")).message
 
     def unknown(*_: object, **__: object) -> None:
         raise socket.gaierror(-2, "Name or service not known")
 
     monkeypatch.setattr(socket, "getaddrinfo", unknown)
-    assert "name is unknown" in refusal(replace(server.host(), ssh_address="nobody.test")).message
+    assert "unknown hostname" in refusal(replace(server.host(), ssh_address="nobody.test")).message
 
 
-def test_an_address_that_does_not_answer_is_given_up(server: Server) -> None:
+def test_an_unresponsive_address_times_out(server: Server) -> None:
     with socket.socket() as full, socket.socket() as first, socket.socket() as second:
         full.bind(("127.0.0.1", 0))
         full.listen(0)
@@ -197,11 +199,11 @@ def test_an_address_that_does_not_answer_is_given_up(server: Server) -> None:
             waiting.connect_ex(full.getsockname())
         begun = time.monotonic()
         error = refusal(server.host(port=full.getsockname()[1]), timeouts=QUICK)
-        assert "does not answer within 2 s" in error.message
+        assert "did not respond within 2 s" in error.message
         assert time.monotonic() - begun < 4
 
 
-def test_many_hosts_at_once_each_get_their_answer_in_order(server: Server) -> None:
+def test_concurrent_connections_keep_the_host_order(server: Server) -> None:
     bad = server.host("bad", port=free_port())
     connected = connect_all([server.host("a"), bad, *(server.host(f"h{n}") for n in range(20))])
     assert list(connected) == ["a", "bad", *(f"h{n}" for n in range(20))]
@@ -276,11 +278,11 @@ class TestJump:
         assert isinstance(error, HostKeyRefused)
         assert "jump host" not in error.message
 
-    def test_what_the_jump_host_cannot_reach_is_said(self, server: Server, inner: Server) -> None:
+    def test_a_host_unreachable_from_the_jump_host_is_reported(self, server: Server, inner: Server) -> None:
         error = refusal(inner.host(port=free_port(), jump=(f"127.0.0.1:{server.port}",)))
         assert "cannot be reached from the jump host" in error.message
 
-    def test_a_dead_jump_host_is_said_once_for_all(self, inner: Server) -> None:
+    def test_a_dead_jump_host_is_reported_for_all_hosts(self, inner: Server) -> None:
         hosts = [inner.host(f"h{n}", jump=(f"127.0.0.1:{free_port()}",)) for n in range(3)]
         for name, outcome in connect_all(hosts).items():
             assert isinstance(outcome, Unreachable)

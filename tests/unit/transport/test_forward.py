@@ -102,7 +102,7 @@ def test_ends_with_its_context(connection: Connection, direction: str) -> None:
 
 
 @both_ways
-def test_where_nobody_listens_the_connection_ends(connection: Connection, direction: str) -> None:
+def test_the_connection_closes_without_a_listener(connection: Connection, direction: str) -> None:
     with forwarded(connection, direction, free_port()) as way_in:
         assert exchange(way_in, b"") == b""
 
@@ -121,7 +121,7 @@ def test_several_ports_do_not_mix(connection: Connection) -> None:
                 one.accept()[0].close()
 
 
-def test_a_server_that_allows_no_forwarding_is_said(make_server: Callable[..., Server]) -> None:
+def test_disabled_forwarding_is_reported(make_server: Callable[..., Server]) -> None:
     connection = connect(make_server(AllowTcpForwarding="no").host())
     with pytest.raises(Unreachable, match="reverse tunnel") as caught:
         connection.serve_locally(free_port()).__enter__()

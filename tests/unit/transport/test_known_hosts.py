@@ -1,4 +1,4 @@
-"""Who is known, in OpenSSH's format; ssh-keygen is the judge where it can be asked."""
+"""known_hosts handling, compared with ssh-keygen where possible."""
 
 import base64
 import os
@@ -102,7 +102,7 @@ def test_a_changed_key_is_always_refused_with_both_fingerprints(file: Path, poli
 def test_a_key_without_a_port_is_that_of_another_host_behind_the_same_name(file: Path) -> None:
     """As behind port forwarding: it is neither taken for a change nor replaced."""
     file.write_text(KEY.line("cp1") + "\n")
-    with pytest.raises(HostKeyRefused, match="not known"):
+    with pytest.raises(HostKeyRefused, match="unknown host key"):
         identity(file, port=2222).verify(OTHER)
     who = identity(file, port=2222, policy=HostKeys.ACCEPT_NEW)
     who.verify(OTHER)
@@ -133,7 +133,7 @@ def test_accept_new_appends_to_the_first_file_and_keeps_what_is_there(file: Path
     assert not (tmp_path / "none").exists()
 
 
-def test_accept_new_makes_the_file_for_its_owner_alone(tmp_path: Path) -> None:
+def test_accept_new_creates_a_private_file(tmp_path: Path) -> None:
     file = tmp_path / "new" / "known_hosts"
     identity(file, policy=HostKeys.ACCEPT_NEW).verify(KEY)
     assert (file.parent.stat().st_mode & 0o777, file.stat().st_mode & 0o777) == (0o700, 0o600)
@@ -148,7 +148,7 @@ def test_accept_new_by_many_at_once_writes_each_host_once(file: Path) -> None:
     assert sorted(file.read_text().splitlines()) == sorted(KEY.line(f"host{n}") for n in range(10))
 
 
-def test_of_two_who_see_a_new_host_with_different_keys_only_one_is_believed(file: Path) -> None:
+def test_only_one_of_two_competing_new_keys_is_accepted(file: Path) -> None:
     who = identity(file, policy=HostKeys.ACCEPT_NEW)
     with ThreadPoolExecutor(2) as pool:
         assert sorted(pool.map(lambda key: accepts(who, key), (KEY, OTHER))) == [False, True]
@@ -161,15 +161,15 @@ def test_unreadable_lines_are_skipped(file: Path, content: bytes) -> None:
 
 
 def test_files_that_cannot_be_used_are_errors(tmp_path: Path) -> None:
-    with pytest.raises(HostKeyRefused, match="cannot be read"):
+    with pytest.raises(HostKeyRefused, match="cannot read"):
         identity(tmp_path).verify(KEY)
     (tmp_path / "file").touch()
-    with pytest.raises(HostKeyRefused, match="cannot be"):
+    with pytest.raises(HostKeyRefused, match="cannot (read|write)"):
         identity(tmp_path / "file" / "known_hosts", policy=HostKeys.ACCEPT_NEW).verify(KEY)
 
 
 @given(st.binary(max_size=400), st.sampled_from(["cp1", "[cp1]:22", "*", "|1|a|b"]))
-def test_no_content_makes_a_stranger_known_or_breaks(content: bytes, names: str) -> None:
+def test_arbitrary_content_never_crashes_or_trusts_an_unknown_key(content: bytes, names: str) -> None:
     path = Path(f"/tmp/kbootstrap-known-hosts-{os.getpid()}")
     try:
         path.write_bytes(content + b"\n" + OTHER.line(names).encode() + b"\n")

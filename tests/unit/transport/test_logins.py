@@ -1,4 +1,4 @@
-"""Logins as people have them: other shells, profiles that print, forced commands. Against a real OpenSSH server."""
+"""Unusual logins against a real OpenSSH server: other shells, profiles that print, forced commands."""
 
 import shlex
 import shutil
@@ -57,7 +57,7 @@ def connection(
     opened.close()
 
 
-def test_every_answer_is_found_among_what_the_login_prints(connection: Connection, tmp_path: Path) -> None:
+def test_command_output_is_separated_from_login_output(connection: Connection, tmp_path: Path) -> None:
     result = connection.run(f"printf %s {shlex.quote(ODD)}; echo wrong >&2; exit 3")
     assert (result.stdout, result.stderr, result.exit_code) == (ODD.encode(), b"wrong\n", 3)
     assert connection.run("cat; exit 4", stdin=ODD.encode()).stdout == ODD.encode()
@@ -76,7 +76,7 @@ def test_every_answer_is_found_among_what_the_login_prints(connection: Connectio
         assert answer == ""
 
 
-def test_facts_and_the_lock_do_not_mind(
+def test_facts_and_the_lock_work_with_any_login(
     connection: Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file = PathState(PurePosixPath(tmp_path / "file"))
@@ -109,7 +109,7 @@ def test_a_login_that_runs_no_commands_is_named(
     monkeypatch.setattr(process, "STOPPING_SECONDS", 0.5)
     opened = login(make_server, tmp_path, text)
     for way in (lambda: opened.run("true", timeout=2), lambda: opened.hold("echo", timeout=2).__enter__()):
-        with pytest.raises(Unreachable, match="runs no commands") as caught:
+        with pytest.raises(Unreachable, match="does not run commands") as caught:
             way()
         assert said in (caught.value.output or "")
         assert "passwd" in (caught.value.hint or "")
@@ -129,6 +129,6 @@ def test_a_login_that_has_ended_before_it_is_sent_anything_is_named(
 
     monkeypatch.setattr(OrderedChannel, "exec_command", and_wait)
     for way in (lambda: opened.run("true", timeout=2), lambda: opened.hold("echo", timeout=2).__enter__()):
-        with pytest.raises(Unreachable, match="runs no commands"):
+        with pytest.raises(Unreachable, match="does not run commands"):
             way()
     opened.close()

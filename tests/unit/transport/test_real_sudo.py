@@ -147,10 +147,10 @@ def test_a_password_is_in_no_process_list(make_sudoer: Callable[..., Host]) -> N
 
 
 @pytest.mark.parametrize("use_pty", ["use_pty", "!use_pty"])
-def test_a_command_past_its_time_is_ended(make_sudoer: Callable[..., Host], use_pty: str) -> None:
+def test_a_command_is_stopped_on_timeout(make_sudoer: Callable[..., Host], use_pty: str) -> None:
     host = make_sudoer(f"Defaults {use_pty}", f"{USER} ALL=(ALL) NOPASSWD: ALL")
     connection = connect(host)
-    with pytest.raises(CommandFailed, match=r"did not end within 0\.5 s"):
+    with pytest.raises(CommandFailed, match=r"timed out after 0\.5 s"):
         connection.run("sleep 987.1; true", timeout=0.5)
     assert connection.run("pgrep -f '^sleep 987[.]1'").exit_code == 1
     connection.close()
@@ -159,7 +159,7 @@ def test_a_command_past_its_time_is_ended(make_sudoer: Callable[..., Host], use_
 def test_a_wrong_password_is_tried_once(make_sudoer: Callable[..., Host], tmp_path: Path) -> None:
     host = make_sudoer(f"{USER} ALL=(ALL) ALL", sudo=Sudo.PASSWORD)
     error = refused(host, "battery staple")
-    assert "does not accept the password" in error.message
+    assert "rejected the password" in error.message
     assert "try again" in (error.output or "")
     assert (tmp_path / "tries").read_text().splitlines().count("refused") == 1
 
@@ -167,13 +167,13 @@ def test_a_wrong_password_is_tried_once(make_sudoer: Callable[..., Host], tmp_pa
 @pytest.mark.parametrize(
     ("sudoers", "sudo", "message", "hint"),
     [
-        (f"{USER} ALL=(ALL) ALL", Sudo.NOPASSWD, "sudo wants a password", "sudo: password"),
-        ("# nobody", Sudo.PASSWORD, "may not run everything", "add to its sudoers"),
-        (f"{USER} ALL=(ALL) /bin/true", Sudo.PASSWORD, "may not run everything", "add to its sudoers"),
+        (f"{USER} ALL=(ALL) ALL", Sudo.NOPASSWD, "sudo requires a password", "sudo: password"),
+        ("# nobody", Sudo.PASSWORD, "not allowed to run all commands", "add to its sudoers"),
+        (f"{USER} ALL=(ALL) /bin/true", Sudo.PASSWORD, "not allowed to run all commands", "add to its sudoers"),
         (f"{USER} ALL=(ALL) NOPASSWD: ALL", Sudo.NONE, "not root", "sudo: nopasswd"),
     ],
 )
-def test_says_why_it_cannot_become_root(
+def test_reports_why_it_cannot_become_root(
     make_sudoer: Callable[..., Host], sudoers: str, sudo: Sudo, message: str, hint: str
 ) -> None:
     error = refused(make_sudoer(sudoers, sudo=sudo))
@@ -182,12 +182,12 @@ def test_says_why_it_cannot_become_root(
 
 
 @pytest.mark.parametrize("make_sudoer", ["sudo"], indirect=True)
-def test_says_that_sudo_wants_a_terminal(make_sudoer: Callable[..., Host]) -> None:
+def test_reports_that_sudo_requires_a_terminal(make_sudoer: Callable[..., Host]) -> None:
     error = refused(make_sudoer("Defaults requiretty", f"{USER} ALL=(ALL) NOPASSWD: ALL"))
     assert "requiretty" in error.message
     assert "!requiretty" in (error.hint or "")
 
 
-def test_a_password_that_is_missing_is_said(make_sudoer: Callable[..., Host]) -> None:
+def test_a_missing_password_is_reported(make_sudoer: Callable[..., Host]) -> None:
     error = refusal(make_sudoer(f"{USER} ALL=(ALL) ALL", sudo=Sudo.PASSWORD))
-    assert "none that can be used was given" in error.message
+    assert "no usable password was provided" in error.message

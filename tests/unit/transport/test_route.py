@@ -1,4 +1,4 @@
-"""The way to a host: what the inventory and OpenSSH say together."""
+"""Routes to hosts, from the inventory and the OpenSSH configuration."""
 
 import os
 import pwd
@@ -112,7 +112,7 @@ def test_a_jump_host_of_the_inventory_is_reached_as_the_inventory_says(tmp_path:
     assert other.identity_files[0] == Path("/mine")
 
 
-def test_the_outermost_jump_host_is_reached_by_its_own_way(tmp_path: Path) -> None:
+def test_the_outermost_jump_host_has_its_own_route(tmp_path: Path) -> None:
     text = (
         "Host 10.*\n ProxyJump gate,last\nHost gate\n ProxyJump outer,middle\n"
         "Host middle last\n ProxyJump nobody\nHost outer\n ProxyCommand nc %h %p\n"
@@ -147,7 +147,7 @@ def test_the_name_to_connect_to_is_what_blocks_are_found_by(tmp_path: Path) -> N
     assert names(way(tmp_path, "Host alias\n HostName 10.9.9.9\n", address="alias")) == ["10.9.9.9"]
 
 
-def test_the_default_user_is_for_those_whom_nothing_else_names(tmp_path: Path) -> None:
+def test_the_default_user_has_the_lowest_precedence(tmp_path: Path) -> None:
     config = tmp_path / "a [config]"
     config.write_text("Host named\n User admin\nHost last\n Port 7\n")
     question = Question("other", config_file=config, default_user="installer")
@@ -185,14 +185,14 @@ def test_a_named_configuration_must_exist_and_the_users_own_need_not(tmp_path: P
     assert names(Routes().to(HOST)) == ["10.0.0.11"]
 
 
-def test_a_command_that_hangs_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_match_exec_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(openssh, "SECONDS", 0.2)
     with pytest.raises(InvalidInput, match=r"within 0\.2 s") as caught:
         way(tmp_path, 'Match exec "sleep 5"\n')
     assert "Match exec" in (caught.value.hint or "")
 
 
-def test_openssh_is_asked_once_for_each_host_and_jump_host(tmp_path: Path) -> None:
+def test_openssh_is_queried_once_per_host_and_jump_host(tmp_path: Path) -> None:
     config = tmp_path / "config"
     config.write_text(f'Match exec "echo %n >>{tmp_path}/asked"\nHost 10.*\n ProxyJump gate\n')
     routes = Routes()
@@ -216,5 +216,5 @@ class TestWithoutTheProgram:
         assert target.identity.files == (HOME / ".ssh/known_hosts", Path("/etc/ssh/ssh_known_hosts"))
 
     def test_a_configuration_needs_it(self, tmp_path: Path) -> None:
-        with pytest.raises(InvalidInput, match="only be read with OpenSSH's program"):
+        with pytest.raises(InvalidInput, match="requires the OpenSSH `ssh` binary"):
             way(tmp_path, "")

@@ -71,7 +71,7 @@ def test_the_environment_is_a_sane_one(make_server: Callable[..., Server]) -> No
         ("no_proxy=*", "*"),
     ],
 )
-def test_the_proxy_of_a_login_is_for_the_world_outside(
+def test_cluster_traffic_bypasses_the_login_proxy(
     make_server: Callable[..., Server], login: str, expected: str
 ) -> None:
     host = make_server(SetEnv=f"SHLVL=1 http_proxy=http://proxy:3128 {login}").host()
@@ -99,7 +99,7 @@ def test_input_and_output_of_any_bytes_and_size(connection: Connection, size: in
     assert result.stderr == content
 
 
-def test_a_script_keeps_itself_to_itself(connection: Connection) -> None:
+def test_a_script_is_hidden_from_stdin_and_the_process_list(connection: Connection) -> None:
     script = "cat\nsecret='in the script'\necho $# $0\ncat /proc/[0-9]*/cmdline | tr '\\0' ' '\nexit 4"
     result = connection.run_script(script)
     assert result.exit_code == 4
@@ -133,19 +133,19 @@ def test_output_beyond_the_bound_keeps_both_ends(
     assert len(result.stdout) < 21_000
     big = tmp_path / "big"
     big.write_bytes(bytes(30_000))
-    with pytest.raises(CommandFailed, match="too big"):
+    with pytest.raises(CommandFailed, match="too large"):
         connection.get(str(big))
 
 
-def test_past_its_time_a_command_ends_with_all_its_children(connection: Connection) -> None:
+def test_a_timeout_kills_a_command_and_its_children(connection: Connection) -> None:
     marker = f"sleep 100.{os.getpid()}"
-    with pytest.raises(CommandFailed, match=r"did not end within 0\.5 s") as caught:
+    with pytest.raises(CommandFailed, match=r"timed out after 0\.5 s") as caught:
         connection.run_script(f"echo begun; {marker} & {marker} | cat; true", timeout=0.5)
     assert caught.value.output == "begun"
     assert not runs(marker)
 
 
-def test_a_command_that_ignores_being_asked_is_killed(connection: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_that_ignores_sigterm_is_killed(connection: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shell, "_COMMAND", shell._COMMAND.replace("sleep 5;", "sleep 0.3;"))
     marker = f"sleep 101.{os.getpid()}"
     with pytest.raises(CommandFailed):
@@ -155,7 +155,7 @@ def test_a_command_that_ignores_being_asked_is_killed(connection: Connection, mo
 
 def test_endless_output_ends_too(connection: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "Capture", lambda: capture.Capture(limit=20_000))
-    with pytest.raises(CommandFailed, match="did not end"):
+    with pytest.raises(CommandFailed, match="timed out"):
         connection.run("yes", timeout=0.5)
 
 
@@ -299,7 +299,7 @@ def test_a_source_that_shrinks_on_the_way_is_not_installed(connection: Connectio
     assert target.read_text() == "old"
 
 
-def test_a_lost_connection_is_said_and_can_be_opened_again(server: Server) -> None:
+def test_a_lost_connection_is_reported_and_can_be_reopened(server: Server) -> None:
     connection = connect(server.host())
     with pytest.raises(Unreachable, match="connection was lost") as caught:
         connection.run_script("kill -KILL $PPID; sleep 30")
@@ -358,7 +358,7 @@ def test_a_closed_connection_refuses_and_closes_again(server: Server) -> None:
 
 
 @pytest.mark.parametrize("after_open", [False, True])
-def test_an_sshd_that_freezes_is_given_up(server: Server, monkeypatch: pytest.MonkeyPatch, after_open: bool) -> None:
+def test_a_frozen_sshd_times_out(server: Server, monkeypatch: pytest.MonkeyPatch, after_open: bool) -> None:
     connection = connect(server.host(), timeouts=Timeouts(channel=3))
     sshd = int(connection.run("echo $PPID").text)
     session = process._session
@@ -370,7 +370,7 @@ def test_an_sshd_that_freezes_is_given_up(server: Server, monkeypatch: pytest.Mo
 
     monkeypatch.setattr(process, "_session", freezing)
     try:
-        with pytest.raises(Unreachable, match="cp1: its sshd no longer answers"):
+        with pytest.raises(Unreachable, match="cp1: sshd stopped responding"):
             connection.run("true")
     finally:
         os.kill(sshd, signal.SIGCONT)
