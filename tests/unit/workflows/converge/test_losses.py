@@ -59,7 +59,7 @@ def test_an_unconfirmed_loss_is_left_out_and_the_rest_is_done(tmp_path: Path) ->
 def test_a_confirmed_loss_is_made_and_named(tmp_path: Path) -> None:
     done, notes = executed(plan_in(tmp_path, required=True), confirmed=True)
     assert sorted(file.name for file in tmp_path.iterdir()) == ["lost", "rest"]
-    assert (done.losses, done.withheld, notes) == ((LOSS,), (), [f"done, as confirmed: {LOSS}"])
+    assert (done.losses, done.withheld, notes) == ((LOSS,), (), [f"applied, as confirmed: {LOSS}"])
 
 
 def test_a_plan_that_depends_on_an_unconfirmed_loss_is_refused(tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ def test_losses_are_listed_apart(tmp_path: Path, capsys: pytest.CaptureFixture[s
     show_plan(plan, Output(), diffs=False)
     assert capsys.readouterr().out.endswith(f"--allow-data-loss:\n  ! {LOSS}\n")
     show_outcome(without_losses(plan), Timings(), 1, Output(), json_=False)
-    assert capsys.readouterr().out.endswith(f"with --allow-data-loss:\n  ! {LOSS}\n")
+    assert capsys.readouterr().out.endswith(f"with `kbootstrap up --allow-data-loss`:\n  ! {LOSS}\n")
     show_outcome(without_losses(plan), Timings(), 1, Output(), json_=True)
     assert json.loads(capsys.readouterr().out)["withheld"] == [LOSS]
 
