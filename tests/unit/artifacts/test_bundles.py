@@ -82,7 +82,7 @@ def test_the_same_files_make_the_same_bundle(tmp_path: Path) -> None:
 def test_one_that_is_cut_off_is_refused_at_once(tmp_path: Path, size: int) -> None:
     path = made(tmp_path / "a")
     path.write_bytes(path.read_bytes()[:size])
-    with pytest.raises(ArtifactError, match=r"cut off|damaged") as caught:
+    with pytest.raises(ArtifactError, match=r"truncated|damaged") as caught:
         open_bundle(path).check(ignore)
     assert "copy it again" in (caught.value.hint or "")
 
@@ -137,7 +137,7 @@ def test_one_of_a_later_kbootstrap_says_how_to_read_it(tmp_path: Path) -> None:
 
 def test_what_only_an_earlier_bundle_has(tmp_path: Path, cache: Cache) -> None:
     later = open_bundle(made(tmp_path / "later", without="kubelet"))
-    with pytest.raises(ArtifactError, match=r"lacks the rest: kubelet 1\.36\.4"):
+    with pytest.raises(ArtifactError, match=r"lacks files from the earlier one: kubelet 1\.36\.4"):
         later.load(cache, ignore)
     open_bundle(made(tmp_path / "earlier")).load(cache, ignore)
     later.load(cache, ignore)
@@ -152,7 +152,7 @@ def test_signatures(tmp_path: Path, key: Path) -> None:
     assert signed_by(bundle.listing, bundle.signature).startswith("SHA256:")
     with pytest.raises(ArtifactError, match="not one of the signers"):
         signed_by(bundle.listing, bundle.signature, [stranger])
-    with pytest.raises(ArtifactError, match="somebody has changed"):
+    with pytest.raises(ArtifactError, match="the bundle was modified"):
         signed_by(bundle.listing + b" ", bundle.signature, [own])
 
 

@@ -127,7 +127,7 @@ def test_a_server_that_hangs_is_given_up(
     publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str
 ) -> None:
     publisher.misbehaving[kubelet] = hanging
-    with pytest.raises(Unavailable, match=r"kubelet: nothing came from 127\.0\.0\.1:\d+ for 0\.3 s"):
+    with pytest.raises(Unavailable, match=r"kubelet: no data from 127\.0\.0\.1:\d+ for 0\.3 s"):
         obtain([KUBELET], replace(impatient, stall_timeout=0.3), cache)
     assert cache.contents() == []
 
@@ -136,7 +136,7 @@ def test_a_server_that_drips_is_given_up(
     publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str
 ) -> None:
     publisher.misbehaving[kubelet] = dripping
-    with pytest.raises(Unavailable, match="too slowly"):
+    with pytest.raises(Unavailable, match="too slow"):
         obtain([KUBELET], replace(impatient, download_deadline=0.2), cache)
 
 

@@ -86,7 +86,7 @@ def test_through_the_proxy_of_the_environment(
 
 def test_a_proxy_that_wants_a_login_is_asked_once(proxy: Gateway, direct: SourceSettings, cache: Cache) -> None:
     proxy.login = LOGIN
-    with pytest.raises(Unavailable, match=r"the proxy 127\.0\.0\.1:\d+ does not connect to dl.k8s.io: 407") as caught:
+    with pytest.raises(Unavailable, match=r"the proxy 127\.0\.0\.1:\d+ did not connect to dl.k8s.io: 407") as caught:
         obtain([KUBELET], replace(direct, proxy=proxy.address.replace("//", "//robot:Wrong@")), cache)
     assert "USER:PASSWORD" in str(caught.value.hint)
     assert "Wrong" not in f"{caught.value} {caught.value.hint}"
@@ -98,7 +98,7 @@ def test_the_host_that_a_proxy_refuses_is_named(
 ) -> None:
     internet.misbehaving[f"{KUBERNETES}/kubelet"] = redirecting(f"https://{STORE}/1?signature=long")
     proxy.refused = {STORE}
-    with pytest.raises(Unavailable, match=f"does not connect to {STORE}: 403"):
+    with pytest.raises(Unavailable, match=f"did not connect to {STORE}: 403"):
         obtain([KUBELET], replace(direct, proxy=proxy.address), cache)
 
 
@@ -114,7 +114,7 @@ def test_an_authority_that_is_not_trusted_is_asked_once(
 
 @pytest.mark.parametrize("address", ["socks5://127.0.0.1:1", "http://robot:Unmis/takable@127.0.0.1:1", "http://"])
 def test_a_proxy_that_cannot_be_used(address: str, direct: SourceSettings, cache: Cache) -> None:
-    with pytest.raises(Unavailable, match="the proxy's address cannot be used") as caught:
+    with pytest.raises(Unavailable, match="the proxy's URL is not valid") as caught:
         obtain([KUBELET], replace(direct, proxy=address), cache)
     assert "takable" not in str(caught.value)
 
@@ -190,7 +190,7 @@ def test_a_mirrors_login_does_not_show(publisher: Publisher, impatient: SourceSe
 
 @pytest.mark.parametrize("mirror", ["files.example/k8s", "https://robot:Unmis/takable@files.example", "https:///k8s"])
 def test_a_mirror_that_is_no_address(mirror: str, impatient: SourceSettings, cache: Cache) -> None:
-    with pytest.raises(InvalidInput, match="the mirror's address cannot be used") as caught:
+    with pytest.raises(InvalidInput, match="the mirror's URL is not valid") as caught:
         obtain([KUBELET], replace(impatient, mirror=mirror), cache)
     assert "takable" not in str(caught.value)
 

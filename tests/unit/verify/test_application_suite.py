@@ -107,13 +107,13 @@ def test_the_key_must_be_that_of_the_inventory(world: World) -> None:
 @pytest.mark.parametrize(
     ("asked", "answer", "found"),
     [
-        ("https_shop", "printf 000; exit 90", "it has another key than the inventory's certificate"),
-        ("https_shop", "printf 502", "502: no worker answers for it"),
-        ("https_shop", "printf 000; exit 7", "nobody listens there"),
+        ("https_shop", "printf 000; exit 90", "its key does not match the inventory's certificate"),
+        ("https_shop", "printf 502", "502: no worker responds"),
+        ("https_shop", "printf 000; exit 7", "nothing is listening"),
         ("http_shop", "printf 200", "200 instead of 308"),
-        ("http_notes", "printf 000; exit 28", "no answer in time"),
-        ("http_notes", "printf 504", "504: no worker answers for it"),
-        ("http_notes", "exit 99", "the question ended with 99"),
+        ("http_notes", "printf 000; exit 28", "timed out"),
+        ("http_notes", "printf 504", "504: no worker responds"),
+        ("http_notes", "exit 99", "the request failed with exit code 99"),
     ],
 )
 def test_what_is_wrong_is_told(world: World, asked: str, answer: str, found: str) -> None:

@@ -25,5 +25,5 @@ def test_no_proxy_of_the_environment_is_between_here_and_the_tunnel(
         with opened(access) as api:
             with pytest.raises(CommandFailed, match="403"):
                 api.get("/api/v1/namespaces")
-            with pytest.raises(CommandFailed, match="the API refuses: Handshake status 403"):
+            with pytest.raises(CommandFailed, match="the API refused the request: Handshake status 403"):
                 api.run("default", "pod", ["true"])

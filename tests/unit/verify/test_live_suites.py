@@ -154,7 +154,7 @@ FAULTS: list[tuple[set[str], Callable[[], PlayedCluster], dict[str, Any]]] = [
     ({"test_runs[w1]"}, lambda: PlayedCluster(unready=("w1",), warnings=("cni plugin not initialized",)), {}),
     ({"test_logs[cp1]", "test_logs[w1]"}, lambda: PlayedCluster(log=""), {}),
     ({"test_exec[cp1]", "test_exec[w1]"}, lambda: PlayedCluster(ended="exit code 1: DNS: no such host"), {}),
-    ({"test_exec[cp1]", "test_exec[w1]"}, lambda: PlayedCluster(ended="no end in 10 s"), {}),
+    ({"test_exec[cp1]", "test_exec[w1]"}, lambda: PlayedCluster(ended="timed out after 10 s"), {}),
     ({"test_pod_to_pod[cp1]"}, PlayedCluster, {"silent": "pod-to-pod w1"}),
     ({"test_pod_to_service[cp1]"}, PlayedCluster, {"silent": "pod-to-service"}),
     ({"test_pod_dns[cp1]"}, PlayedCluster, {"silent": "pod-dns"}),
@@ -258,7 +258,7 @@ def test_what_killed_verifications_left_goes_away_and_that_of_others_stays() -> 
 def test_the_namespace_is_told_when_it_does_not_go_away(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stage, "GONE_SECONDS", 0.0)
     api: Any = PlayedCluster(stuck=True)
-    with pytest.raises(CheckFailed, match="still there"), stage.staged(api, "agnhost:1", 1.0):
+    with pytest.raises(CheckFailed, match="still exists"), stage.staged(api, "agnhost:1", 1.0):
         pass
 
 
@@ -281,7 +281,7 @@ def test_pods_may_run_where_only_restricted_pods_may() -> None:
         ({"status": {"containerStatuses": [{"state": {"waiting": {"reason": "Creating"}}}]}}, "Creating"),
         ({"status": {"conditions": [{"message": "0/2 nodes are available"}]}}, "0/2 nodes are available"),
         ({"status": {"phase": "Pending"}, "spec": {"nodeName": "w1"}}, "it is Pending"),
-        ({"status": {"phase": "Pending"}, "spec": {}}, "not placed yet: is kube-scheduler well?"),
+        ({"status": {"phase": "Pending"}, "spec": {}}, "not scheduled: is kube-scheduler healthy?"),
     ],
 )
 def test_the_state_of_a_pod(pod: Object, said: str) -> None:

@@ -51,7 +51,7 @@ def test_silence_is_no_answer() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as unused:
         unused.bind(("127.0.0.1", 0))
         closed = unused.getsockname()[1]
-    assert answer(shell(asking("127.0.0.1", closed, ["registry.example"], Timeouts())).text) == "no answer"
+    assert answer(shell(asking("127.0.0.1", closed, ["registry.example"], Timeouts())).text) == "no response"
 
 
 def test_the_names_that_a_host_finds() -> None:

@@ -82,5 +82,5 @@ def test_a_probe_may_ask_for_another_name() -> None:
 
 def test_a_host_that_said_nothing_reached_nothing() -> None:
     probes = [Probe("a", "b", "http://x", "y")]
-    assert unanswered(probes, "a", "") == {"b": "no answer"}
+    assert unanswered(probes, "a", "") == {"b": "no response"}
     assert unanswered(probes, "a", "the connection was lost") == {"b": "the connection was lost"}

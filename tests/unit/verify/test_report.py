@@ -49,7 +49,7 @@ def test_people_see_what_was_expected_and_found() -> None:
         "command:   ss --listening",
         "line 2",
         "Something was left out.",
-        "1 of 2 tests failed, 1 left out (3.0 s).",
+        "1 of 2 tests failed, 1 skipped (3.0 s).",
     ):
         assert part in text
     assert "The member answers" not in text
@@ -63,7 +63,7 @@ def test_verbose_names_every_test_and_why_it_was_left_out() -> None:
 
 def test_a_report_about_nothing_is_no_success() -> None:
     assert not Report("demo", (), 0.0).ok
-    assert "Nothing was looked at" in rendered(Report("demo", (), 0.0))
+    assert "No tests were run" in rendered(Report("demo", (), 0.0))
     assert Report("demo", (PASSED, SKIPPED), 0.0).ok
 
 

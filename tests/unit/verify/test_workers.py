@@ -62,7 +62,7 @@ def test_a_session_that_does_not_end_is_ended_and_told(monkeypatch: pytest.Monke
     told = run(Crew(), Slow(HOST), "hosts/test_etcd.py")
     assert told[-1].suite == "session"
     assert told[-1].finding is not None
-    assert "did not end within 1 s" in told[-1].finding.message
+    assert "did not finish within 1 s" in told[-1].finding.message
 
 
 def test_a_suite_that_does_not_exist_is_a_failure() -> None:
