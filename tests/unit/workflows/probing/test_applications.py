@@ -88,7 +88,7 @@ def test_the_certificate_must_be_the_inventory_s(tmp_path: Path, certificate: Pa
         certificate.write_bytes(other)
         probes, [why] = made(server, shop=shop(certificate))
     assert probes == []
-    assert "its certificate is refused" in why
+    assert "its certificate is rejected" in why
 
 
 def test_probes_share_the_rate(tmp_path: Path) -> None:

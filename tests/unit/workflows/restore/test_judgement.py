@@ -141,6 +141,6 @@ def test_hosts_are_abandoned_by_name() -> None:
     assert [host.name for host in remaining(cluster(), ("cp2", "w1")).hosts] == ["cp1", "cp3"]
     with pytest.raises(InvalidInput, match="no host is named cp9"):
         remaining(cluster(), ("cp9",))
-    with pytest.raises(InvalidInput, match="no control-plane host is left"):
+    with pytest.raises(InvalidInput, match="no control-plane host or no etcd host is left"):
         remaining(cluster(), ("cp1", "cp2", "cp3"))
     assert replace(cluster(), hosts=()).hosts == ()
