@@ -35,7 +35,7 @@ def test_the_hanging_fact_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     host.expect(EVERYTHING, error=CommandFailed("did not end", output=f"{KEY}\nboundary\nFilesys"))
     with pytest.raises(CommandFailed) as raised:
         read(host, [PathState(PurePosixPath("/etc/kubernetes/pki/ca.key")), DiskSpace(PurePosixPath("/var"))])
-    assert "its disk space is read" in (raised.value.hint or "")
+    assert "reading the disk space hangs" in (raised.value.hint or "")
     assert raised.value.output is None
 
 

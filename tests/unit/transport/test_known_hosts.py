@@ -164,7 +164,7 @@ def test_files_that_cannot_be_used_are_errors(tmp_path: Path) -> None:
     with pytest.raises(HostKeyRefused, match="cannot read"):
         identity(tmp_path).verify(KEY)
     (tmp_path / "file").touch()
-    with pytest.raises(HostKeyRefused, match="cannot (read|write)"):
+    with pytest.raises(HostKeyRefused, match=r"cannot (read|write)"):
         identity(tmp_path / "file" / "known_hosts", policy=HostKeys.ACCEPT_NEW).verify(KEY)
 
 
