@@ -58,7 +58,7 @@ class PodState:
         return not self.owner.startswith("Pod ")
 
     @property
-    def unhealthy(self) -> bool:
+    def unwell(self) -> bool:
         """Whether the pod is unhealthy: it should be ready but is not."""
         return not (self.ready or self.terminating or self.phase == "Succeeded")
 
