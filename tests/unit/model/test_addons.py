@@ -84,7 +84,7 @@ def test_one_alone_enforces_network_policies(desk: Desk) -> None:
     assert cluster.enforces_policies
     [problem] = desk.problems(f"{text}network: {{enforces_policies: true}}\n")
     assert problem.message == (
-        "addons.network-policies: your network plugin enforces NetworkPolicies already, by `network.enforces_policies`"
+        "addons.network-policies: your network plugin already enforces NetworkPolicies, according to `network.enforces_policies`"
     )
 
 
@@ -110,8 +110,8 @@ def test_nothing_is_installed_unless_it_is_named(desk: Desk) -> None:
         ("metrics-server: {replica: 1}", "addons.metrics-server.replica: unknown key", "did you mean 'replicas'?"),
         (
             "local-path: {path: /}",
-            "addons.local-path.path: '/' is the whole host",
-            "a folder of its own, such as /srv/volumes",
+            "addons.local-path.path: '/' is the host's root directory",
+            "use a dedicated directory, such as /srv/volumes",
         ),
         ("metrics-server: {replicas: 0}", "addons.metrics-server.replicas: '0' must be at least 1", None),
     ],
@@ -233,7 +233,7 @@ def test_an_instance_changes_nothing_of_the_first() -> None:
         ),
         (
             "addons: {traefik: {instances: {own: {http_port: 30043, https_port: 30143}}}}",
-            "addons.traefik.instances.own.http_port: 30043 is the NodePort of the add-on traefik (https_port) already",
+            "addons.traefik.instances.own.http_port: 30043 is already the NodePort of the add-on traefik (https_port)",
         ),
         (
             f"addons: {{traefik: {{instances: {{{'a' * 41}: {{http_port: 30108, https_port: 30143}}}}}}}}",
@@ -246,15 +246,15 @@ def test_an_instance_changes_nothing_of_the_first() -> None:
         ),
         (
             "addons: {traefik: {http_port: 80}}",
-            "addons.traefik.http_port: 80 lies outside network.node_ports 30000-32767",
+            "addons.traefik.http_port: 80 is outside network.node_ports 30000-32767",
         ),
         (
             "addons: {traefik: {https_port: 30008}}",
-            "addons.traefik.https_port: 30008 is the NodePort of the add-on traefik (http_port) already",
+            "addons.traefik.https_port: 30008 is already the NodePort of the add-on traefik (http_port)",
         ),
         (
             "addons: {traefik: {}}\ningress_controllers: {own: {node_port: 30043}}",
-            "ingress_controllers.own.node_port: 30043 is the NodePort of the add-on traefik (https_port) already",
+            "ingress_controllers.own.node_port: 30043 is already the NodePort of the add-on traefik (https_port)",
         ),
         (
             "addons: {traefik: {}}\ningress_controllers: {traefik: {node_port: 30443}}",
@@ -319,7 +319,7 @@ def test_applications_have_an_authority_of_their_own(desk: Desk) -> None:
 @pytest.mark.parametrize(
     ("written", "message"),
     [
-        ("{email: nobody}", "addons.cert-manager.email: 'nobody' is no e-mail address"),
+        ("{email: nobody}", "addons.cert-manager.email: 'nobody' is not an email address"),
         (
             "{acme_directory: 'https://acme.example'}",
             "addons.cert-manager.acme_directory: it needs email",
@@ -337,7 +337,7 @@ def test_what_cert_manager_lacks(desk: Desk, written: str, message: str) -> None
 def test_an_acme_server_with_a_certificate_of_ones_own(desk: Desk) -> None:
     account = f"{GOOD}addons: {{cert-manager: {{email: a@example.com, acme_ca_file: ca.crt}}, traefik: {{}}}}\n"
     (desk.folder / "ca.crt").write_bytes(b"0\x82")  # DER, as Windows saves it
-    assert "there is no certificate in it" in desk.problem(account).message
+    assert "it contains no readable certificate" in desk.problem(account).message
     pem = site(ADDONS, "cp1").pki.kubernetes.certificate
     (desk.folder / "ca.crt").write_bytes(pem)
     cluster = desk.load(account)

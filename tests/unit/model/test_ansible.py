@@ -117,7 +117,7 @@ def test_yaml(import_: Import, name: str) -> None:
         "roles": ["worker"],
         "ssh": {"jump": ["admin@bastion:2200"], "host_keys": "accept-new"},
     }
-    assert "cp.example.com is called cp here: names are DNS labels" in notes
+    assert "cp.example.com is renamed to cp: names must be DNS labels" in notes
 
 
 def test_the_manual(import_: Import, tmp_path: Path) -> None:
@@ -143,7 +143,7 @@ READ_BY_ANSIBLE = {
     "user, port and key of a jump host": (
         BEHIND + "'-o ProxyCommand=\"ssh -o User=gate -o Port=2200 -i ~/k -W %h:%p 198.51.100.7\"'\n",
         {"ssh": {"jump": ["gate@198.51.100.7:2200"]}},
-        "the jump host's key ~/k is not taken over",
+        "the jump host's key ~/k is not imported",
     ),
     "several flags of ssh in one word": (
         BEHIND + "'-o ProxyCommand=\"ssh -qW %h:%p gate@198.51.100.7\"'\n",
@@ -201,7 +201,7 @@ READ_BY_ANSIBLE = {
         "masters:\n  hosts:\n    m:\n      ansible_host: 192.0.2.1\n"
         "      ansible_user: !vault |\n        $ANSIBLE_VAULT;1.1;AES256\n        3132\n",
         {"ssh": None},
-        "the variable ansible_user is encrypted: not taken over, add what it says yourself",
+        "the variable ansible_user is encrypted: not imported, add its value yourself",
     ),
 }
 
@@ -330,7 +330,7 @@ def test_templates_are_not_run(import_: Import, tmp_path: Path) -> None:
     text = f"{MASTER}[all:vars]\nansible_port={{{{ lookup('pipe', 'touch {tmp_path}/ran') }}}}\n"
     value, notes = import_(text)
     assert "ssh" not in value
-    assert notes[0].startswith("the variable ansible_port is a template: not taken over")
+    assert notes[0].startswith("the variable ansible_port is a template: not imported")
     assert not (tmp_path / "ran").exists()
 
 
@@ -339,16 +339,16 @@ def test_hosts_without_a_role_are_named_all_at_once(import_: Import) -> None:
     with pytest.raises(InvalidInput) as caught:
         import_(text)
     first, second = caught.value.problems
-    assert first.message == "in no group that says its role: db1, db2"
+    assert first.message == "hosts in no group that implies a role: db1, db2"
     assert "--limit '!db1:!db2'" in str(first.hint)
     assert second.message == "m has no IPv4 address"
     value, notes = import_(text.replace("m\n", "m ip=192.0.2.1\n", 1), "--limit", "!db1:!db2")
     assert [*value["hosts"]] == ["m"]
-    assert "h is no part of the cluster: left out" in notes
+    assert "h is not part of the cluster: left out" in notes
 
 
 def test_what_does_not_fit_together(import_: Import, tmp_path: Path) -> None:
-    with pytest.raises(InvalidInput, match="makes no valid inventory") as caught:
+    with pytest.raises(InvalidInput, match="cannot be imported") as caught:
         import_("[masters]\na ip=192.0.2.1\nb ip=192.0.2.1\n")
     assert ["even number" in caught.value.problems[0].message, "of a already" in caught.value.problems[1].message] == [
         True,
@@ -370,7 +370,7 @@ def test_what_does_not_fit_together(import_: Import, tmp_path: Path) -> None:
     ],
 )
 def test_what_is_no_inventory(import_: Import, text: str, line: int | None, name: str) -> None:
-    with pytest.raises(InvalidInput, match="is no Ansible inventory") as caught:
+    with pytest.raises(InvalidInput, match="is not an Ansible inventory") as caught:
         import_(text, name=name)
     assert [(problem.file, problem.line) for problem in caught.value.problems] == [(name, line)]
 
@@ -413,7 +413,7 @@ def test_files_that_cannot_be_read(import_: Import, tmp_path: Path) -> None:
         assert message in caught.value.problems[0].message
         assert "kbootstrap init" not in str(caught.value.hint)
     (tmp_path / "empty").mkdir()
-    with pytest.raises(InvalidInput, match="empty has no inventory in it"):
+    with pytest.raises(InvalidInput, match="empty contains no inventory"):
         import_("", name="empty")
     with pytest.raises(InvalidInput) as caught:
         import_("[masters]\na[1:99999999]\n")

@@ -90,7 +90,7 @@ def test_the_machine_that_ansible_runs_on_is_no_node() -> None:
         {"server": ["a"], "agent": ["b"], "tools": ["localhost"]}, {"a": {}, "b": {}, "localhost": {}}
     )
     assert [*value["hosts"]] == ["a", "b"]
-    assert "localhost is no part of the cluster: left out" in notes
+    assert "localhost is not part of the cluster: left out" in notes
 
 
 def test_load_balancers_without_a_virtual_ip() -> None:
@@ -139,7 +139,7 @@ def test_bastions() -> None:
     assert value["ssh"] == {"user": "x"}
     assert value["hosts"]["a"]["ssh"] == {"identity_file": "k", "jump": ["x@10.0.0.3:2200"]}
     assert value["hosts"]["b"]["ssh"] == {"jump": ["g"]}
-    assert notes == "the jump host's key other is not taken over: name it for that host in ~/.ssh/config"
+    assert notes == "the jump host's key other is not imported: set it for that host in ~/.ssh/config"
     value, notes = on_one(ansible_user="x", ansible_ssh_common_args="-o ProxyCommand='ssh -W %h:%p %r@g'")
     assert value["ssh"]["jump"] == ["x@g"]
 
@@ -157,7 +157,7 @@ def test_references_to_other_variables() -> None:
 def test_what_ansible_hides() -> None:
     value, notes = on_one(ansible_user="$REDACTED$")
     assert "ssh" not in value
-    assert notes == "the variable ansible_user is hidden by Ansible: not taken over, add what it says yourself"
+    assert notes == "the variable ansible_user is hidden by Ansible: not imported, add its value yourself"
 
 
 def test_errors_say_what_could_not_be_read() -> None:
@@ -200,7 +200,7 @@ def test_what_has_to_be_done_comes_first() -> None:
         "ansible_ssh_args:",
         "the",
     ]
-    assert notes.endswith("the variables a, b are not taken over")
+    assert notes.endswith("the variables a, b are not imported")
 
 
 def test_names() -> None:

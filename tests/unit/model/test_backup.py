@@ -47,24 +47,30 @@ def test_nothing_is_said(desk: Desk) -> None:
 @pytest.mark.parametrize(
     ("said", "why"),
     [
-        ({"schedule": "hourly"}, "nobody could decrypt them"),
-        ({"targets": "{a: {type: local, path: /srv}}"}, "nobody could decrypt them"),
+        ({"schedule": "hourly"}, "need at least one recipient"),
+        ({"targets": "{a: {type: local, path: /srv}}"}, "need at least one recipient"),
         ({"recipients": "[AGE-SECRET-KEY-1QQ]"}, "this is a private key"),
-        ({"recipients": "[age1short]"}, "no public key of age's"),
-        ({"recipients": f"[{KEY}, {KEY}]"}, "stands there twice"),
-        ({"recipients": f"[{KEY}]", "schedule": "'hourly; rm -rf /'"}, "no calendar event"),
-        ({"recipients": f"[{KEY}]", "targets": "{local: {type: local, path: /srv}}"}, "cannot be a target's name"),
-        ({"recipients": f"[{KEY}]", "targets": "{a: {type: local, path: /srv/../etc}}"}, "is no path"),
-        ({"recipients": f"[{KEY}]", "targets": "{a: {type: s3, path: b, options: {'a]b': c}}}"}, "no option of rclone"),
+        ({"recipients": "[age1short]"}, "not an age public key"),
+        ({"recipients": f"[{KEY}, {KEY}]"}, "is listed twice"),
+        ({"recipients": f"[{KEY}]", "schedule": "'hourly; rm -rf /'"}, "not a calendar event"),
+        ({"recipients": f"[{KEY}]", "targets": "{local: {type: local, path: /srv}}"}, "is not a valid target name"),
+        ({"recipients": f"[{KEY}]", "targets": "{a: {type: local, path: /srv/../etc}}"}, "is not a valid path"),
+        (
+            {"recipients": f"[{KEY}]", "targets": "{a: {type: s3, path: b, options: {'a]b': c}}}"},
+            "not an rclone option",
+        ),
         ({"recipients": f"[{KEY}]", "targets": '{a: {type: s3, path: b, options: {a: "b\\nc"}}}'}, "must be one line"),
         ({"recipients": f"[{KEY}]", "keep": "{last: 0}"}, "at least 1"),
-        ({"recipients": f"[{KEY}]", "schedule": "every 6h"}, "no calendar event"),
+        ({"recipients": f"[{KEY}]", "schedule": "every 6h"}, "not a calendar event"),
         ({"recipients": f"[{KEY}]", "on_failure": "[send mail]"}, "not a systemd unit"),
         ({"recipients": f"[{KEY}]", "metrics": '"/a\\nb"'}, "must be one line"),
-        ({"recipients": f"[{KEY}]", "targets": "{a: {type: s3, path: b, known_hosts: c}}"}, "does not go with type s3"),
+        (
+            {"recipients": f"[{KEY}]", "targets": "{a: {type: s3, path: b, known_hosts: c}}"},
+            "is not allowed with type s3",
+        ),
         (
             {"recipients": f"[{KEY}]", "targets": "{a: {type: sftp, path: b, known_hosts: c, options: {ssh: ssh}}}"},
-            "does not go with ssh",
+            "is not allowed with ssh",
         ),
     ],
 )
@@ -80,7 +86,7 @@ def test_the_schedule_may_be_that_of_a_crontab(desk: Desk) -> None:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 @pytest.mark.parametrize(
-    ("schedule", "why"), [("'*-*-* 25:00'", "systemd does not understand"), ("'0 0 30 2 *'", "never comes")]
+    ("schedule", "why"), [("'*-*-* 25:00'", "systemd cannot parse"), ("'0 0 30 2 *'", "never comes")]
 )
 def test_systemd_is_asked_where_it_is(desk: Desk, schedule: str, why: str) -> None:
     assert why in desk.problem(section(schedule=schedule, recipients=f"[{KEY}]")).message
@@ -97,7 +103,7 @@ def test_a_secret_as_an_option_is_a_warning_and_is_not_repeated(desk: Desk, name
     target = f"\n    a:\n      type: s3\n      path: b\n      options:\n        {name}: hunter2"
     warning = desk.warning(section(recipients=f"[{KEY}]", targets=target))
     assert "this is a secret" in warning
-    assert f"beside options: secrets: {{{name}: {{file: PATH}}}}" in warning
+    assert f"next to options: secrets: {{{name}: {{file: PATH}}}}" in warning
     assert "hunter2" not in warning
 
 
@@ -113,13 +119,13 @@ def test_units_of_ones_own_are_called_as_for_systemctl(desk: Desk) -> None:
 
 
 def test_backups_that_stay_on_their_hosts_are_unwise(desk: Desk) -> None:
-    assert "lost with the hosts" in desk.warning(section(recipients=f"[{KEY}]"))
+    assert "lost together with the hosts" in desk.warning(section(recipients=f"[{KEY}]"))
 
 
 def test_etcd_hosts_without_the_authorities_are_told(desk: Desk) -> None:
     etcd = "".join(f"  e{n}: {{address: 198.18.0.8{n}, roles: [etcd]}}\n" for n in range(1, 4))
     backup = f"backup: {{recipients: [{KEY}], targets: {{a: {{type: local, path: /srv}}}}}}\n"
-    assert "do not have the cluster's authorities" in desk.warning(GOOD + etcd + backup)
+    assert "do not have the cluster's CAs" in desk.warning(GOOD + etcd + backup)
 
 
 def test_a_secret_must_be_there_and_for_its_owner_alone(desk: Desk) -> None:

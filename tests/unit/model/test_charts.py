@@ -63,11 +63,11 @@ def test_charts_from_elsewhere(desk: Desk, written: str) -> None:
         ("chrt: shop", "charts.web.chrt: unknown key", "did you mean 'chart'?"),
         ("chart: x, values_file: a", "charts.web.values_file: unknown key", "did you mean 'values_files'?"),
         ("chart: x, repoURL: a", "charts.web.repoURL: unknown key", "did you mean 'repository'?"),
-        ("chart: oci://a/b", "charts.web: a chart from elsewhere needs 'version'", "`helm show chart`"),
-        ("chart: https://a/b.tgz", "charts.web: this is an address, not a chart", "repository: ADDRESS"),
-        ("chart: b, version: 1.2.3", "charts.web: 'version' does not go with a folder", "Chart.yaml"),
-        ("chart: b, repository: 'https://me:pw@a'", "charts.web.repository: a login does not belong", None),
-        ("chart: b, repository: 'https://a', version: ^1", "charts.web.version: '^1' is no version", "1.19.1"),
+        ("chart: oci://a/b", "charts.web: a remote chart needs 'version'", "`helm show chart`"),
+        ("chart: https://a/b.tgz", "charts.web: this is a URL, not a chart", "repository: ADDRESS"),
+        ("chart: b, version: 1.2.3", "charts.web: 'version' is not allowed with a directory", "Chart.yaml"),
+        ("chart: b, repository: 'https://me:pw@a'", "charts.web.repository: credentials do not belong", None),
+        ("chart: b, repository: 'https://a', version: ^1", "charts.web.version: '^1' is not a chart version", "1.19.1"),
     ],
 )
 def test_what_is_refused(desk: Desk, written: str, message: str, hint: str | None) -> None:
@@ -94,10 +94,10 @@ def test_everything_wrong_is_told_at_once(desk: Desk) -> None:
     )
     text = f"{GOOD}charts: {{{charts}, f: {{chart: shop, values_files: [list.yaml, none.yaml]}}}}\n"
     told = "\n".join(problem.message for problem in desk.problems(text))
-    assert f"charts.b: {desk.folder}/empty: this folder has no Chart.yaml, so it is no chart" in told
-    assert f"charts.c: {desk.folder}/none: there is no such folder or archive" in told
-    assert f"charts.d: {desk.folder}/text.tgz: this is no packed chart" in told
-    assert "this chart is a library for others" in told
+    assert f"charts.b: {desk.folder}/empty: this directory has no Chart.yaml, so it is not a chart" in told
+    assert f"charts.c: {desk.folder}/none: there is no such directory or archive" in told
+    assert f"charts.d: {desk.folder}/text.tgz: this is not a packaged chart" in told
+    assert "this is a library chart" in told
     assert "list.yaml: it must hold `key: value` lines" in told
     assert "none.yaml: there is no such file" in told
 

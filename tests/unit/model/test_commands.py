@@ -100,18 +100,18 @@ def test_validate_without_this_machines_files(run: Run, tmp_path: Path) -> None:
 
 def test_schema(run: Run) -> None:
     assert json.loads(run("schema"))["$schema"].endswith("2020-12/schema")
-    assert run("schema", "--markdown").startswith("# Every key")
+    assert run("schema", "--markdown").startswith("# Inventory reference")
 
 
 def test_import(run: Run, tmp_path: Path) -> None:
     (tmp_path / "hosts.ini").write_text("[masters]\na ansible_host=10.0.0.1 foo=1\n")
     out = run("inventory", "import", "hosts.ini")
-    assert "the variable foo is not taken over" in out
+    assert "the variable foo is not imported" in out
     assert "is valid" in run("validate")
     with pytest.raises(InvalidInput, match="exists already"):
         run("inventory", "import", "hosts.ini")
     value = json.loads(run("inventory", "import", "hosts.ini", "--force", "--json"))
-    assert value == {"inventory": "inventory.yml", "notes": ["the variable foo is not taken over"]}
+    assert value == {"inventory": "inventory.yml", "notes": ["the variable foo is not imported"]}
 
 
 def test_import_of_nothing(run: Run) -> None:

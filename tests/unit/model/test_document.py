@@ -53,7 +53,7 @@ def test_tabs_are_named(tmp_path: Path) -> None:
     [
         ("a:\u00a0\n  b: 1\n", "line 1, column 3: a no-break space, as on web pages"),
         ("a:\n  b:\u00a01\n  c: 2\n", "line 2, column 5: a no-break space, as on web pages"),
-        ("```yaml\na: 1\n```\n", "leave out the lines"),
+        ("```yaml\na: 1\n```\n", "remove the lines"),
     ],
 )
 def test_what_came_along_from_a_web_page_is_named(tmp_path: Path, text: str, hint: str) -> None:

@@ -86,5 +86,5 @@ def test_line_breaks_and_a_byte_order_mark_stay(end: bytes, file: Path) -> None:
 )
 def test_what_has_no_lines_of_its_own_is_refused(text: str, file: Path) -> None:
     file.write_text(text)
-    with pytest.raises(InvalidInput, match="in lines of their own"):
+    with pytest.raises(InvalidInput, match="on separate lines"):
         without_hosts(file, ["w1"])

@@ -61,18 +61,24 @@ def test_the_tier_is_where_clients_find_the_api(desk: Desk) -> None:
     ("text", "said"),
     [
         (HEAD + HOSTS, "no host has the role load-balancer"),
-        (TIER.replace("mode: external, ", ""), "lb1 is a load balancer, and has no virtual IP to hold"),
+        (TIER.replace("mode: external, ", ""), "lb1 is a load balancer but has no virtual IP to hold"),
         (TIER.replace("[load-balancer]", "[load-balancer, worker]", 1), "a load balancer cannot be worker as well"),
         (TIER.replace("198.18.0.100", "198.18.0.91"), "198.18.0.91 is the address of lb1"),
         (TIER.replace("198.18.0.100", "10.1.2.3"), "not in the subnet of the load-balancer hosts"),
-        (TIER + "load_balancer: {preferred: lb3}\n", "'lb3' is no load balancer of this inventory"),
+        (TIER + "load_balancer: {preferred: lb3}\n", "'lb3' is not a load balancer in this inventory"),
         (
             TIER + "load_balancer: {instances: {a: {vip: 198.18.0.100}}}\n",
-            "198.18.0.100 is cluster.endpoint.vip already",
+            "198.18.0.100 is already used by cluster.endpoint.vip",
         ),
-        (TIER + "load_balancer: {instances: {a: {vip: 198.18.0.9, router_id: 100}}}\n", "router id 100 is that of"),
+        (
+            TIER + "load_balancer: {instances: {a: {vip: 198.18.0.9, router_id: 100}}}\n",
+            "router ID 100 is already used by",
+        ),
         (TIER.replace("mode: external, vip: 198.18.0.100", "mode: external"), "mode external needs 'address'"),
-        (TIER.replace("vip: 198.18.0.100", "vip: 198.18.0.100, address: x.example"), "does not go with mode external"),
+        (
+            TIER.replace("vip: 198.18.0.100", "vip: 198.18.0.100, address: x.example"),
+            "is not allowed with mode external",
+        ),
     ],
 )
 def test_a_tier_that_cannot_work_is_refused(desk: Desk, text: str, said: str) -> None:
@@ -87,7 +93,7 @@ def test_lvs_is_for_load_balancers(desk: Desk) -> None:
 
 
 def test_one_load_balancer_alone_is_unwise(desk: Desk) -> None:
-    assert "one load balancer alone" in desk.warning(HEAD + HOSTS + BALANCERS.splitlines(keepends=True)[0])
+    assert "only one load balancer" in desk.warning(HEAD + HOSTS + BALANCERS.splitlines(keepends=True)[0])
 
 
 def test_balancing_nobody_is_unwise(desk: Desk) -> None:
@@ -101,28 +107,28 @@ def test_balancing_nobody_is_unwise(desk: Desk) -> None:
         ("{server_names: [a.example], certificate: c, node_port: 30080}", "protocol https needs 'key'"),
         (
             "{protocol: http, server_names: [a.example], key: k, node_port: 30080}",
-            "'key' does not go with protocol http",
+            "'key' is not allowed with protocol http",
         ),
         ("{protocol: tcp, node_port: 30080}", "protocol tcp needs 'port'"),
         ("{protocol: tls, server_names: [a.example], headers: {X: y}, node_port: 30080}", "'headers' does not go"),
-        ("{protocol: http, server_names: [a.example]}", "an application is behind a node_port or an ingress"),
-        ("{protocol: http, server_names: [a.example], node_port: 80}", "80 lies outside network.node_ports"),
-        ("{protocol: http, server_names: [a.example], ingress: x}", "'x' is no ingress controller"),
-        ("{protocol: http, server_names: [a_b], node_port: 30080}", "'a_b' is no domain name"),
-        ("{protocol: http, server_names: [a.b, a.b], node_port: 30080}", "a.b is here for the second time"),
-        ("{protocol: tcp, port: 443, node_port: 30080}", "443 is the port of https already"),
-        ("{protocol: tcp, port: 6443, node_port: 30080}", "6443 is the port of the API already"),
-        ("{protocol: tcp, port: 22, node_port: 30080}", "22 is the port of sshd already"),
+        ("{protocol: http, server_names: [a.example]}", "an application needs either a node_port or an ingress"),
+        ("{protocol: http, server_names: [a.example], node_port: 80}", "80 is outside network.node_ports"),
+        ("{protocol: http, server_names: [a.example], ingress: x}", "'x' is not an ingress controller"),
+        ("{protocol: http, server_names: [a_b], node_port: 30080}", "'a_b' is not a domain name"),
+        ("{protocol: http, server_names: [a.b, a.b], node_port: 30080}", "a.b is listed twice"),
+        ("{protocol: tcp, port: 443, node_port: 30080}", "443 is already the port of https"),
+        ("{protocol: tcp, port: 6443, node_port: 30080}", "6443 is already the port of the API"),
+        ("{protocol: tcp, port: 22, node_port: 30080}", "22 is already the port of sshd"),
         (
             '{protocol: http, server_names: [a.b], node_port: 30080, headers: {X: "$host"}}',
-            "cannot be a header's value",
+            "is not a valid header value",
         ),
         ("{protocol: http, server_names: [a.b], node_port: 30080, body_size: huge}", "body_size"),
         (
             "{protocol: http, server_names: [a.b], node_port: 30080, acme_solver: nowhere}",
-            "'nowhere' is no place to ask",
+            "'nowhere' is not a host and port",
         ),
-        ("{protocol: http, server_names: [a.b], node_port: 30080, allowed_sources: [10.0.0.1]}", "is no address range"),
+        ("{protocol: http, server_names: [a.b], node_port: 30080, allowed_sources: [10.0.0.1]}", "is not a CIDR"),
     ],
 )
 def test_an_application_that_cannot_be_served_is_refused(desk: Desk, one: str, said: str) -> None:
@@ -144,9 +150,9 @@ def test_everything_that_two_applications_share_is_said_at_once(desk: Desk) -> N
     said = " | ".join(found)
     assert len(found) == 5, found
     assert "x.example leads to a already" in said
-    assert "30080 is the NodePort of a already" in said
-    assert "5432 is the port of c already" in said
-    assert "30090 is the NodePort of the ingress controller public already" in said
+    assert "30080 is already the NodePort of a" in said
+    assert "5432 is already the port of c" in said
+    assert "30090 is already the NodePort of the ingress controller public" in said
     assert "protocol http needs 'server_names'" in said
 
 
@@ -172,7 +178,7 @@ def test_tls_goes_on_to_who_takes_it(desk: Desk) -> None:
 
 def test_applications_need_load_balancers(desk: Desk) -> None:
     text = applications(a="{protocol: http, server_names: [a.example], node_port: 30080}").replace(BALANCERS, "")
-    assert "no host has the role load-balancer, to make applications reachable" in " ".join(messages(desk, text))
+    assert "no host has the role load-balancer to expose applications" in " ".join(messages(desk, text))
 
 
 def test_a_good_certificate_is_accepted(desk: Desk, authority: Authority) -> None:
@@ -206,17 +212,17 @@ def test_everything_wrong_with_certificates_is_said(desk: Desk, authority: Autho
         "applications.old.certificate": "it expired on",
         "applications.early.certificate": "it is not valid before",
         "applications.other.key": "the key belongs to another certificate",
-        "applications.broken.certificate": "there is no certificate in it that can be read",
+        "applications.broken.certificate": "it contains no readable certificate",
         "applications.absent.certificate": "No such file",
     }
     for place, said in expected.items():
         assert any(message.startswith(place) and said in message for message in found), (place, found)
     of_shop = [message for message in found if message.startswith("applications.shop")]
     assert any("it is not for shop.example.org" in message for message in of_shop)
-    assert any("certificate 2 has not issued the one before" in message for message in of_shop)
+    assert any("certificate 2 is not the issuer of the previous one" in message for message in of_shop)
     of_broken = [message for message in found if message.startswith("applications.broken.key")]
     assert any("can be read by others" in message for message in of_broken)
-    assert any("no private key in it" in message for message in of_broken)
+    assert any("no readable private key" in message for message in of_broken)
 
 
 def renewed(authority: Authority, began: datetime, days: int) -> Authority:

@@ -37,7 +37,7 @@ def test_everything_wrong_is_told_at_once(desk: Desk) -> None:
     text = f"{GOOD}manifests: {{one: a.yaml, two: b.yaml, three: none.yaml, four: empty}}\n"
     told = "\n".join(problem.message for problem in desk.problems(text))
     assert f"manifests.one: {desk.folder}/a.yaml:5:1: 'apiVersion' is missing" in told
-    assert f"manifests.one: {desk.folder}/a.yaml:6:12: 'name' must be text" in told
+    assert f"manifests.one: {desk.folder}/a.yaml:6:12: 'name' must be a string" in told
     assert f"b.yaml:1:1: ConfigMap a is in {desk.folder}/a.yaml:1 already" in told
     assert "none.yaml: there is no such file" in told
     assert "empty: there are no manifests in this directory" in told
@@ -80,13 +80,13 @@ def test_all_ways_to_write_the_same(tmp_path: Path, content: bytes) -> None:
         ("just text", "f.yaml:1:1 this is not a Kubernetes object"),
         (CONFIG.replace("ConfigMap", "''"), "f.yaml:1:1 'kind' is missing"),
         (CONFIG.replace("{name: a}", ""), "f.yaml:1:1 'metadata' is missing"),
-        (CONFIG.replace("name", "generateName"), "f.yaml:3:12 'generateName' would make another object at every run"),
-        (CONFIG.replace("a}", "a, labels: {on: true}}"), "f.yaml:3:30 'on' must be text"),
+        (CONFIG.replace("name", "generateName"), "f.yaml:3:12 'generateName' would create another object on every run"),
+        (CONFIG.replace("a}", "a, labels: {on: true}}"), "f.yaml:3:30 'on' must be a string"),
         (CONFIG.replace("a}", "a, annotations: [x]}"), "f.yaml:3:34 'annotations' is not a mapping"),
         (f"{CONFIG}---\n{CONFIG}", "f.yaml:5:1 ConfigMap a is in f.yaml:1 already"),
         (f"{CONFIG}---\n{IN_DEFAULT}", "f.yaml:5:1 ConfigMap a is in f.yaml:1 already"),
         (f"{CONFIG}data: !!binary '?'\n", "f.yaml:4:7 this !!binary value is not base64"),
-        ('{"apiVersion": "v1", "kind": "Pod",\n\t"metadata": {"name": 7}}', "f.yaml:2:15 'name' must be text"),
+        ('{"apiVersion": "v1", "kind": "Pod",\n\t"metadata": {"name": 7}}', "f.yaml:2:15 'name' must be a string"),
         (f"{CONFIG}- a\n", "f.yaml:4:1 YAML syntax: did not find expected key while parsing a block mapping"),
     ],
 )
@@ -232,7 +232,7 @@ def test_one_file_may_serve_two_namespaces(desk: Desk) -> None:
         ("{path: 'https://example.com/a.yaml'}", "this is a URL, not a path"),
         ("{url: 'https://example.com/a.yaml'}", "'url' needs 'sha256'"),
         ("{url: 'https://example.com/a.yaml', sha256: 12}", "'12' is not a SHA-256 digest"),
-        ("{url: 'https://me:secret@example.com/a.yaml', sha256: DIGEST}", "a login does not belong"),
+        ("{url: 'https://me:secret@example.com/a.yaml', sha256: DIGEST}", "credentials do not belong"),
         ("{url: 'https://example.com/a.yaml', sha256: DIGEST, path: a.yaml}", "either 'path' or 'url'"),
         ("{namespace: shop}", "either 'path' or 'url'"),
         ("null", "either 'path' or 'url'"),

@@ -137,7 +137,7 @@ def test_nobody_is_removed_for_not_answering() -> None:
 def test_nobody_new_comes_while_too_many_members_are_silent() -> None:
     refusal = next_change(voters(WELL, WELL, SILENT), HOSTS[:4])
     assert isinstance(refusal, Refusal)
-    assert "cp3 does not answer, and etcd takes no new member until 3 of 3 do" in refusal.reason
+    assert "cp3 is unreachable; etcd adds no member until 3 of 3 respond" in refusal.reason
     assert isinstance(next_change(voters(WELL, WELL, WELL, SILENT, SILENT), HOSTS[:6]), Refusal)
 
 
@@ -166,7 +166,7 @@ def test_a_leader_hands_over_before_it_goes() -> None:
     ("members", "said"),
     [
         (voters(WELL), "the last etcd member"),
-        (voters(WELL, SILENT, SILENT), "1 of 3 etcd members are well, and 2 are a quorum"),
+        (voters(WELL, SILENT, SILENT), "1 of 3 etcd members are healthy; quorum needs 2"),
         (voters(WELL, WELL, SILENT), "without cp1 1 of 2"),
     ],
 )

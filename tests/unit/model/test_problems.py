@@ -23,8 +23,8 @@ WRONG = [
     pytest.param(HOSTS, (1, 1), "apiVersion: it is missing", "", id="no-format"),
     pytest.param(GOOD.replace("v1", "v2", 1), (1, 13), "is not kbootstrap/v1", "kbootstrap/v1", id="format"),
     pytest.param(GOOD.replace("name: demo, ", ""), (2, 1), "cluster.name: it is missing", "", id="no-name"),
-    pytest.param(GOOD.replace("demo", "Demo.1"), (2, 17), "no DNS label", "'demo'", id="cluster-name"),
-    pytest.param(GOOD.replace("1.36.4", "1.36"), (2, 35), "no version", "", id="version"),
+    pytest.param(GOOD.replace("demo", "Demo.1"), (2, 17), "not a DNS label", "'demo'", id="cluster-name"),
+    pytest.param(GOOD.replace("1.36.4", "1.36"), (2, 35), "not a version", "", id="version"),
     pytest.param(GOOD.replace("1.36.4", "1.34.0"), (2, 35), "not known", "1.35, 1.36", id="unknown-version"),
     pytest.param(GOOD.replace("1.36.4", "[1]"), (2, 23), "text", "1.36.4", id="version-type"),
     pytest.param(HEAD + "hosts: {}\n", (3, 1), "at least 1", "", id="no-hosts"),
@@ -41,23 +41,23 @@ WRONG = [
     pytest.param(GOOD + "etcd: {heartbeat_ms: 1}\n", (9, 22), "at least 10", "", id="too-small"),
     pytest.param(GOOD + "timeouts: {scale: inf}\n", (9, 19), "finite", "", id="nan"),
     pytest.param(GOOD + "timeouts: {connect_seconds: 0}\n", (9, 29), "more than 0", "", id="zero"),
-    pytest.param(GOOD + "etcd: {auto_compaction: 8 hours}\n", (9, 25), "no duration", "8h", id="duration"),
+    pytest.param(GOOD + "etcd: {auto_compaction: 8 hours}\n", (9, 25), "not a duration", "8h", id="duration"),
     pytest.param(GOOD + "artifacts: {versions: {etcd: 3.5.9}}\n", (9, 30), "too old", "3.5.10 or later", id="etcd"),
-    pytest.param(GOOD + "etcd: {extra_args: {--v=2: 4}}\n", (9, 21), "no flag", "'v'", id="flag"),
+    pytest.param(GOOD + "etcd: {extra_args: {--v=2: 4}}\n", (9, 21), "not a flag name", "'v'", id="flag"),
     pytest.param(GOOD + "containerd: {restrict_oom_score_adj: maybe}\n", (9, 38), "true or false", "", id="bool"),
     pytest.param(GOOD + "network: {cni: flanel}\n", (9, 16), "flannel or none", "mean 'flannel'", id="choice"),
-    pytest.param(GOOD + "network: {pods: 10.244.0.1/16}\n", (9, 17), "inside a range", "10.244.0.0/16", id="bits"),
-    pytest.param(GOOD + "network: {pods: 10.244.0.0}\n", (9, 17), "no address range", "/16", id="no-size"),
-    pytest.param(GOOD + "network: {pods: x/16}\n", (9, 17), "no IPv4 address range", "", id="no-range"),
-    pytest.param(GOOD + "network: {domain: Cluster_Local}\n", (9, 19), "no domain name", "", id="domain"),
+    pytest.param(GOOD + "network: {pods: 10.244.0.1/16}\n", (9, 17), "host bits set", "10.244.0.0/16", id="bits"),
+    pytest.param(GOOD + "network: {pods: 10.244.0.0}\n", (9, 17), "not a CIDR", "/16", id="no-size"),
+    pytest.param(GOOD + "network: {pods: x/16}\n", (9, 17), "not an IPv4 CIDR", "", id="no-range"),
+    pytest.param(GOOD + "network: {domain: Cluster_Local}\n", (9, 19), "not a domain name", "", id="domain"),
     pytest.param(GOOD.replace("{vip: 198.18.0.100}", "{mode: vip}"), (2, 43), "needs 'vip'", "", id="mode-vip"),
-    pytest.param(GOOD.replace("{vip:", "{address: a, vip:"), (2, 43), "does not go with", "both", id="two-ways"),
+    pytest.param(GOOD.replace("{vip:", "{address: a, vip:"), (2, 43), "is not allowed with", "both", id="two-ways"),
     # hosts
-    pytest.param(GOOD.replace("w1:", "W_1:"), (7, 3), "no DNS label", "'w-1'", id="host-name"),
-    pytest.param(GOOD.replace("w1:", "w1.example.com:"), (7, 3), "no DNS label", "'w1'", id="host-domain"),
+    pytest.param(GOOD.replace("w1:", "W_1:"), (7, 3), "not a DNS label", "'w-1'", id="host-name"),
+    pytest.param(GOOD.replace("w1:", "w1.example.com:"), (7, 3), "not a DNS label", "'w1'", id="host-domain"),
     pytest.param(GOOD.replace("w1:", f"{'w' * 64}:"), (7, 3), "at most 63", "", id="long-name"),
     pytest.param(GOOD.replace("w1:", "localhost:"), (7, 3), "every machine's own", "", id="localhost"),
-    pytest.param(GOOD.replace("w2:", "w1:"), (8, 3), "second time", "line 7", id="duplicate-name"),
+    pytest.param(GOOD.replace("w2:", "w1:"), (8, 3), "duplicate key", "line 7", id="duplicate-name"),
     pytest.param(GOOD.replace(".22", ".21"), (8, 17), "address of w1 already", "", id="duplicate-address"),
     pytest.param(GOOD.replace("198.18.0.22", "'fd00::1'"), (8, 17), "IPv6", "", id="ipv6"),
     pytest.param(GOOD.replace("198.18.0.22", "198.18.0.22/24"), (8, 17), "a range", "198.18.0.22", id="with-size"),
@@ -72,9 +72,9 @@ WRONG = [
     pytest.param(HEAD + members(4), (3, 1), "4 survive the loss of 1, just like 3", "cp1, cp2, cp3, cp4", id="four"),
     pytest.param(GOOD.replace(", roles: [worker]", ", roles: [etcd]"), (3, 1), "just like 1", "role etcd", id="apart"),
     # labels and taints
-    pytest.param(GOOD + "groups: {all: {labels: {a b: c}}}\n", (9, 25), "no label key", "", id="label-key"),
+    pytest.param(GOOD + "groups: {all: {labels: {a b: c}}}\n", (9, 25), "not a label key", "", id="label-key"),
     pytest.param(GOOD + "groups: {all: {labels: {X_/b: c}}}\n", (9, 25), "domain", "", id="label-prefix"),
-    pytest.param(GOOD + "groups: {all: {labels: {a: b c}}}\n", (9, 28), "no label value", "", id="label-value"),
+    pytest.param(GOOD + "groups: {all: {labels: {a: b c}}}\n", (9, 28), "not a label value", "", id="label-value"),
     pytest.param(GOOD + "groups: {all: {labels: {a: }}}\n", (9, 28), "text, not nothing", "leave", id="label-null"),
     pytest.param(
         GOOD + "groups: {all: {labels: {node-role.kubernetes.io/x: y}}}\n",
@@ -86,8 +86,8 @@ WRONG = [
     pytest.param(
         GOOD + "groups: {all: {labels: {kubernetes.io/x: y}}}\n", (9, 25), "kubelet may not", "", id="own-label"
     ),
-    pytest.param(GOOD + "groups: {all: {taints: [a=b]}}\n", (9, 25), "no taint", "NoSchedule", id="taint"),
-    pytest.param(GOOD + "groups: {all: {taints: [{key: a}]}}\n", (9, 25), "one text", "", id="taint-type"),
+    pytest.param(GOOD + "groups: {all: {taints: [a=b]}}\n", (9, 25), "not a taint", "NoSchedule", id="taint"),
+    pytest.param(GOOD + "groups: {all: {taints: [{key: a}]}}\n", (9, 25), "must be a string", "", id="taint-type"),
     # groups
     pytest.param(GOOD + "groups: {x: {hosts: [cp4]}}\n", (9, 22), "no host", "mean 'cp", id="group-host"),
     pytest.param(GOOD + "groups: {x: {hosts: ['q*']}}\n", (9, 22), "no host", "cp1", id="group-pattern"),
@@ -96,10 +96,10 @@ WRONG = [
     pytest.param(GOOD + "ssh: {port: 65536}\n", (9, 13), "at most 65535", "", id="port"),
     pytest.param(GOOD + "ssh: {user: ''}\n", (9, 13), "must not be empty", "", id="user"),
     pytest.param(GOOD + "ssh: {host_keys: no}\n", (9, 18), "strict or accept-new", "", id="host-keys"),
-    pytest.param(GOOD + "ssh: {jump: [a b]}\n", (9, 14), "no jump host", "[user@]host", id="jump"),
-    pytest.param(GOOD + "ssh: {jump: 'a:99999'}\n", (9, 13), "no jump host", "", id="jump-port"),
+    pytest.param(GOOD + "ssh: {jump: [a b]}\n", (9, 14), "not a jump host", "[user@]host", id="jump"),
+    pytest.param(GOOD + "ssh: {jump: 'a:99999'}\n", (9, 13), "not a jump host", "", id="jump-port"),
     pytest.param(GOOD + "ssh: {identity_file: none}\n", (9, 22), "No such file", "relative", id="key"),
-    pytest.param(GOOD + "ssh: {identity_file: .}\n", (9, 22), "is a folder", "", id="key-folder"),
+    pytest.param(GOOD + "ssh: {identity_file: .}\n", (9, 22), "is a directory", "", id="key-folder"),
     pytest.param(GOOD + "ssh: {identity_file: \"a\\0b\"}\n", (9, 22), "null byte", "", id="null-byte"),
     pytest.param(GOOD + "ssh: {known_hosts: none}\n", (9, 20), "No such file", "", id="known-hosts"),
     pytest.param(GOOD + "ssh: {config_file: none}\n", (9, 20), "No such file", "", id="config"),
@@ -109,28 +109,28 @@ WRONG = [
     pytest.param(GOOD + "ssh: {sudo: none, sudo_password: prompt}\n", (9, 1), "needs no", "leave", id="unused"),
     # network
     pytest.param(GOOD + "network: {pods: 10.0.0.0/8}\n", (9, 1), "overlaps", "its own", id="pods-services"),
-    pytest.param(GOOD + "network: {former_pods: [10.96.0.0/12]}\n", (9, 25), "overlaps", "first the", id="former-pods"),
-    pytest.param(GOOD + "network: {former_cni: flannel}\n", (9, 23), "cni already", "take it", id="former-cni"),
+    pytest.param(GOOD + "network: {former_pods: [10.96.0.0/12]}\n", (9, 25), "overlaps", "migrate the pods", id="former-pods"),
+    pytest.param(GOOD + "network: {former_cni: flannel}\n", (9, 23), "already network.cni", "take it", id="former-cni"),
     pytest.param(GOOD + "network: {services: 10.244.9.0/24}\n", (9, 21), "overlaps", "its own", id="services-pods"),
     pytest.param(GOOD + "network: {pods: 127.0.0.0/16}\n", (9, 17), "loopback", "10.0.0.0/8", id="pods-loopback"),
     pytest.param(GOOD + "network: {services: 10.0.0.0/29}\n", (9, 21), "between /12 and /28", "tenth", id="tiny"),
     pytest.param(GOOD + "network: {services: 11.0.0.0/8}\n", (9, 21), "between /12 and /28", "", id="vast"),
-    pytest.param(GOOD + FORMER.format("10.96.0.0/16"), (9, 29), "network.services already", "take it", id="former-now"),
-    pytest.param(GOOD + FORMER.format("10.96.8.0/24"), (9, 29), "begins elsewhere", "lies elsewhere", id="former-part"),
+    pytest.param(GOOD + FORMER.format("10.96.0.0/16"), (9, 29), "already network.services", "take it", id="former-now"),
+    pytest.param(GOOD + FORMER.format("10.96.8.0/24"), (9, 29), "starts at another address", "does not overlap", id="former-part"),
     pytest.param(GOOD + FORMER.format("10.244.0.0/20"), (9, 29), "overlaps the pods", "its own", id="former-pods"),
     pytest.param(GOOD + FORMER.format("10.97.0.0/16") + DENIES, (9, 11), "DenyService", "leave", id="denied"),
     pytest.param(GOOD + FORMER.format("198.18.0.0/16"), (2, 59), "former_services", "no Service", id="former-vip"),
-    pytest.param(GOOD + "network: {pods: 10.244.0.0/25}\n", (9, 1), "larger than that of all", "25", id="node-range"),
-    pytest.param(GOOD + "network: {pods: 10.244.0.0/22}\n", (9, 17), "4 node ranges", "node_prefix", id="few-ranges"),
-    pytest.param(GOOD + "network: {pods: 16.0.0.0/7}\n", (9, 1), "cannot be cut", "/23", id="many-ranges"),
+    pytest.param(GOOD + "network: {pods: 10.244.0.0/25}\n", (9, 1), "larger than the pod CIDR", "25", id="node-range"),
+    pytest.param(GOOD + "network: {pods: 10.244.0.0/22}\n", (9, 17), "4 node CIDRs", "node_prefix", id="few-ranges"),
+    pytest.param(GOOD + "network: {pods: 16.0.0.0/7}\n", (9, 1), "cannot be split", "/23", id="many-ranges"),
     pytest.param(GOOD + "network: {node_ports: a-b}\n", (9, 23), "expected format", "30000-32767", id="ports-text"),
-    pytest.param(GOOD + "network: {node_ports: 9-5}\n", (9, 23), "no range of ports", "30000", id="ports-order"),
+    pytest.param(GOOD + "network: {node_ports: 9-5}\n", (9, 23), "not a port range", "30000", id="ports-order"),
     pytest.param(GOOD + "network: {node_ports: 2380-2400}\n", (9, 23), "the port of etcd", "", id="ports-taken"),
     pytest.param(GOOD.replace("0.21", "5.2") + "network: {hosts: [198.18.0.0/24]}\n", (7, 17), "outside", "", id="o"),
     pytest.param(GOOD + "network: {hosts: [198.18.0.0/16, 10.96.1.0/24]}\n", (9, 34), "overlaps", "", id="subnet"),
     pytest.param(GOOD.replace("0.100", "0.11"), (2, 59), "the address of cp1", "of its own", id="vip-taken"),
     pytest.param(GOOD.replace("198.18.0.100", "198.81.0.100"), (2, 59), "not in the subnet", "network.hosts", id="far"),
-    pytest.param(GOOD.replace("198.18.0.100", "10.96.0.5"), (2, 59), "lies in network.services", "", id="vip-service"),
+    pytest.param(GOOD.replace("198.18.0.100", "10.96.0.5"), (2, 59), "is inside network.services", "", id="vip-service"),
     pytest.param(GOOD.replace("198.18.0.100", "255.255.255.255"), (2, 59), "reserved", "", id="vip-broadcast"),
     # proxy
     pytest.param(GOOD + "proxy: {http: 'https://p:3128'}\n", (9, 15), "not by https", "http://p:3128", id="tls"),
@@ -140,20 +140,20 @@ WRONG = [
     pytest.param(
         GOOD + "proxy: {http: p, username: u, password: prompt}\n", (9, 41), "does not", "{env: NAME}", id="asked-proxy"
     ),
-    pytest.param(GOOD + "proxy: {no_proxy: [a]}\n", (9, 1), "there is no proxy", "http:", id="no-proxy-at-all"),
+    pytest.param(GOOD + "proxy: {no_proxy: [a]}\n", (9, 1), "no proxy URL is set", "http:", id="no-proxy-at-all"),
     pytest.param(GOOD + "proxy: {http: p, no_proxy: '10.1.*'}\n", (9, 28), "neither", "10.1.0.0/16", id="stars"),
     pytest.param(GOOD + "proxy: {http: p, no_proxy: ['http://a']}\n", (9, 29), "neither", "", id="no-domain"),
     pytest.param(GOOD + "proxy: {http_proxy: p}\n", (9, 9), "unknown key", "mean 'http'", id="kubesprays-key"),
     # what other programs read
     pytest.param(GOOD + "host: {journal_max_use: 5 %}\n", (9, 25), "expected format", "such as 1G", id="size"),
-    pytest.param(GOOD + "host: {sysctls: {vm.x=1: 1}}\n", (9, 18), "no kernel setting", "sysctl", id="sysctl"),
-    pytest.param(GOOD + "host: {sysctls: {vm.x: yes}}\n", (9, 24), "does not understand", "write 1", id="switch"),
+    pytest.param(GOOD + "host: {sysctls: {vm.x=1: 1}}\n", (9, 18), "not a kernel setting", "sysctl", id="sysctl"),
+    pytest.param(GOOD + "host: {sysctls: {vm.x: yes}}\n", (9, 24), "does not accept", "write 1", id="switch"),
     pytest.param(GOOD + "artifacts: {mirror: a/b}\n", (9, 21), "no address", "file:///PATH", id="release-mirror"),
     pytest.param(GOOD + "keepalived: {interface: eth0 eth1}\n", (9, 25), "not a network interface", "", id="interface"),
     pytest.param(GOOD.replace("{vip: 198.18.0.100}", "{address: 10.0.0.256}"), (2, 63), "not an IPv4", "", id="number"),
     # settings
     pytest.param(GOOD + "etcd: {election_ms: 400}\n", (9, 21), "5 heartbeats", "at least 500", id="election"),
-    pytest.param(GOOD + "certificates: {days: 30}\n", (9, 1), "renewed at once", "less than 30", id="renewal"),
+    pytest.param(GOOD + "certificates: {days: 30}\n", (9, 1), "always be due for renewal", "less than 30", id="renewal"),
     pytest.param(GOOD + "certificates: {days: 4000}\n", (9, 22), "outlive", "", id="lifetime"),
     pytest.param(
         GOOD + "registry: {port: 6443, users: {ci: {file: p}}}\n", (9, 18), "the port of the API", "5000", id="port"
@@ -161,12 +161,12 @@ WRONG = [
     pytest.param(
         GOOD + "registry: {backup: true, users: {ci: {file: p}}}\n", (9, 20), "no target", "recipients", id="no target"
     ),
-    pytest.param(GOOD + "registry: {users: {'a:b': {file: p}}}\n", (9, 20), "no user name", "letters", id="user"),
+    pytest.param(GOOD + "registry: {users: {'a:b': {file: p}}}\n", (9, 20), "not a user name", "letters", id="user"),
     pytest.param(GOOD + "containerd: {registries: {r: {username: u}}}\n", (9, 27), "needs both", "", id="registry"),
     pytest.param(
         GOOD + "containerd: {registries: {_default: {username: u, password_file: p}}}\n",
         (9, 27),
-        "shown to every registry",
+        "sent to every registry",
         "name the registry",
         id="credentials-for-all",
     ),
@@ -250,7 +250,7 @@ def test_circular_jumps(desk: Desk) -> None:
     text = GOOD.replace("11, roles: [control-plane]", "11, roles: [control-plane], ssh: {jump: w1}").replace(
         "21, roles: [worker]", "21, roles: [worker], ssh: {jump: cp1}"
     )
-    assert "circle" in desk.problem(text).message
+    assert "form a loop" in desk.problem(text).message
 
 
 def test_two_hosts_behind_one_login(desk: Desk) -> None:
@@ -310,7 +310,7 @@ def test_any_version_without_a_catalogue(desk: Desk) -> None:
         (GOOD + "etcd: {auto_compaction: 24h}\n", "the last 5 minutes"),
         (GOOD + "groups: {empty: {}}\n", "no hosts"),
         (GOOD + "  e1: {address: 198.18.0.81, roles: [etcd], labels: {a: b}}\n", "no effect"),
-        (HEAD + members(9), "9 etcd members are many"),
+        (HEAD + members(9), "9 etcd members are more than recommended"),
         (GOOD + "containerd: {registries: {'https://r.example/v1/': {insecure: true}}}\n", "write r.example"),
         (GOOD + "containerd: {registries: {index.docker.io: {insecure: true}}}\n", "write docker.io"),
         (GOOD + "containerd: {registries: {a: {mirrors: [b:5000]}, b: {insecure: true}}}\n", "write 'b:5000'"),

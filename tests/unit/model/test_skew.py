@@ -107,14 +107,14 @@ def test_one_minor_up_or_down_and_any_patch_is_one_step(target: str) -> None:
 def test_a_skipped_minor_is_refused_with_the_way_to_take(current: str, target: str, way: str) -> None:
     reason = refusal(Version.parse(current), Version.parse(target), KNOWN)
     assert reason is not None
-    assert "no minor may be skipped" in reason
-    assert f"go {way}, one after another" in reason
+    assert "no minor version may be skipped" in reason
+    assert f"go {way}, one at a time" in reason
 
 
 def test_two_minors_back_and_another_major_are_refused() -> None:
     reason = refusal(Version(1, 36, 4), Version(1, 34, 9), KNOWN)
     assert reason is not None
-    assert "more than one minor older" in reason
+    assert "more than one minor version older" in reason
     assert refusal(Version(1, 36, 4), Version(2, 0, 0), KNOWN) is not None
 
 
@@ -123,7 +123,7 @@ def test_the_named_way_has_every_minor_once(current: Version, target: Version, k
     reason = refusal(current, target, known)
     assert (reason is None) == (abs(target.minor - current.minor) <= 1)
     if reason is not None and target > current:
-        way = re.search(r"go (.*), one after another", reason)
+        way = re.search(r"upgrade (.*), one at a time", reason)
         assert way is not None
         minors = [int(stop.split(".")[1]) for stop in way[1].split(" -> ")]
         assert minors == list(range(current.minor, target.minor + 1))

@@ -57,8 +57,8 @@ def test_usual_spellings(desk: Desk, key: str, text: str, value: object) -> None
     ("text", "message", "hint"),
     [
         ("upgrades: {drain_seconds: 5M}", "unknown unit", "5m"),
-        ("upgrades: {drain_seconds: 500ms}", "a whole number", "seconds"),
-        ("upgrades: {drain_seconds: soon}", "a whole number", "30s, 5m"),
+        ("upgrades: {drain_seconds: 500ms}", "an integer", "seconds"),
+        ("upgrades: {drain_seconds: soon}", "an integer", "30s, 5m"),
         ("etcd: {quota_bytes: 8h}", "unknown unit", "8Gi"),
         ("upgrades: {batch: 120%}", "upgrades.batch.0: '120%' is not a batch size", "1% to 100%"),
         ("upgrades: {batch: 0}", "not a batch size", "from 1"),

@@ -59,35 +59,35 @@ def test_all_mistakes_are_named_at_once(desk: Desk) -> None:
     )
     found = {problem.message: problem.hint for problem in desk.problems(text)}
     assert found == {
-        "tenants.shop.namespaces.kube-system: this namespace is the cluster's own": "one of the tenant's own",
-        "tenants.shop.namespaces.default: this namespace is the cluster's own": "one of the tenant's own",
+        "tenants.shop.namespaces.kube-system: this namespace is reserved for the cluster": "choose another name",
+        "tenants.shop.namespaces.default: this namespace is reserved for the cluster": "choose another name",
         "tenants.shop.quota.memory: '16GB': Kubernetes has no unit 'GB'": "write 16Gi",
-        "tenants.shop.quota.cpu: 'lots' is no quantity": "a number, perhaps with a unit: 8, 500m, 128Mi or 16Gi",
-        "tenants.shop.quota.pods: 1.5 is no whole number": None,
+        "tenants.shop.quota.cpu: 'lots' is not a quantity": "a number with an optional unit: 8, 500m, 128Mi or 16Gi",
+        "tenants.shop.quota.pods: 1.5 is not an integer": None,
         "tenants.shop.quota.mem: a quota cannot count 'mem'": (
             "such as cpu, memory, pods, requests.storage or count/jobs.batch"
         ),
-        "tenants.shop.access.edit.0: 'system:masters' is one of Kubernetes' own groups": "a group of your own",
+        "tenants.shop.access.edit.0: 'system:masters' is a group reserved by Kubernetes": "a group of your own",
         "tenants.shop.access.editor: unknown key": "did you mean 'edit'?",
-        "tenants.billing.namespaces.shop: shop has this namespace already": "a namespace belongs to one tenant",
-        "tenants.billing.namespaces.shop.quota.cpu: '-1' is no quantity": (
-            "a number, perhaps with a unit: 8, 500m, 128Mi or 16Gi"
+        "tenants.billing.namespaces.shop: this namespace already belongs to shop": "a namespace belongs to one tenant",
+        "tenants.billing.namespaces.shop.quota.cpu: '-1' is not a quantity": (
+            "a number with an optional unit: 8, 500m, 128Mi or 16Gi"
         ),
-        "tenants.billing.namespaces.Billing_2: 'Billing_2' is no DNS label: lower-case letters, digits and hyphens,"
+        "tenants.billing.namespaces.Billing_2: 'Billing_2' is not a DNS label: lower-case letters, digits and hyphens,"
         " at most 63": "for example 'billing-2'",
-        "tenants.billing.quota.memory: 128m is no whole number": "write 128Mi",
+        "tenants.billing.quota.memory: 128m is not an integer": "write 128Mi",
         "tenants.billing.defaults: containers would request 128Mi of memory, and be limited to 64Mi": (
             "requests: {memory: 64Mi}, or less"
         ),
         "tenants.billing.defaults.limits.gpu: 'gpu' is not cpu, memory or ephemeral-storage": "did you mean 'cpu'?",
         "tenants.empty.namespaces: there must be at least 1": None,
-        "tenants.none.namespaces: it is missing": "their names, or by name what is different there",
+        "tenants.none.namespaces: it is missing": "a list of names, or a mapping from names to per-namespace rules",
     }
 
 
 def test_what_a_quota_counts_must_be_named_by_somebody(desk: Desk) -> None:
     shop = "shop: {namespaces: [a, b], quota: {limits.memory: 8Gi, cpu: 4, limits.ephemeral-storage: 1Ti}%s}"
-    message = "tenants.shop.quota.limits.memory: the API will refuse pods whose containers name no limit of memory"
+    message = "tenants.shop.quota.limits.memory: the API will reject pods whose containers set no memory limit"
     assert message in desk.warning(of(shop % ""))
     desk.load(of(shop % ", defaults: {limits: {memory: 1Gi}}"))
     assert desk.notes == []
@@ -95,7 +95,10 @@ def test_what_a_quota_counts_must_be_named_by_somebody(desk: Desk) -> None:
 
 @pytest.mark.parametrize(
     ("network", "why"),
-    [("flannel", "flannel alone enforces no NetworkPolicies"), ("none", "it is not known whether your pod network")],
+    [
+        ("flannel", "flannel alone does not enforce NetworkPolicies"),
+        ("none", "it is not known whether your pod network"),
+    ],
 )
 def test_isolation_is_not_promised_where_nothing_enforces_it(desk: Desk, network: str, why: str) -> None:
     said = desk.warning(f"{GOOD}network: {{cni: {network}}}\ntenants: {{shop: {{namespaces: [shop]}}}}\n")
@@ -109,7 +112,7 @@ def test_a_namespace_is_a_tenants_or_among_ones_own_manifests(desk: Desk) -> Non
     (desk.folder / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: other}}")
     desk.load(f"{GOOD}manifests: {{tenants: a.yaml}}\n")
     taken = desk.problem(f"{text}manifests: {{tenants: a.yaml}}\n")
-    assert taken.message == "manifests.tenants: this name is for the objects of `tenants`"
+    assert taken.message == "manifests.tenants: this name is reserved for the objects of `tenants`"
 
 
 @pytest.mark.parametrize(
@@ -128,9 +131,9 @@ def test_what_is_no_quantity(text: str) -> None:
 @pytest.mark.parametrize(
     ("shop", "more", "message"),
     [
-        ("namespaces: [shop], hostnames: ['*.test']", "", "bank.test is also below a wildcard of shop"),
-        ("namespaces: [shop], hostnames: ['https://shop.test']", "", "is no domain name"),
-        ("namespaces: [logs]", "addons: {logs: {}}", "this namespace is the cluster's own"),
+        ("namespaces: [shop], hostnames: ['*.test']", "", "bank.test also matches a wildcard of shop"),
+        ("namespaces: [shop], hostnames: ['https://shop.test']", "", "is not a domain name"),
+        ("namespaces: [logs]", "addons: {logs: {}}", "this namespace is reserved for the cluster"),
         ("namespaces: [shop]", "addons: {tenant-views: {}}", "there are no metrics or logs to show"),
     ],
 )
