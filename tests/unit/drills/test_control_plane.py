@@ -32,7 +32,7 @@ def test_the_only_other_one_is_not_enough() -> None:
     alone = replace(LOCAL, hosts=tuple(host for host in LOCAL.hosts if host.name not in ("cp2", "cp3")))
     with pytest.raises(NotPossible, match="every control-plane host is needed"):
         control_plane.POWER_OFF.prepare(Stage(alone).ground)
-    assert control_plane.PARTITION.needs(alone) == "there is one control-plane host, and nobody to take over"
+    assert control_plane.PARTITION.needs(alone) == "there is only one control-plane host, so failover is impossible"
 
 
 def test_it_is_cut_off_without_a_word_of_a_vip_that_nobody_has(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -52,7 +52,7 @@ def test_its_reports(recorded: DrillResult) -> None:
     text = html([recorded]).decode()
     parsed(text.encode())
     leader = next(moment for moment in recorded.moments if moment.kind is Kind.LEADER)
-    for words in ("passed; no acknowledged write of 424 is lost", leader.text, "election", "500 ms", "all there"):
+    for words in ("passed; no acknowledged write of 424 is lost", leader.text, "election", "500 ms", "all present"):
         assert words in text
     console = Console(width=120, record=True, file=open("/dev/null", "w"))  # noqa: SIM115, PTH123
     console.print(terminal([recorded]))

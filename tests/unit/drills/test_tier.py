@@ -66,8 +66,8 @@ def limits(drill: Drill, cluster: Cluster) -> dict[str, float]:
 
 
 def test_nothing_of_a_cluster_with_a_tier_is_left_out_but_for_lvs() -> None:
-    kept = "the inventory wants no backups"
-    nameless = "no application of the inventory has a name at load balancers"
+    kept = "backups are disabled in the inventory"
+    nameless = "no application in the inventory has a hostname on the load balancers"
     assert missing(NGINX) == {
         "edge-stop": nameless,
         "real-server-kill": "no load balancer forwards to the API by LVS",
@@ -75,7 +75,7 @@ def test_nothing_of_a_cluster_with_a_tier_is_left_out_but_for_lvs() -> None:
     }
     for cluster in (DR, NAT):
         assert missing(cluster) == {
-            "nginx-stop": "LVS forwards to the API: no Nginx of the host that holds the VIP is on the way",
+            "nginx-stop": "LVS forwards to the API: requests do not pass through an Nginx on the VIP holder",
             "edge-stop": nameless,
             "quorum-loss-restore": kept,
         }
@@ -87,7 +87,7 @@ def test_without_load_balancers_no_real_server_is_killed(name: str) -> None:
 
 
 def test_one_that_somebody_else_keeps_holds_no_vip_of_ours() -> None:
-    why = "the endpoint is no virtual IP of the inventory's hosts"
+    why = "the endpoint is not a virtual IP of the inventory's hosts"
     impossible = missing(TOPOLOGIES["external-endpoint"])
     assert {impossible[drill.name] for drill in TAKES_THE_HOLDER_AWAY} == {why}
     assert not [name for name in impossible if name.startswith("control-plane")]
@@ -97,7 +97,7 @@ def test_the_only_load_balancer_is_left_alone() -> None:
     alone = without(NGINX, "lb2")
     impossible = missing(alone)
     assert {impossible[drill.name] for drill in TAKES_THE_HOLDER_AWAY} == {
-        "there is one load balancer, and nobody to take over"
+        "there is only one load balancer, so failover is impossible"
     }
 
 
@@ -245,7 +245,7 @@ def test_it_is_out_when_no_director_forwards_to_it(first: bytes, second: bytes, 
         expect_facts(stage.hosts[name], {VirtualServers(): shown})
     [awaited] = real_server.KILL.awaits(DR)
     said = awaited.reached(stage.ground)
-    assert said == ("lb1, lb2: cp1 is out of the table" if out else None)
+    assert said == ("lb1, lb2: cp1 is removed from the LVS table" if out else None)
 
 
 def test_its_proxy_is_killed_and_stays_away() -> None:

@@ -48,7 +48,7 @@ def test_every_lab_of_counts_has_distinct_addresses_of_its_subnet(
 
 @pytest.mark.parametrize("counts", [{"control_planes": 11}, {"workers": 61}, {"bare": 155}, {"etcd": -1}])
 def test_more_hosts_than_addresses_are_refused(counts: dict[str, int]) -> None:
-    with pytest.raises(InvalidInput, match="there is room for"):
+    with pytest.raises(InvalidInput, match="there are addresses for"):
         standard(**counts)  # type: ignore[arg-type]
 
 
@@ -81,7 +81,7 @@ def test_a_file_describes_hosts_with_what_is_special_about_them(tmp_path: Path) 
         ("hosts: {a: {address: 198.18.0.7}, b: {address: 198.18.0.7}}", "used twice"),
         ("hosts: {a: {address: 198.18.0.7, jump: b}}", "jump host b"),
         ("hosts: {a: {address: 198.18.0.7, jump: a}}", "jump host a"),
-        ("{subnet: 10.0.0.0/24, hosts: {a: {address: 10.0.0.7}}}", "must lie in 198.18.0.0/15"),
+        ("{subnet: 10.0.0.0/24, hosts: {a: {address: 10.0.0.7}}}", "must be within 198.18.0.0/15"),
         ("{subnet: 198.18.0.0/28, hosts: {a: {address: 198.18.0.7}}}", "more than 100 addresses"),
         ("hosts: {_bridge: {address: 198.18.0.7}}", "pattern"),
         ("hosts: {a-name-of-16-chr: {address: 198.18.0.7}}", "pattern"),

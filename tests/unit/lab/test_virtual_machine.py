@@ -73,7 +73,7 @@ def test_kvm_is_used_where_a_kernel_runs_with_it(
 ) -> None:
     def run(_: list[str], *, timeout: float) -> str:
         if said is None:
-            raise LabError(f"no end after {timeout:g} s")
+            raise LabError(f"timed out after {timeout:g} s")
         return said
 
     (tmp_path / "kvm").touch()

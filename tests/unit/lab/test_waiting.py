@@ -13,13 +13,13 @@ import pytest
 
 from kbootstrap.errors import LabError
 from kbootstrap.lab import command, reach
-from kbootstrap.lab.lab import _patience
+from kbootstrap.lab.lab import _ssh_timeout
 from kbootstrap.lab.lock import locked
 from kbootstrap.lab.spec import standard
 
 
 def test_a_lock_is_for_one_at_a_time(tmp_path: Path) -> None:
-    with locked(tmp_path / "lock", timeout=1), pytest.raises(LabError, match="somebody else holds"):  # noqa: SIM117
+    with locked(tmp_path / "lock", timeout=1), pytest.raises(LabError, match="another process holds"):  # noqa: SIM117
         with locked(tmp_path / "lock", timeout=0.1):
             pass
     with locked(tmp_path / "lock", timeout=0.1):
@@ -98,7 +98,7 @@ def test_a_failed_program_is_told_with_its_output() -> None:
 
 
 def test_a_program_that_hangs_is_ended() -> None:
-    with pytest.raises(LabError, match=r"no end after 0\.1 s"):
+    with pytest.raises(LabError, match=r"timed out after 0\.1 s"):
         command.run(["sleep", "60"], timeout=0.1)
 
 
@@ -119,5 +119,5 @@ def test_virtual_machines_need_more_programs(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_an_emulated_sshd_has_longer_to_greet_than_that_of_a_container() -> None:
     mixed = standard(control_planes=1, workers=0, load_balancers=2, vm=["lb1"])
-    assert _patience(mixed, ["cp1", "lb1"], 2.0) == 10.0
-    assert _patience(mixed, ["cp1", "lb2"], 2.0) == 2.0
+    assert _ssh_timeout(mixed, ["cp1", "lb1"], 2.0) == 10.0
+    assert _ssh_timeout(mixed, ["cp1", "lb2"], 2.0) == 2.0

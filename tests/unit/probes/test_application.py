@@ -140,8 +140,8 @@ def test_what_does_not_go_away_is_told_and_fails_nothing(tmp_path: Path, monkeyp
         with staged(api(server, 0.1), APPLICATION, "here", told.append):
             server.stop()
     first, second = (event.text for event in told)  # type: ignore[union-attr]
-    assert "takes a while to go away" in first
-    assert "could not be taken away" in second
+    assert "is being deleted; this takes a while" in first
+    assert "could not be deleted" in second
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_ports_are_waited_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
         assert len(server.asked) == 3
         monkeypatch.setattr(application, "READY_SECONDS", 0.3)
         server.react = lambda _: Reaction(answer("503 No"))
-        with pytest.raises(CheckFailed, match="does not answer on w1"):
+        with pytest.raises(CheckFailed, match="does not respond on w1"):
             wait_until_answered([Target(server.target.host, server.target.port, "w1")], "/hostname", 1.0)
 
 

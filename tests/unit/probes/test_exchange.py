@@ -70,19 +70,19 @@ def test_a_good_answer(tmp_path: Path) -> None:
         (Reaction(answer("302 Elsewhere", b"")), "status 302", False),
         (Reaction(answer("409 Conflict", b"")), "status 409", False),
         (SHUTTING_DOWN, "status 429: {}", False),
-        (Reaction(then="close"), "closed by the server, without an answer", True),
-        (Reaction(b"HTTP/1.1 2", "close"), "closed by the server, in the middle of an answer", True),
-        (Reaction(answer()[:-1], "close"), "closed by the server, in the middle of an answer", True),
-        (Reaction(then="reset"), "connection reset by peer, without an answer", True),
-        (Reaction(b"SSH-2.0\r\n\r\n", "hang"), "not an HTTP answer: 'SSH-2.0', in the middle of an answer", True),
-        (Reaction(then="hang"), "no answer", True),
+        (Reaction(then="close"), "closed by the server, without a response", True),
+        (Reaction(b"HTTP/1.1 2", "close"), "closed by the server, in the middle of a response", True),
+        (Reaction(answer()[:-1], "close"), "closed by the server, in the middle of a response", True),
+        (Reaction(then="reset"), "connection reset by peer, without a response", True),
+        (Reaction(b"SSH-2.0\r\n\r\n", "hang"), "not an HTTP response: 'SSH-2.0', in the middle of a response", True),
+        (Reaction(then="hang"), "no response", True),
     ],
 )
 def test_on_a_new_connection_everything_else_is_a_failure(
     tmp_path: Path, reaction: Reaction, reason: str, maybe: bool
 ) -> None:
     with serving(tmp_path, lambda _: reaction) as server:
-        outcome = asyncio.run(anew(way(server), patience=SHORT if reason == "no answer" else PATIENCE))
+        outcome = asyncio.run(anew(way(server), patience=SHORT if reason == "no response" else PATIENCE))
     assert outcome.error.startswith(reason)
     assert (outcome.maybe, outcome.moved) == (maybe, "")
 
@@ -112,7 +112,9 @@ def test_who_accepts_and_says_nothing_is_told_from_who_does_not_accept(tmp_path:
 def test_a_certificate_for_somebody_else(tmp_path: Path) -> None:
     with serving(tmp_path, names=[IPv4Address("127.0.0.9")]) as server:
         outcome = asyncio.run(anew(way(server)))
-    assert outcome.error.startswith("connected, then in the TLS handshake: its certificate is refused: IP address mism")
+    assert outcome.error.startswith(
+        "connected, then in the TLS handshake: its certificate is rejected: IP address mism"
+    )
     assert not outcome.maybe
 
 
@@ -140,8 +142,8 @@ def test_a_connection_is_kept(tmp_path: Path) -> None:
     ("reaction", "reason"),
     [
         (SHUTTING_DOWN, "status 429: {}"),
-        (Reaction(then="close"), "closed by the server, without an answer"),
-        (Reaction(then="reset"), "connection reset by peer, without an answer"),
+        (Reaction(then="close"), "closed by the server, without a response"),
+        (Reaction(then="reset"), "connection reset by peer, without a response"),
     ],
 )
 def test_a_request_on_a_connection_that_the_server_gives_up_is_moved(
@@ -161,13 +163,13 @@ def test_a_request_on_a_connection_that_the_server_gives_up_is_moved(
     [
         (Reaction(answer("429 Too Many Requests", Retry_After="1")), "status 429: {}"),  # overload, not a shutdown
         (Reaction(answer("500 Oops", b"")), "status 500"),
-        (Reaction(b"HTTP/1.1 200 OK\r\n", "close"), "closed by the server, in the middle of an answer"),
-        (Reaction(then="hang"), "no answer"),
+        (Reaction(b"HTTP/1.1 200 OK\r\n", "close"), "closed by the server, in the middle of a response"),
+        (Reaction(then="hang"), "no response"),
     ],
 )
 def test_other_failures_on_a_kept_connection_are_not_mended(tmp_path: Path, reaction: Reaction, reason: str) -> None:
     with serving(tmp_path, once(reaction, on=1)) as server:
-        patience = SHORT if reason == "no answer" else PATIENCE
+        patience = SHORT if reason == "no response" else PATIENCE
         first, second, third = asyncio.run(kept(way(server), 3, patience))
     assert (first.error, second.error, second.moved, third.error) == ("", reason, "", "")
 
@@ -209,7 +211,7 @@ def test_a_write_that_was_carried_out_before_it_was_moved_is_acknowledged(tmp_pa
     with serving(tmp_path, react) as server:
         assert asyncio.run(write()) == [
             Outcome(body=b"{}"),
-            Outcome(moved="connection reset by peer, without an answer"),
+            Outcome(moved="connection reset by peer, without a response"),
         ]
 
 
@@ -238,7 +240,7 @@ def test_an_answer_that_is_late_holds_up_no_request(tmp_path: Path) -> None:
 
     with serving(tmp_path, once(Reaction(then="hang"), on=1)) as server:
         good = Outcome(body=b"{}")
-        assert asyncio.run(ask()) == [good, Outcome("no answer", maybe=True), good, good]
+        assert asyncio.run(ask()) == [good, Outcome("no response", maybe=True), good, good]
     assert [asked.connection for asked in server.asked] == [0, 0, 1, 1]
 
 

@@ -127,10 +127,10 @@ def test_a_prober_that_dies_is_no_clean_measurement(tmp_path: Path) -> None:
             (child,) = children(os.getpid())
             os.kill(child, signal.SIGKILL)
             time.sleep(0.2)
-    assert recording.account.problem.startswith("the prober ended early (-9)")
+    assert recording.account.problem.startswith("the prober exited early (-9)")
     summary = summarize(recording.observation())
     assert not summary.unnoticed
-    assert "not whole" in summary.problems[0]
+    assert "incomplete" in summary.problems[0]
 
 
 def test_a_count_that_makes_no_sense_ends_it_loudly(tmp_path: Path) -> None:

@@ -99,7 +99,7 @@ def test_a_probe_that_was_never_answered() -> None:
 
 
 def test_a_probe_that_sent_nothing_is_a_problem() -> None:
-    assert summary_of().problems == ("probe: not a single request was sent",)
+    assert summary_of().problems == ("probe: no request was sent",)
 
 
 @given(st.lists(st.sampled_from(["", "x", "y"]), max_size=300), st.floats(0.001, 2.0))
@@ -160,7 +160,7 @@ def test_lost_writes_are_named() -> None:
     [
         (((0.1, 2), (5.0, 1), (9.9, 2)), ""),
         (((0.1, 2), (5.0, 0), (9.9, 2)), "0 ready replicas; its budget is 1"),
-        ((), "nobody could look"),
+        ((), "could never be counted"),
     ],
 )
 def test_the_budget(census: tuple[tuple[float, int], ...], problem: str) -> None:
@@ -174,7 +174,7 @@ def test_a_measurement_that_is_not_whole_proves_nothing() -> None:
     found = summarize(replace(seen(track("probe", [""])), account=Account(problem="it died")))
     assert not found.unnoticed
     late = summarize(replace(seen(track("probe", [""])), account=Account(late=2.0, unsent=100)))
-    assert late.remarks == ("100 requests were never sent: this machine held the prober up for 2.0 s",)
+    assert late.remarks == ("100 requests were never sent: this machine delayed the prober for 2.0 s",)
 
 
 HOSTILE = "<script>alert('x')</script>"
@@ -221,7 +221,7 @@ def test_a_terminal_shows_the_verdict_and_reasons() -> None:
     ):
         assert words in said
     lossy = replace(seen(track("api-new", [""])), account=Account(problem="it died"))
-    assert "but the measurement is not whole: it died" in shown(Report.of("Died", (), lossy))
+    assert "but the measurement is incomplete: it died" in shown(Report.of("Died", (), lossy))
     good = Report.of("Nothing", (), seen(track("api-new", [""] * 10)))
     assert "unnoticed: 10 requests in 10 s, none failed" in shown(good)
 
@@ -257,7 +257,7 @@ def test_ten_minutes_at_full_rate_are_a_small_page() -> None:
         one.began = array("d", (BEGAN + n * 0.02 for n in range(count)))
         one.seconds = array("d", (0.002 + (n * 7919 % 997) / 1e5 for n in range(count)))
         one.serials = array("I", range(count))
-        one.failures = [Failure(n, BEGAN + 300 + n * 0.02, 5.0, "no answer", True) for n in range(3000)]
+        one.failures = [Failure(n, BEGAN + 300 + n * 0.02, 5.0, "no response", True) for n in range(3000)]
         tracks.append(one)
     spans = tuple(Span(f"phase-{n % 12}", f"host{n // 12}", BEGAN + n * 5, BEGAN + n * 5 + 4) for n in range(120))
     report = Report.of("Long", (), replace(seen(*tracks, ended=600.0), spans=spans))

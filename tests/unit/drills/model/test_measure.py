@@ -120,7 +120,7 @@ def test_what_the_end_of_the_observation_cuts_off_is_no_outage_without_end() -> 
 
 def test_what_was_not_sent_was_not_measured() -> None:
     found = measured(outage("reads", 1, *READS), observation(track("write-new", [1.0])))
-    assert (found.seconds, found.detail) == (None, "none of them was sent")
+    assert (found.seconds, found.detail) == (None, "no request was sent")
 
 
 def test_the_longest_outage_is_known_where_nothing_is_limited() -> None:
@@ -171,7 +171,7 @@ def test_the_first_good_request_after_the_last_that_failed() -> None:
 
 def test_what_failed_since() -> None:
     assert failed_since([with_gap(4.2, 4.3)], 5.0) == []
-    assert failed_since([with_gap(4.2, 4.3)], 11.0) == ["api-new: no request was answered"]
+    assert failed_since([with_gap(4.2, 4.3)], 11.0) == ["api-new: no response to any request"]
     assert failed_since([with_gap(4.2, 4.3)], 4.0) == ["api-new: 5 requests failed; first: refused"]
 
 

@@ -49,7 +49,7 @@ def test_switching(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("words", [("false",), ("/no/such/program",)])
 def test_a_switch_that_fails(words: tuple[str, ...]) -> None:
-    with pytest.raises(CommandFailed, match="power cannot be switched"):
+    with pytest.raises(CommandFailed, match="power command failed"):
         Power({"w1": words}, {}).cut(("w1",))
 
 

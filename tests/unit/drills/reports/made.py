@@ -93,7 +93,7 @@ def moments(outage: float) -> tuple[Moment, ...]:
         Moment(FAULT, Kind.FAULT, "power off", "cp1"),
         Moment(FAULT + 0.92, Kind.DETECTED, "no advertisement for 0.9 s", "cp2"),
         Moment(FAULT + 1.01, Kind.VIP_MOVED, "198.18.0.100 from cp1 to cp2", "cp2"),
-        Moment(FAULT + outage, Kind.SERVING, "the first good request after the last that failed"),
+        Moment(FAULT + outage, Kind.SERVING, "the first successful request after the last failure"),
         Moment(FAULT + 15.0, Kind.RECOVER, "power on", "cp1"),
         Moment(FAULT + 24.5, Kind.STEADY_AGAIN, "every host and member is healthy"),
     )

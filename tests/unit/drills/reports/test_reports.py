@@ -75,12 +75,12 @@ def test_what_became_of_the_writes() -> None:
     assert re.fullmatch(r"no acknowledged write of [\d,]+ is lost", ledger_sentence([result(), refused()]))
     assert ledger_sentence([result(), lossy()]) == "2 acknowledged writes are lost"
     restored = ledger_sentence([replace(lossy(), excused=2)])
-    assert restored.endswith("is lost, but 2 that were younger than the backup that was restored")
+    assert restored.endswith("is lost, except 2 newer than the restored backup")
     assert ledger_sentence([replace(lossy(), excused=1)]) == "1 acknowledged writes are lost"
     seen = result().seen
     assert seen is not None
     unread = replace(result(), seen=replace(seen, ledgers=(replace(seen.ledgers[0], problem="gone"),)))
-    assert ledger_sentence([unread]) == "whether acknowledged writes are lost is not known: the API: gone"
+    assert ledger_sentence([unread]) == "cannot determine whether acknowledged writes are lost: the API: gone"
 
 
 @pytest.mark.parametrize(("seconds", "words"), [(None, "-"), (0.0, "0.00 s"), (1.234, "1.23 s"), (71.28, "71.3 s")])

@@ -132,7 +132,7 @@ def test_what_was_refused_or_cut_short_measured_nothing() -> None:
     one = DrillHistory("x", (refused(), cut_short()))
     assert (one.outages, one.recoveries, one.mttr, one.availability(1)) == ((), (), None, None)
     assert together([one], Rates()) is None
-    assert "No outage of requests was measured" in shown(terminal([one], Rates()))
+    assert "No request outage was measured" in shown(terminal([one], Rates()))
 
 
 def test_a_limit_that_is_not_about_requests_is_no_outage() -> None:

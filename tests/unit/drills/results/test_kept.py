@@ -61,7 +61,7 @@ def drills(results: Sequence[DrillResult]) -> list[str]:
 def test_a_run_that_is_not_there(tmp_path: Path) -> None:
     assert latest(tmp_path / "none") == []
     for run in ("r1", "latest"):
-        with pytest.raises(InvalidInput, match="no drill of the run"):
+        with pytest.raises(InvalidInput, match="no drill result is stored for the run"):
             of_run(tmp_path / "none", run)
 
 
@@ -82,7 +82,7 @@ def test_requests_are_kept_of_the_newest_only(tmp_path: Path, monkeypatch: pytes
     assert len(kept(tmp_path)) == 4
     old = of_run(tmp_path, made[0].run)
     assert old == [without_samples(made[0])]
-    assert "all there" in html(old).decode()
+    assert "all present" in html(old).decode()
 
 
 def test_requests_that_are_damaged(tmp_path: Path) -> None:

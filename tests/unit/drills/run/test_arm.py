@@ -136,7 +136,7 @@ def test_several_hosts_at_once() -> None:
 def test_one_that_cannot_be_armed_is_an_error() -> None:
     hosts = {"cp1": FakeConnection("cp1")}
     hosts["cp1"].expect(ARM, exit_code=1, stderr="Failed to start transient timer unit")
-    with pytest.raises(CommandFailed, match="so nothing is done"):
+    with pytest.raises(CommandFailed, match="so the fault is not injected"):
         arm(hosts, {"cp1": Undo("true", MARK)}, 60)
 
 

@@ -38,22 +38,22 @@ def heard(line: str) -> tuple[list[tuple[Kind, str]], set[str]]:
     ("line", "kind", "text"),
     [
         (TAKEN, Kind.VIP_MOVED, "the VIP is on cp1"),
-        (f"Deleted {TAKEN}", Kind.NOTE, "cp1 has given up the VIP"),
+        (f"Deleted {TAKEN}", Kind.NOTE, "cp1 released the VIP"),
         (ELECTED, Kind.LEADER, "etcd follows cp3 (term 7)"),
         (LEASE, Kind.LEADER, "kube-scheduler leads here"),
         (OLD_LEASE, Kind.LEADER, "kube-controller-manager leads here"),
-        (UNREADY, Kind.DETECTED, "the proxy passes over the apiserver of cp2: /readyz says 500"),
+        (UNREADY, Kind.DETECTED, "the proxy skips the apiserver of cp2: /readyz says 500"),
         (
             "198.18.50.12 is gone, connections ended: 7",
             Kind.NOTE,
-            "connections to the apiserver of cp2 that the proxy ended: 7",
+            "connections to the apiserver of cp2 closed by the proxy: 7",
         ),
         (
             "198.18.50.12 does not recover, connections ended: 3",
             Kind.NOTE,
-            "connections to the apiserver of cp2 that the proxy ended: 3",
+            "connections to the apiserver of cp2 closed by the proxy: 3",
         ),
-        ("198.18.50.12 is ready", Kind.NOTE, "the proxy has the apiserver of cp2 in again"),
+        ("198.18.50.12 is ready", Kind.NOTE, "the proxy uses the apiserver of cp2 again"),
     ],
 )
 def test_moments(line: str, kind: Kind, text: str) -> None:

@@ -25,5 +25,5 @@ def test_a_member_that_does_not_answer_is_no_proof() -> None:
     host = FakeConnection("cp2")
     host.expect(GET.format(OBJECTS), exit_code=1, stderr="context deadline exceeded")
     (reader,) = member_readers(VIP, {"cp2": host}).values()
-    with pytest.raises(CommandFailed, match="own data cannot be read"):
+    with pytest.raises(CommandFailed, match="cannot read the member's local data"):
         list(reader(STAGE))

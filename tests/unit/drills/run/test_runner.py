@@ -128,7 +128,7 @@ def enter(made: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(runner, "GRACE_SECONDS", 0.0)
 
 
-STATUS = "`kbootstrap status` says what to do; then run the drill again"
+STATUS = "fix what `kbootstrap status` reports, then run the drill again"
 
 
 def run(one: Drill | None = None, cluster: Cluster = CLUSTER, order: Order | None = None) -> DrillResult:
@@ -277,7 +277,7 @@ def test_requests_fail_before_anything_is_done(world: World) -> None:
     world.failed = ["api-new: 3 requests failed; first: refused"]
     result = run()
     assert result.verdict is Verdict.REFUSED
-    assert result.problems[0].startswith("requests fail before anything is done, at 50 a second")
+    assert result.problems[0].startswith("requests fail before the fault is injected, at 50 a second")
     assert result.problems[1] == "api-new: 3 requests failed; first: refused"
     assert not world.done("systemd-run")
 
@@ -287,7 +287,7 @@ def test_no_quorum_would_be_left(world: World) -> None:
     result = run(drill(lambda _ground: both))
     assert (result.verdict, result.problems) == (
         Verdict.REFUSED,
-        ("1 of 3 etcd members would be left, and 2 are needed",),
+        ("1 of 3 etcd members would remain, but 2 are needed",),
     )
     assert result.possible
     assert not world.done("systemd-run")
@@ -320,7 +320,7 @@ def test_who_leads_now_is_whom_it_is_for(world: World) -> None:
     leaders = iter(["cp2", "cp3"])
     result = run(drill(lambda _ground: replace(FAULT, hosts=(next(leaders),))))
     assert result.verdict is Verdict.REFUSED
-    assert result.problems[0] == "cp3 would be hurt now, and it was cp2 when the drill began"
+    assert result.problems[0] == "the target changed from cp2 to cp3 since the drill began"
     assert not world.done("systemd-run")
 
 
@@ -342,7 +342,7 @@ def test_what_a_killed_drill_has_left_is_undone_first_and_told(monkeypatch: pyte
     enter(made, monkeypatch, tmp_path)
     result = run()
     assert result.verdict is Verdict.PASSED
-    assert result.remarks == ("cp3: the drill partition of me@there (10:00) was cut short; it is undone now",)
+    assert result.remarks == ("cp3: the drill partition of me@there (10:00) was interrupted; its fault is now undone",)
     assert len([line for line in host.commands if HEAL.fullmatch(line)]) == 1
 
 

@@ -49,7 +49,7 @@ def test_applications_that_did_not_answer_before_are_not_measured_and_no_failure
     story.seen = observation(track("api-new", [1.0, 9.0]))
     result = judged(story)
     assert (result.verdict, [one.limit.what for one in result.measured]) == (Verdict.PASSED, ["requests"])
-    assert result.remarks[0] == "applications by name: not measured, for none of them answered before"
+    assert result.remarks[0] == "applications by name: not measured, because none responded before the fault"
 
 
 def test_what_may_be_lost_is_counted_whatever_the_verdict() -> None:

@@ -72,7 +72,7 @@ def test_nothing_is_done_to_a_host_that_cannot_be_armed() -> None:
     story = struck(stage, fault())
     assert STRIKE not in stage.did("cp2")
     assert stage.did("cp2")[-1] == "healed"
-    assert "cannot be armed" in story.problems[0]
+    assert "cannot arm the undo" in story.problems[0]
     assert Kind.FAULT not in kinds(stage)
 
 
@@ -94,7 +94,7 @@ def test_an_interrupt_undoes_it_and_is_told() -> None:
     story = struck(stage, fault(), Await("x", 1.0, interrupted))
     assert stage.did("cp2") == ["armed", STRIKE, "healed"]
     assert story.cut
-    assert story.problems == ["it was stopped in the middle, and what it did was undone"]
+    assert story.problems == ["the drill was interrupted, and its fault was undone"]
     assert kinds(stage)[-1] is Kind.STEADY_AGAIN
 
 
@@ -129,7 +129,7 @@ def test_a_fault_of_our_own_does_not_keep_the_cluster_from_being_healed() -> Non
 
     story = struck(stage, fault(), Await("x", 1.0, broken))
     assert stage.did("cp2")[-1] == "healed"
-    assert story.problems == ["a fault of kbootstrap's own: KeyError: 'items'"]
+    assert story.problems == ["internal error in kbootstrap: KeyError: 'items'"]
     assert kinds(stage)[-1] is Kind.STEADY_AGAIN
 
 
@@ -150,7 +150,7 @@ def test_an_undo_that_acted_too_early_is_a_problem() -> None:
     stage.arms("cp2")
     stage.hosts["cp2"].expect(f"set -eu\n{STRIKE}\n")
     story = struck(stage, fault())
-    assert story.problems == ["the undo on cp2 acted by itself before the drill was over"]
+    assert story.problems == ["the undo on cp2 ran automatically before the drill ended"]
 
 
 def test_what_only_the_control_machine_can_do_comes_first_and_does_not_keep_the_undo_from_running() -> None:
@@ -174,7 +174,7 @@ def test_a_host_that_cannot_be_healed_is_named() -> None:
     stage.hosts["cp2"].expect(f"set -eu\n{STRIKE}\n")
     story = struck(stage, fault())
     assert story.problems == [
-        "cp2: what the drill did could not be undone\nthe other members do not answer",
+        "cp2: could not undo the fault\nthe other members do not answer",
     ]
 
 
@@ -221,7 +221,7 @@ def test_what_takes_longer_before_than_the_undo_waits_is_given_up() -> None:
     stage = good()
     story = struck(stage, fault(before=lambda _ground: None, before_seconds=0.0))
     assert stage.did("cp2") == ["armed", "healed"]
-    assert "what comes before the fault took" in story.problems[0]
+    assert "preparing the fault took" in story.problems[0]
 
 
 def test_what_fails_before_the_fault_keeps_it_from_being_made() -> None:
