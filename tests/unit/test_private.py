@@ -1,4 +1,4 @@
-"""The folder goes, whatever becomes of who made it."""
+"""The private directory is removed no matter how its creator exits."""
 
 import os
 import signal
@@ -23,7 +23,7 @@ with private_folder() as place:
 """
 
 
-def test_only_for_its_owner_and_gone_afterwards() -> None:
+def test_private_and_removed_on_exit() -> None:
     with private_folder() as place:
         assert place.stat().st_mode & 0o777 == 0o700
         (place / "secret").write_text("x")

@@ -1,4 +1,4 @@
-"""The checks' shell, really run: on what etcd 3.6.16 printed, and with stand-ins for the programs of a host."""
+"""Runs the checks' shell code against recorded etcd 3.6.16 output and stubs of the host's binaries."""
 
 import re
 import subprocess
@@ -46,7 +46,7 @@ def check(name: str, cluster: Cluster, host: str) -> Check:
 
 @pytest.fixture
 def programs(tmp_path: Path) -> Path:
-    """A folder for stand-ins."""
+    """A directory for stub binaries."""
     return tmp_path
 
 
@@ -58,7 +58,7 @@ def stand_in(folder: Path, name: str, text: str) -> str:
 
 
 def in_step(folder: Path, status: str, *, healthy: bool = True, members: int = 3) -> tuple[bool, str]:
-    """What `etcd-in-step` says, once, where etcdctl prints this."""
+    """Run `etcd-in-step` once with this etcdctl output."""
     (folder / "health").write_text(HEALTH)
     (folder / "status").write_text(status)
     text = (
@@ -74,17 +74,17 @@ def in_step(folder: Path, status: str, *, healthy: bool = True, members: int = 3
 
 
 def lagging(entries: int) -> str:
-    """The second member has applied so many entries less than the others, of indices with many digits."""
+    """Return status output with large indexes, in which the second member lags by this many entries."""
     first, second, third = THREE.replace("11, 11", "1000000011, 1000000011").splitlines()
     return "\n".join((first, second.replace("1000000011, ,", f"{1000000011 - entries}, ,"), third)) + "\n"
 
 
-def test_members_in_step(programs: Path) -> None:
+def test_members_in_sync(programs: Path) -> None:
     assert in_step(programs, THREE) == (True, "")
     assert in_step(programs, THREE.splitlines()[2] + "\n", members=1) == (True, "")
 
 
-def test_a_small_lag_is_only_the_time_between_two_questions(programs: Path) -> None:
+def test_a_small_lag_is_tolerated(programs: Path) -> None:
     assert in_step(programs, lagging(RAFT_ENTRIES_BEHIND)) == (True, "")
 
 
@@ -99,7 +99,7 @@ def test_a_small_lag_is_only_the_time_between_two_questions(programs: Path) -> N
         ("", "0 of 3 members, 0 learners, 0 raft entries apart"),
     ],
 )
-def test_members_out_of_step(status: str, said: str, programs: Path) -> None:
+def test_members_out_of_sync(status: str, said: str, programs: Path) -> None:
     assert in_step(programs, status) == (False, said)
 
 
@@ -153,8 +153,8 @@ def test_a_node_is_ready_with_its_version(said: str, ready: bool, programs: Path
         (["09:00.1 09:00.2", "09:00.1 09:02.2"], False),
     ],
 )
-def test_who_leads_renews_its_lease(answers: list[str], led: bool, programs: Path) -> None:
-    """The last answer is given again and again."""
+def test_leaders_renew_their_leases(answers: list[str], led: bool, programs: Path) -> None:
+    """The last response repeats."""
     for number, answer in enumerate(answers, start=1):
         (programs / f"{number}").write_text(answer)
     text = (
@@ -184,21 +184,21 @@ def test_a_node_may_be_ready_from_before_its_boot(answer: str, known: bool) -> N
     assert known or result.text == f"the API does not have the boot ID {boot}"
 
 
-def test_a_node_that_nobody_knows_is_not_ready(programs: Path) -> None:
+def test_an_unknown_node_is_not_ready(programs: Path) -> None:
     probe = check("node-ready", TOPOLOGIES["vip"], "w1").probe
     assert not shell(probe.replace(KUBECTL, stand_in(programs, "kubectl", "echo NotFound >&2; exit 1"))).ok
 
 
 @pytest.mark.parametrize(("runs", "ready", "well"), [(True, True, True), (True, False, False), (False, False, True)])
-def test_an_apiserver_that_does_not_run_is_for_the_rollout_to_mend(runs: bool, ready: bool, well: bool) -> None:
-    """One that runs and is not ready must be looked at first."""
+def test_a_stopped_apiserver_does_not_block_the_rollout(runs: bool, ready: bool, well: bool) -> None:
+    """An API server that is running but not ready must be investigated first."""
     fakes = f"systemctl() {{ [ {int(runs)} = 1 ]; }}; curl() {{ [ {int(ready)} = 1 ]; }}\n"
     for name, expected in (("apiserver-well", well), ("apiserver-ready", ready)):
         assert shell(fakes + check(name, TOPOLOGIES["vip"], "cp1").probe).ok == expected
 
 
-def test_who_is_asked() -> None:
-    """The member itself, and for others any member; nodes are asked of the control plane."""
+def test_which_host_runs_the_probe() -> None:
+    """The member itself, or any member for other hosts; node checks run on the control plane."""
     external, vip = TOPOLOGIES["external-etcd"], TOPOLOGIES["vip"]
     assert check("etcd-in-step", vip, "cp2").asked[0] == "cp2"
     assert check("etcd-in-step", external, "cp1").asked == ("etcd1", "etcd2", "etcd3")
@@ -206,7 +206,7 @@ def test_who_is_asked() -> None:
     assert check("apiserver-ready", vip, "cp2").asked == ()
 
 
-def test_what_is_asked_of_the_host_itself_names_it() -> None:
+def test_local_probes_name_their_host() -> None:
     vip = TOPOLOGIES["vip"]
     assert "https://198.18.0.12:6443/readyz" in check("apiserver-ready", vip, "cp2").probe
     assert "https://198.18.0.100:6443/readyz" in check("endpoint-ready", vip, "cp2").probe
@@ -229,7 +229,7 @@ esac
 
 @needs("shellcheck")
 def test_shellcheck_accepts_every_check(tmp_path: Path) -> None:
-    """In one file, each in a subshell; and it would find fault with a wrong one."""
+    """All checks go in one file, each in a subshell. A faulty script is confirmed to be rejected."""
     scripts = {
         found.script()
         for cluster in (TOPOLOGIES["vip"], TOPOLOGIES["external-etcd"], TOPOLOGIES["addons"])
@@ -242,7 +242,7 @@ def test_shellcheck_accepts_every_check(tmp_path: Path) -> None:
 
 
 def shellcheck(folder: Path, scripts: set[str]) -> str:
-    """What it has to say."""
+    """Return shellcheck's findings."""
     file = folder / "all.sh"
     file.write_text("#!/bin/sh\n" + "".join(f"(\n{script})\n" for script in sorted(scripts)))
     command = ["shellcheck", "--format=gcc", "--severity=warning", str(file)]

@@ -1,4 +1,4 @@
-"""A glance at the API is right about what is so, and about what is not; the shell is real, the answers are recorded."""
+"""Single-request API checks, run in a real shell against recorded responses."""
 
 import pytest
 
@@ -20,7 +20,7 @@ DEPLOYMENT = (
 
 
 def succeeds(probe: str, answer: str) -> bool:
-    """On a host with a kubeconfig, whose apiserver answers so."""
+    """Run on a host with a kubeconfig whose API server sends this response."""
     return shell(api_says(answer) + probe).ok
 
 
@@ -40,12 +40,12 @@ def test_nodes(names: list[str], expected: bool) -> None:
 
 
 @pytest.mark.parametrize("answer", ["", '{"kind":"Status","code":403}'])
-def test_no_answer_is_not_ready(answer: str) -> None:
+def test_no_response_is_not_ready(answer: str) -> None:
     assert not succeeds(nodes_ready(["cp1"]), answer)
     assert not succeeds(deployment_complete("kube-system", "coredns"), answer)
 
 
-def test_without_a_kubeconfig_nothing_is_so() -> None:
+def test_every_check_fails_without_a_kubeconfig() -> None:
     assert not shell(nodes_ready(["cp1"])).ok
 
 

@@ -1,4 +1,4 @@
-"""What tests of commands share."""
+"""Shared fixtures for the CLI tests."""
 
 import socket
 from pathlib import Path
@@ -10,7 +10,7 @@ from tests.unit.model.worlds import GOOD
 
 @pytest.fixture(autouse=True)
 def nobody_is_reached(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A command that does not refuse what it should would go on to the hosts of the inventory, whoever has them."""
+    """Block connections: a command that fails to reject its input would contact the inventory's addresses."""
 
     def refuse(_socket: socket.socket, address: object) -> None:
         raise AssertionError(f"a test of commands wanted to connect to {address}")
@@ -21,7 +21,7 @@ def nobody_is_reached(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def inventory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
-    """A good inventory, and nothing known of runs before."""
+    """A valid inventory, with no recorded runs."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     file = tmp_path / "inventory.yml"
     file.write_text(GOOD)

@@ -1,10 +1,10 @@
-"""A terminal that remembers what was printed."""
+"""A fake terminal that records its output."""
 
 import io
 
 
 class Terminal(io.StringIO):
-    """A file that says it is one."""
+    """A file that claims to be a TTY."""
 
     def isatty(self) -> bool:
         return True

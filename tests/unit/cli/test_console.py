@@ -1,4 +1,4 @@
-"""What is shown of something that takes long."""
+"""Progress display for long operations."""
 
 import io
 import json
@@ -17,13 +17,13 @@ from tests.unit.cli.terminal import Terminal
 
 @pytest.fixture(autouse=True)
 def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """No earlier runs, and an impatient reader."""
+    """No recorded runs, and short progress intervals."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr(console, "PAUSES", (0.05, 60))
     return tmp_path / "kbootstrap" / "durations.json"
 
 
-def test_without_a_terminal_there_is_a_line_now_and_then() -> None:
+def test_progress_lines_are_periodic_without_a_terminal() -> None:
     out = io.StringIO()
     with watching(Output(out), "up demo") as emit:
         emit(PhaseStarted("etcd", "cp1"))
@@ -40,7 +40,7 @@ def test_without_a_terminal_there_is_a_line_now_and_then() -> None:
     ]
 
 
-def test_what_is_quick_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_quick_operation_prints_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(console, "PAUSES", (60,))
     out = io.StringIO()
     with watching(Output(out), "status demo"):
@@ -48,7 +48,7 @@ def test_what_is_quick_says_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     assert out.getvalue() == ""
 
 
-def test_machines_get_events_alone() -> None:
+def test_json_output_has_only_events() -> None:
     out = io.StringIO()
     with watching(Output(out), "up demo", json_lines=True) as emit:
         emit(PhaseStarted("etcd", "cp1"))
@@ -68,7 +68,7 @@ def test_on_a_terminal_it_is_live(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "120" in out.getvalue()
 
 
-def test_usual_is_what_the_last_times_took(state: Path) -> None:
+def test_estimates_come_from_recent_runs(state: Path) -> None:
     assert usual.usual("up demo") == usual.DOCUMENTED["up"]
     assert usual.usual("upgrade demo") == usual.DOCUMENTED["upgrade"]
     assert usual.usual("update demo") is None
@@ -82,7 +82,7 @@ def test_usual_is_what_the_last_times_took(state: Path) -> None:
 
 
 @pytest.mark.parametrize("damaged", ["", "[]", '{"up demo": 3}', '{"up demo": ["x"]}'])
-def test_what_cannot_be_read_is_not_known(state: Path, damaged: str) -> None:
+def test_unreadable_durations_are_ignored(state: Path, damaged: str) -> None:
     state.parent.mkdir()
     state.write_text(damaged)
     assert usual.usual("up demo") == usual.DOCUMENTED["up"]
@@ -90,7 +90,7 @@ def test_what_cannot_be_read_is_not_known(state: Path, damaged: str) -> None:
     assert usual.usual("up demo") == 70
 
 
-def test_what_has_to_build_takes_as_long_as_that() -> None:
+def test_a_run_that_builds_uses_the_build_estimate() -> None:
     out = io.StringIO()
     with watching(Output(out), "up demo") as emit:
         emit(Progress("kubernetes 1.36.4", 25, 100, "steps"))
@@ -98,7 +98,7 @@ def test_what_has_to_build_takes_as_long_as_that() -> None:
     assert "… up demo, 0 s of about 8 min" in out.getvalue()
 
 
-def test_builds_are_noted_but_not_what_waited_for_another(state: Path) -> None:
+def test_builds_are_recorded_but_waits_are_not(state: Path) -> None:
     usual.note("building etcd 3.6.16", 30)
     with watching(Output(io.StringIO())) as emit:
         emit(Progress("waited", 0, None, "steps"))
@@ -107,7 +107,7 @@ def test_builds_are_noted_but_not_what_waited_for_another(state: Path) -> None:
 
 
 @pytest.mark.parametrize("json_lines", [False, True])
-def test_who_wants_quiet_sees_nothing_of_it(json_lines: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quiet_suppresses_progress(json_lines: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setattr("sys.stdout", Terminal())
     QUIET.set(True)

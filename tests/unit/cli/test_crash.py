@@ -1,4 +1,4 @@
-"""Exceptions that nobody expected: no traceback on the screen, and no secret in the report."""
+"""Unexpected exceptions: no traceback on the screen, and no secret in the report."""
 
 import json
 import stat
@@ -34,7 +34,7 @@ def breaking(monkeypatch: pytest.MonkeyPatch, work: Callable[[], object]) -> Non
     monkeypatch.setattr(main, "build_app", lambda *_: lambda *_, **__: work())
 
 
-def test_what_happened_is_said_and_what_to_do_with_the_report(
+def test_the_error_and_the_report_path_are_shown(
     reports: Callable[[], str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     breaking(monkeypatch, lambda: [].nothing)  # type: ignore[attr-defined]
@@ -52,7 +52,7 @@ def test_what_happened_is_said_and_what_to_do_with_the_report(
     assert "[].nothing" in report
 
 
-def test_no_value_gets_into_it(
+def test_the_report_contains_no_values(
     reports: Callable[[], str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def work() -> None:
@@ -88,7 +88,7 @@ def test_the_command_line_has_its_options_without_their_values(given: str, shown
     assert " ".join(crash.masked(given.split())) == shown
 
 
-def test_machines_get_json(
+def test_json_output(
     reports: Callable[[], str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     breaking(monkeypatch, lambda: 1 / 0)
@@ -98,7 +98,7 @@ def test_machines_get_json(
     assert "ZeroDivisionError" in reports()
 
 
-def test_without_a_place_for_it_the_report_is_shown(
+def test_an_unwritable_report_is_printed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "file").touch()
@@ -125,7 +125,7 @@ Clearing()
 """
 
 
-def test_in_threads_and_when_things_are_cleared_away(tmp_path: Path, reports: Callable[[], str]) -> None:
+def test_exceptions_in_threads_and_finalizers(tmp_path: Path, reports: Callable[[], str]) -> None:
     done = subprocess.run([sys.executable, "-c", IN_A_THREAD], capture_output=True, text=True, check=True, timeout=60)
     assert done.stderr.count("error: internal error: ValueError") == 2
     assert "Traceback" not in done.stderr

@@ -19,7 +19,7 @@ FAILED = Outcome("cp1", "units", "test_unit", "the unit runs", Found.FAILED, 0.1
 
 
 class World:
-    """What verifications find, one after the other, and which drills were run."""
+    """The scripted verification results, and the drills that were run."""
 
     def __init__(self) -> None:
         self.found: Iterator[Outcome] = iter(())
@@ -56,16 +56,14 @@ def test_what_verify_finds_before_and_after_is_in_the_result(
     assert last["remarks"] == ["1 tests of `verify` passed before the drills, 1 after them"]
 
 
-def test_hosts_that_are_not_as_they_should_be_are_not_hurt(
-    world: World, inventory: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_no_drill_runs_if_verification_fails(world: World, inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
     world.found = iter((FAILED,))
     assert run(["drill", "suite", "-i", inventory]) == 5
     assert world.ran == []
     assert "cp1: units: the unit runs" in capsys.readouterr().err
 
 
-def test_what_drills_have_left_behind_fails_the_last(
+def test_a_failed_final_verification_fails_the_last_drill(
     world: World, inventory: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     world.found = iter((PASSED, FAILED))
@@ -74,7 +72,7 @@ def test_what_drills_have_left_behind_fails_the_last(
     assert (last["verdict"], last["problems"]) == ("failed", ["after the drills: cp1: units: the unit runs"])
 
 
-def test_single_drills_are_verified_where_it_is_asked_for(world: World, inventory: str) -> None:
+def test_single_drills_are_verified_on_request(world: World, inventory: str) -> None:
     assert run(["drill", "run", "apiserver-kill", "-i", inventory]) == 0
     world.found = iter((PASSED, FAILED))
     assert run(["drill", "run", "apiserver-kill", "-i", inventory, "--verify"]) == 7

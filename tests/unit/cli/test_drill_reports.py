@@ -47,7 +47,7 @@ def test_no_history(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert "No drill results on this machine" in capsys.readouterr().out
 
 
-def test_a_report_again(drilled: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_report_is_regenerated(drilled: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     html, junit, metrics = tmp_path / "r.html", tmp_path / "j.xml", tmp_path / "m.prom"
     files = ["--report", str(html), "--junit", str(junit), "--metrics", str(metrics)]
     assert run(["drill", "report", RUN, "-i", drilled, *files]) == 0
@@ -59,7 +59,7 @@ def test_a_report_again(drilled: str, tmp_path: Path, capsys: pytest.CaptureFixt
     assert [path.name for path in tmp_path.iterdir() if path.name.startswith(".")] == []
 
 
-def test_a_report_for_machines_is_one_line(drilled: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_json_report_is_one_line(drilled: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["drill", "report", "-i", drilled, "--json"]) == 0
     (line,) = capsys.readouterr().out.splitlines()
     value = json.loads(line)
@@ -67,12 +67,12 @@ def test_a_report_for_machines_is_one_line(drilled: str, capsys: pytest.CaptureF
     assert len(value["results"]) == 6
 
 
-def test_a_report_of_nothing(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_report_without_results_fails(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["drill", "report", "-i", inventory]) == InvalidInput.exit_code
     assert "no drill result is stored for the run latest" in capsys.readouterr().err
 
 
-def test_what_cannot_be_written_is_said_first(tmp_path: Path) -> None:
+def test_an_unwritable_path_fails_early(tmp_path: Path) -> None:
     require_places(Files(tmp_path / "r.html", None, tmp_path / "m.prom"))
     with pytest.raises(InvalidInput, match="cannot be written"):
         require_places(Files(junit=tmp_path / "none" / "j.xml"))
@@ -118,18 +118,18 @@ def test_a_cronjob_can_be_printed(inventory: str, capsys: pytest.CaptureFixture[
         (["--every", "week", "--without", "nonsense"], "nonsense"),
     ],
 )
-def test_what_cannot_be_meant_is_refused(
+def test_invalid_options_are_rejected(
     words: list[str], said: str, inventory: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["drill", "schedule", "-i", inventory, *ALLOWED, *words]) != 0
     assert said in capsys.readouterr().err
 
 
-def test_a_cluster_that_users_need_is_not_hurt_by_a_timer_either(inventory: str) -> None:
+def test_scheduling_on_production_needs_permission(inventory: str) -> None:
     assert run(["drill", "schedule", "-i", inventory, "--every", "week", "--print", "units"]) == 5
 
 
-def test_a_host_is_logged_in_to_as_the_others_are() -> None:
+def test_the_operations_host_uses_the_cluster_ssh_settings() -> None:
     host = host_of(cluster(), "ada@ops1:2222")
     assert (host.ssh_address, host.ssh.user, host.ssh.port, host.ssh.sudo) == ("ops1", "ada", 2222, Sudo.NOPASSWD)
     assert host_of(cluster(), "ops1").ssh == cluster().hosts[0].ssh

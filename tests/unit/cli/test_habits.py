@@ -1,4 +1,4 @@
-"""What people who know kubectl and terraform type, and what release 0.1.0 had."""
+"""CLI conventions familiar from kubectl and terraform, and compatibility with release 0.1.0."""
 
 import io
 import os
@@ -22,7 +22,7 @@ RELEASED = Path(__file__).with_name("released.txt").read_text().splitlines()
 
 
 def commands(command: object, path: tuple[str, ...] = ()) -> Iterator[tuple[str, object]]:
-    """All that are shown, by what is typed."""
+    """Yield all visible commands with their full names."""
     inner = getattr(command, "commands", None)
     if inner is None:
         yield " ".join(path), command
@@ -35,7 +35,7 @@ COMMANDS = dict(commands(typer.main.get_command(build_app())))
 
 
 @pytest.mark.parametrize("line", RELEASED)
-def test_what_was_released_is_still_there(line: str) -> None:
+def test_released_commands_and_flags_still_exist(line: str) -> None:
     name, _, words = line.partition(" : ")
     there = set()
     for parameter in COMMANDS[name].params:
@@ -68,7 +68,7 @@ def test_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize("group", ["", *sorted({name.split()[0] for name in COMMANDS if " " in name})])
-def test_no_command_is_described_by_half_a_sentence(group: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_summaries_are_not_truncated(group: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run([*group.split(), "-h"]) == 0
     assert "..." not in capsys.readouterr().out.partition("Commands:")[2]
 
@@ -81,7 +81,7 @@ def test_help_shows_defaults(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize("word", [*ANSWERS, "node add"])
-def test_words_of_other_tools(word: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verbs_of_other_tools_print_a_hint(word: str, capsys: pytest.CaptureFixture[str]) -> None:
     for more in ([], ["-f", "x.yml", "--yes"], ["--help"]):
         assert run([*word.split(), *more]) == 64
         said = capsys.readouterr()
@@ -101,7 +101,7 @@ def test_python_runs_the_package() -> None:
     assert (done.returncode, done.stdout) == (64, b"")
 
 
-def test_help_of_nothing_is_a_mistake(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_for_an_unknown_command_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["help", "nothing"]) == 64
     assert "No such command 'nothing'" in capsys.readouterr().err
 
@@ -126,11 +126,11 @@ def test_bash_completes_commands(capsys: pytest.CaptureFixture[str], monkeypatch
 
 
 def given(monkeypatch: pytest.MonkeyPatch, text: bytes) -> None:
-    """Puts an inventory on standard input."""
+    """Put an inventory on standard input."""
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text)))
 
 
-def test_an_inventory_by_its_variable(
+def test_inventory_from_the_environment_variable(
     inventory: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("KBOOTSTRAP_INVENTORY", inventory)
@@ -164,7 +164,7 @@ def test_an_inventory_from_standard_input(
         (b"foo: 1\n", "standard input is not a valid inventory"),
     ],
 )
-def test_what_is_no_inventory(
+def test_invalid_standard_input_is_rejected(
     text: bytes, said: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     given(monkeypatch, text)
@@ -172,7 +172,7 @@ def test_what_is_no_inventory(
     assert said in capsys.readouterr().err
 
 
-def test_what_to_do_next_is_said_once(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_hint_is_printed_once(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     given(monkeypatch, b"")
     assert run(["validate", "-i", "-"]) == 3
     assert capsys.readouterr().err.count("kbootstrap init") == 1
@@ -191,7 +191,7 @@ def test_what_to_do_next_is_said_once(monkeypatch: pytest.MonkeyPatch, capsys: p
         ("drill schedule --every week", "this command needs an inventory file"),
     ],
 )
-def test_where_standard_input_makes_no_sense(
+def test_commands_that_cannot_use_standard_input(
     words: str, said: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     given(monkeypatch, GOOD.encode())
@@ -225,7 +225,7 @@ def test_quiet(
 
 @pytest.mark.parametrize("words", [["--no-color", "version"], ["version", "--no-color"]])
 def test_no_color(words: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("NO_COLOR", "0")  # to be as it was afterwards
+    monkeypatch.setenv("NO_COLOR", "0")  # so that monkeypatch restores it afterward
     monkeypatch.delenv("NO_COLOR")
     assert not Output().no_color
     assert run(words) == 0

@@ -35,7 +35,7 @@ def contexts(path: str) -> list[str]:
     return [context["name"] for context in yaml.safe_load(Path(path).read_text())["contexts"]]
 
 
-def test_a_file_that_is_named_keeps_what_it_has(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_explicit_file_keeps_its_entries(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
     for more in (["--name", "other"], [], ["--user", "ada"]):
         assert run(["kubeconfig", "--inventory", inventory, "--output", "my config", *more]) == 0
     assert contexts("my config") == ["kubernetes-admin@other", "kubernetes-admin@demo", "ada@demo"]
@@ -66,7 +66,7 @@ def test_a_member_of_a_tenant_has_a_context_for_each_namespace(
     )
 
 
-def test_several_files_are_none(
+def test_a_kubeconfig_path_list_is_rejected(
     inventory: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("KUBECONFIG", "one:two")

@@ -17,11 +17,11 @@ def test_a_module_registers_the_commands_that_it_is_listed_with(module: str) -> 
 
 
 @pytest.mark.parametrize("wanted", ["", "no-such-command", "--help"])
-def test_all_commands_are_there_unless_one_is_wanted(wanted: str) -> None:
+def test_all_commands_are_loaded_by_default(wanted: str) -> None:
     assert _commands(build_app(wanted)) == {name for names in MODULES.values() for name in names}
 
 
-def test_a_wanted_command_brings_its_module_alone() -> None:
+def test_a_named_command_loads_only_its_module() -> None:
     assert _commands(build_app("unlock")) == {"history", "unlock"}
 
 

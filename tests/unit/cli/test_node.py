@@ -1,4 +1,4 @@
-"""`node` on the command line: what is refused, what is asked, and what becomes of the inventory."""
+"""The `node` commands: validation, prompts and inventory updates."""
 
 import io
 from pathlib import Path
@@ -26,7 +26,7 @@ hosts:
 
 
 class World:
-    """Hosts that are as they should be, and what is done to them."""
+    """Healthy fake hosts, and a record of the operations on them."""
 
     def __init__(self, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.file, self.done = file, list[str]()
@@ -63,7 +63,7 @@ def test_a_host_leaves_the_inventory_when_it_has_left_the_cluster(
     assert "Removed w1 from" in capsys.readouterr().out
 
 
-def test_it_stays_there_when_that_is_wanted_or_the_run_fails(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_inventory_is_kept_on_request_or_failure(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     before = world.file.read_text()
     assert world.run("remove", "w1", "--yes", "--keep-inventory") == 0
 
@@ -83,7 +83,7 @@ def test_no_inventory_is_left_that_up_would_refuse(world: World, capsys: pytest.
     assert world.done == []
 
 
-def test_what_will_be_done_is_said_and_asked(
+def test_the_steps_are_shown_before_the_prompt(
     world: World, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
@@ -93,7 +93,7 @@ def test_what_will_be_done_is_said_and_asked(
 
 
 @pytest.mark.parametrize("command", ["replace", "remove"])
-def test_an_unknown_host_is_refused_before_anybody_is_asked(
+def test_an_unknown_host_is_rejected_before_the_prompt(
     command: str, inventory: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["node", command, "cp9", "--yes", "-i", inventory]) == 3

@@ -46,17 +46,17 @@ def app() -> typer.Typer:
         (["sing", "--times", "2", "--loud"], f"{Asked(loud=True)} 2"),
     ],
 )
-def test_the_command_gets_them_as_one_value(app: typer.Typer, words: list[str], said: str) -> None:
+def test_the_command_receives_one_dataclass(app: typer.Typer, words: list[str], said: str) -> None:
     assert CliRunner().invoke(app, words).output.strip() == said
 
 
-def test_each_command_names_them(app: typer.Typer) -> None:
+def test_each_command_lists_the_shared_options(app: typer.Typer) -> None:
     for command, title in (("say", "Says words."), ("sing", "Sings.")):
         told = CliRunner().invoke(app, [command, "--help"]).output
         assert all(word in told for word in (title, "--file", "Where it is.", "--loud")), told
         assert "--asked" not in told
 
 
-def test_the_function_itself_stays_as_it_is(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_wrapped_function_is_unchanged(capsys: pytest.CaptureFixture[str]) -> None:
     sing(Asked(loud=True), times=3)
     assert capsys.readouterr().out.strip() == f"{Asked(loud=True)} 3"

@@ -1,4 +1,4 @@
-"""Where commands print."""
+"""Console output."""
 
 import io
 
@@ -20,12 +20,12 @@ def printed(file: io.StringIO, text: str) -> str:
     return file.getvalue()
 
 
-def test_escape_codes_of_others_reach_no_terminal() -> None:
+def test_untrusted_escape_codes_are_stripped() -> None:
     said = printed(Terminal(), "[red]host[/] says \x1b[2J\x1b]0;owned\x07 \x9b2J")
     assert said == "\x1b[31mhost\x1b[0m says [2J]0;owned 2J\n"
 
 
-def test_without_colours_there_are_no_codes_at_all(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_color_output_has_no_escape_codes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("NO_COLOR", "1")
     assert printed(Terminal(), "[bold red]host[/]") == "host\n"
 
@@ -36,6 +36,6 @@ def test_no_line_is_cut_or_wrapped() -> None:
     assert printed(Terminal(), line) == f"{line}\n"
 
 
-def test_colours_can_be_forced_into_a_pipe_and_the_line_stays_whole(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_forced_color_in_a_pipe_does_not_wrap(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("FORCE_COLOR", "1")
     assert printed(io.StringIO(), f"[red]{'x' * 200}[/]") == f"\x1b[31m{'x' * 200}\x1b[0m\n"

@@ -1,4 +1,4 @@
-"""What `status` says of drills."""
+"""Drills in the output of `status`."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -35,7 +35,7 @@ def test_a_drill_that_was_cut_short() -> None:
     assert "was cut short: the host reverted the fault at 2026-11-21T10:01:00Z" in shown(status("cp1", mark=healed))
 
 
-def test_a_drill_that_goes_on() -> None:
+def test_a_drill_in_progress() -> None:
     owner = Owner("ada@ops", "r7", "drill run vip-power-off", "2026-11-21T10:00:00+00:00")
     going_on = replace(status("cp1"), lock=owner)
     assert "in progress: vip-power-off on cp1" in shown(going_on)

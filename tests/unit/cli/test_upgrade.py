@@ -1,4 +1,4 @@
-"""`upgrade` and `reboot` on the command line: what is refused, what is asked for, and what is written at the end."""
+"""The `upgrade` and `reboot` commands: validation, options and inventory updates."""
 
 import json
 from collections.abc import Callable
@@ -36,7 +36,7 @@ def inventory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 @pytest.fixture
 def untouched(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody may get as far as the hosts."""
+    """Fail any test that reaches the hosts."""
 
     def reach(*_arguments: object, **_more: object) -> None:
         raise AssertionError("the hosts were asked")
@@ -62,7 +62,7 @@ def untouched(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
     ids=lambda value: " ".join(value)[:40] if isinstance(value, list) else "",
 )
-def test_what_cannot_be_meant_is_refused(
+def test_invalid_options_are_rejected(
     arguments: list[str], said: str, inventory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run([*arguments, "-i", str(inventory)]) == 3
@@ -73,20 +73,20 @@ def test_what_cannot_be_meant_is_refused(
 
 
 @pytest.mark.usefixtures("untouched")
-def test_a_refusal_for_machines(inventory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_refusal_as_json(inventory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["upgrade", "--to", "latest", "-i", str(inventory), "--json"]) == 3
     assert "'latest' is no version" in json.dumps(json.loads(capsys.readouterr().out))
 
 
 @pytest.mark.usefixtures("untouched")
 @pytest.mark.parametrize("command", ["upgrade", "reboot"])
-def test_an_inventory_that_is_not_there(command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_missing_inventory(command: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run([command, "-i", str(tmp_path / "none.yml")]) == 3
     assert "there is no such file" in capsys.readouterr().err
 
 
 class Asked:
-    """An upgrade that does nothing, and remembers what was asked for."""
+    """A fake upgrade that records its arguments."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.orders: list[Order] = []
@@ -129,7 +129,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> Asked:
         (["--accept-removed-apis"], Order(removed_apis=True)),
     ],
 )
-def test_what_is_asked_for(arguments: list[str], order: Order, asked: Asked, inventory: Path) -> None:
+def test_options_reach_the_workflow(arguments: list[str], order: Order, asked: Asked, inventory: Path) -> None:
     assert run(["upgrade", "-i", str(inventory), "--no-verify", *arguments]) == 0
     assert asked.orders == [order]
 
@@ -138,15 +138,13 @@ def test_what_is_asked_for(arguments: list[str], order: Order, asked: Asked, inv
     ("said", "batch"), [([], ("50%",)), (["--batch", "2"], (2,)), (["--batch=1, 20%"], (1, "20%"))]
 )
 def test_how_many_workers_go_at_a_time(said: list[str], batch: object, asked: Asked, inventory: Path) -> None:
-    """The command line has the last word."""
+    """The command line overrides the inventory."""
     inventory.write_text(GOOD + "upgrades: {batch: 50%}\n")
     assert run(["upgrade", "-i", str(inventory), "--no-verify", *said]) == 0
     assert asked.batch == batch
 
 
-def test_the_inventory_says_the_version_at_the_end(
-    asked: Asked, inventory: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_the_inventory_version_is_updated(asked: Asked, inventory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["upgrade", "-i", str(inventory), "--no-verify", "--to", "1.37.1"]) == 0
     assert inventory.read_text() == GOOD.replace("1.36.4", "1.37.1")
     out = " ".join(capsys.readouterr().out.split())
@@ -154,7 +152,7 @@ def test_the_inventory_says_the_version_at_the_end(
     assert "Set kubernetes: 1.37.1" in out
 
 
-def test_or_it_does_not_where_that_is_not_wanted(asked: Asked, inventory: Path) -> None:
+def test_keep_inventory_leaves_the_version(asked: Asked, inventory: Path) -> None:
     assert run(["upgrade", "-i", str(inventory), "--no-verify", "--keep-inventory"]) == 0
     assert inventory.read_text() == GOOD
 
@@ -169,7 +167,7 @@ def test_an_inventory_that_cannot_be_changed_does_not_make_an_upgrade_fail(
     assert "set kubernetes: 1.37.1 in it manually" in capsys.readouterr().err
 
 
-def test_after_a_failure_the_inventory_says_what_it_said(
+def test_a_failure_leaves_the_inventory_unchanged(
     asked: Asked, inventory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     asked.fails = True
@@ -178,7 +176,7 @@ def test_after_a_failure_the_inventory_says_what_it_said(
     assert "node-ready did not pass" in capsys.readouterr().err
 
 
-def test_a_plan_says_what_changes_where_and_what_the_skew_then_is(
+def test_a_plan_shows_changes_and_version_skew(
     asked: Asked, inventory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["upgrade", "-i", str(inventory), "--plan"]) == 2
@@ -191,7 +189,7 @@ def test_a_plan_says_what_changes_where_and_what_the_skew_then_is(
     assert inventory.read_text() == GOOD
 
 
-def test_a_plan_for_machines(asked: Asked, inventory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_plan_as_json(asked: Asked, inventory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["upgrade", "-i", str(inventory), "--plan", "--json"]) == 2
     value = json.loads(capsys.readouterr().out)
     assert (value["from"], value["to"]) == ("1.36.4", "1.37.1")
@@ -211,7 +209,7 @@ def test_a_plan_for_machines(asked: Asked, inventory: Path, capsys: pytest.Captu
         (["--force", "--delete-emptydir-data"], Reboots(allowed=Losses(force=True, delete_emptydir_data=True))),
     ],
 )
-def test_which_hosts_are_booted(
+def test_which_hosts_are_rebooted(
     arguments: list[str], wanted: Reboots, inventory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     found: list[Reboots] = []

@@ -1,4 +1,4 @@
-"""A boot: asked for, waited for, and over when the host says that it is another one."""
+"""Reboots: requested, waited for, and complete once the boot ID changes."""
 
 import re
 from dataclasses import dataclass
@@ -31,7 +31,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @dataclass(slots=True)
 class Host(FakeConnection):
-    """Does not let anybody in for so many attempts."""
+    """A host that refuses a given number of connection attempts."""
 
     refusals: int = 0
 
@@ -109,7 +109,7 @@ def test_the_runner_waits_for_a_boot() -> None:
     assert [command == ASKED for command in host.commands] == [True, False, True, True, True]
 
 
-def test_a_boot_that_cannot_be_asked_for_is_not_waited_for() -> None:
+def test_a_failed_reboot_request_is_not_waited_for() -> None:
     host = Host()
     says(host, BEFORE)
     host.expect(EVERYTHING, exit_code=1, stderr="Failed to connect to bus")
@@ -118,7 +118,7 @@ def test_a_boot_that_cannot_be_asked_for_is_not_waited_for() -> None:
     assert host.commands.count(ASKED) == 1
 
 
-def test_a_host_that_does_not_say_which_boot_it_runs_since_is_left_alone() -> None:
+def test_a_host_without_a_boot_id_is_not_rebooted() -> None:
     host = Host()
     host.expect(ASKED, exit_code=1)
     with pytest.raises(CommandFailed, match="boot ID"):
@@ -143,7 +143,7 @@ def test_when_a_boot_is_due(state: BootState, why: str | None) -> None:
     assert Reboot().serves(seen)
 
 
-def test_a_boot_is_felt_and_comes_when_it_is_asked_for() -> None:
+def test_a_reboot_is_disruptive_and_prompt() -> None:
     change = Reboot().diff(Facts({RebootDue(): BootState("run", required=False)}), frozenset())
     assert change is not None
     assert change.disrupts

@@ -1,4 +1,4 @@
-"""How hosts get artifacts: from web servers near them, and from this machine what those lack."""
+"""Artifact delivery: from nearby web servers, with the local cache as the fallback."""
 
 import hashlib
 import re
@@ -22,7 +22,7 @@ NOBODY = "http://127.0.0.1:9"
 
 @pytest.fixture
 def near(tmp_path: Path) -> Iterator[tuple[str, Path]]:
-    """A web server, and where it has copies."""
+    """A web server and the location of its copies."""
     folder = tmp_path / "www/my files/sha256"
     folder.mkdir(parents=True)
     handler = partial(SimpleHTTPRequestHandler, directory=str(tmp_path / "www"))
@@ -33,10 +33,12 @@ def near(tmp_path: Path) -> Iterator[tuple[str, Path]]:
 
 
 @pytest.mark.parametrize("copy", [CONTENT, b"damaged", None])
-def test_what_a_server_lacks_comes_from_here(tmp_path: Path, near: tuple[str, Path], copy: bytes | None) -> None:
+def test_missing_artifacts_come_from_the_local_cache(
+    tmp_path: Path, near: tuple[str, Path], copy: bytes | None
+) -> None:
     server, folder = near
     here = tmp_path / "tool"
-    # Where the server has a good copy, this machine's is not even there.
+    # Where the server has a valid copy, the local one is absent.
     if copy is not None:
         (folder / SHA256).write_bytes(copy)
     if copy != CONTENT:

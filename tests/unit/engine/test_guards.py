@@ -1,4 +1,4 @@
-"""What is held around the work on a host that serves, and what is asked between two hosts."""
+"""Guards around changes to a serving host, and checks between hosts."""
 
 import re
 import threading
@@ -28,7 +28,7 @@ class World:
         self.log = folder / "log"
         self.events: list[Event] = []
         self.refuses: set[str] = set()
-        """Guards that cannot be entered, or left: `enter outer-a`."""
+        """Guards that fail on entry or exit, e.g. `enter outer-a`."""
         self.check = "true"
 
     def change(self, host: str, script: str = "true", *, disrupts: bool = True) -> Change:
@@ -88,7 +88,7 @@ def test_guards_are_held_around_the_changes_and_the_checks(world: World) -> None
     assert world.made == AROUND_A
 
 
-def test_the_next_host_is_begun_when_the_guards_of_the_one_before_are_left(world: World) -> None:
+def test_the_next_host_starts_after_the_previous_guards_exit(world: World) -> None:
     world.run(serving(world, "a"), serving(world, "b"))
     assert world.made == [*AROUND_A, *(line.replace("-a", "-b").replace("a", "b", line == "a") for line in AROUND_A)]
 
@@ -100,17 +100,17 @@ def test_the_next_host_is_begun_when_the_guards_of_the_one_before_are_left(world
         Task("one", "a", (Change("x", "true", "x", disrupts=False),), serving=True),
     ],
 )
-def test_nobody_is_guarded_who_would_not_feel_it(world: World, task: Task) -> None:
+def test_non_disruptive_tasks_are_not_guarded(world: World, task: Task) -> None:
     world.run(task)
     assert world.made == ["check-a"]
 
 
-def test_a_host_that_is_only_looked_at_is_not_guarded(world: World) -> None:
+def test_a_host_that_is_only_checked_is_not_guarded(world: World) -> None:
     world.run(Task("one", "b", (), serving=True), serving(world, "a"))
     assert world.made == ["check-b", *AROUND_A]
 
 
-def test_a_host_that_does_not_serve_and_has_nothing_to_do_is_not_looked_at(world: World) -> None:
+def test_an_idle_host_without_changes_is_not_checked(world: World) -> None:
     world.run(Task("one", "b", (), serving=False), serving(world, "a"))
     assert world.made == AROUND_A
 
@@ -144,7 +144,7 @@ def test_a_guard_that_cannot_be_left_fails_its_host_and_stops_the_rollout(world:
     assert world.made == [*AROUND_A[:5], "outer-a sees CheckFailed"]
 
 
-def test_hosts_of_a_batch_are_guarded_each_by_its_own(world: World) -> None:
+def test_each_host_of_a_batch_has_its_own_guards(world: World) -> None:
     phase = Phase(phase="one", rolling=True, serial=2)
     with pytest.raises(HostsFailed):
         world.run(*(serving(world, host, "false") for host in "abc"), phases=[phase])
@@ -152,8 +152,8 @@ def test_hosts_of_a_batch_are_guarded_each_by_its_own(world: World) -> None:
     assert entered == {f"enter {name}-{host}" for name in ("outer", "inner") for host in "ab"}
 
 
-def test_a_stop_lets_the_guards_be_left(world: World) -> None:
-    """An interrupt ends between two hosts, not between two guards."""
+def test_a_stop_lets_the_guards_exit(world: World) -> None:
+    """An interrupt takes effect between two hosts, not between two guards."""
     stop = threading.Event()
 
     @contextmanager
@@ -189,8 +189,8 @@ EVERYTHING = re.compile(".*", re.DOTALL)
         (("b", "c"), "a", "a"),
     ],
 )
-def test_a_check_may_be_asked_elsewhere(asked: tuple[str, ...], connected: str, answers: str) -> None:
-    """Of the first that is connected; it is still about the host itself."""
+def test_a_check_may_run_on_another_host(asked: tuple[str, ...], connected: str, answers: str) -> None:
+    """It runs on the first connected host, but is still reported for the original one."""
     hosts = {name: FakeConnection(name) for name in connected}
     for host in hosts.values():
         host.expect(EVERYTHING, "not ready", exit_code=1)
@@ -207,7 +207,7 @@ def test_a_check_may_be_asked_elsewhere(asked: tuple[str, ...], connected: str, 
     assert [name for name, host in hosts.items() if host.ran] == [answers]
 
 
-def test_a_host_that_is_lost_while_it_is_asked_is_out(world: World) -> None:
+def test_a_host_lost_during_a_check_fails(world: World) -> None:
     host = FakeConnection("a")
     host.expect(EVERYTHING, error=Unreachable("the connection was lost", host="a"))
     runner = Runner(

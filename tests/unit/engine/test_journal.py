@@ -1,4 +1,4 @@
-"""What hosts note of runs."""
+"""The hosts' journals."""
 
 import json
 import re
@@ -32,8 +32,8 @@ def test_a_run_without_changes_ends_one_that_failed(last: str, noted: bool, tmp_
     assert (FINE in parse_entries(journal.read_text() if journal.exists() else "")) == noted
 
 
-def test_hosts_note_a_run_at_the_same_time() -> None:
-    """Who is slow, or gone, holds up nobody."""
+def test_hosts_record_a_run_in_parallel() -> None:
+    """A slow or unreachable host does not delay the others."""
     together = Barrier(100, timeout=20)
 
     class Slow(FakeConnection):

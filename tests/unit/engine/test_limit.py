@@ -16,7 +16,7 @@ from tests.golden.sites import TOPOLOGIES
         ("!worker !cp1", "cp2 cp3"),
     ],
 )
-def test_hosts_and_roles_are_left_out(limit, hosts):
+def test_hosts_and_roles_can_be_excluded(limit, hosts):
     assert [host.name for host in limited(TOPOLOGIES["vip"], limit.split())] == hosts.split()
 
 

@@ -42,7 +42,7 @@ ONE_PHASE = playbook(Phase(phase="thing", rolling=True))
 STEPS = host_steps(ONE_PHASE, lambda _phase: [FILE, UNIT])
 
 
-def test_a_host_as_it_should_be_needs_no_change() -> None:
+def test_a_converged_host_needs_no_change() -> None:
     plan = make_plan(ONE_PHASE, {"a": STEPS}, {"a": facts(PRESENT, RUNNING)})
     assert plan.changes == 0
     assert plan.tasks == (Task("thing", "a", (), serving=True),)
@@ -53,7 +53,7 @@ def test_a_changed_input_restarts_its_unit_in_the_same_plan() -> None:
     assert [change.title for change in plan.tasks[0].changes] == ["write /etc/thing.conf", "restart thing.service"]
 
 
-def test_restarts_of_what_serves_are_named_with_their_hosts() -> None:
+def test_disruptive_restarts_are_listed_with_their_hosts() -> None:
     idle = UnitStatus(True, "inactive", "dead", "enabled", False, "stamp", "stamp")
     states = {"a": RUNNING, "b": RUNNING, "c": idle}
     plan = make_plan(
@@ -82,8 +82,8 @@ def test_a_unit_that_does_not_run_or_would_not_after_a_boot(status: UnitStatus, 
     assert [change.title for change in plan.tasks[0].changes] == [title]
 
 
-def test_what_clients_refuse_does_not_serve_although_it_runs() -> None:
-    """So that a rolling phase brings up all of them at once: alone none could be healthy."""
+def test_a_running_unit_that_clients_reject_is_not_serving() -> None:
+    """A rolling phase then starts all of them at once, since none could become healthy alone."""
     expired = Certificate(
         cert_path=PurePosixPath("/etc/thing.crt"),
         key_path=PurePosixPath("/etc/thing.key"),
@@ -102,7 +102,7 @@ def test_what_clients_refuse_does_not_serve_although_it_runs() -> None:
     assert not task.disrupts
 
 
-def test_everything_that_is_needed_is_asked_for() -> None:
+def test_all_needed_facts_are_requested() -> None:
     assert needs(STEPS) == [PathState(CONFIG), UnitState("thing.service", (CONFIG,))]
 
 
@@ -147,7 +147,7 @@ def test_a_rolling_phase_changes_hosts_that_serve_one_by_one() -> None:
     assert waits == {a: set(), b: {a}, c: {b}}
 
 
-def test_what_is_down_comes_up_and_what_is_done_is_looked_at_before_the_next_is_touched() -> None:
+def test_idle_hosts_go_first_then_unchanged_then_changing() -> None:
     a, b, c = (Job("etcd", host) for host in "abc")
     waits = waits_of_etcd(
         Task("etcd", "a", (CHANGE,), serving=True), Task("etcd", "b", (), serving=True), Task("etcd", "c", (CHANGE,))
@@ -177,7 +177,7 @@ def test_batches(serial: object, sizes: list[int]) -> None:
 
 
 def test_a_batch_has_hosts_of_one_group() -> None:
-    """And a new group does not begin with a small batch again."""
+    """A new group does not start again with a small batch."""
     tasks = [Task("workers", f"w{number}", (CHANGE,), True, "south" if number % 2 else "north") for number in range(7)]
     tasks.insert(0, Task("workers", "cp1", (CHANGE,), True, "cp1"))
     phase = Phase(phase="workers", rolling=True, serial=[1, 2, 3])
@@ -197,13 +197,13 @@ def test_a_batch_has_hosts_of_one_group() -> None:
         [{"phase": "one", "unknown": 1}],
     ],
 )
-def test_a_wrong_playbook_is_refused(phases: list[dict[str, object]]) -> None:
+def test_an_invalid_playbook_is_rejected(phases: list[dict[str, object]]) -> None:
     with pytest.raises(ValidationError):
         Playbook.model_validate({"name": "some", "phases": phases})
 
 
-def test_what_is_felt_goes_phase_by_phase() -> None:
-    """Also where the phases do not wait for each other: never are two hosts stopped for two things."""
+def test_disruptive_tasks_run_one_phase_at_a_time() -> None:
+    """This holds even for independent phases, so that two phases never stop different hosts at once."""
     book = playbook(Phase(phase="first", rolling=True, after=()), Phase(phase="second", rolling=True, after=("first",)))
     restart = Change("restart", "true", "x", disrupts=True)
     tasks = tuple(Task(phase, host, (restart,), serving=True) for phase in ("first", "second") for host in "ab")

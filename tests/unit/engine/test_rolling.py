@@ -1,4 +1,4 @@
-"""Which hosts of a phase go together, who goes last, and what goes ahead only when something follows."""
+"""Batches, host order, and `ahead` phases."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -45,22 +45,22 @@ MIXED = [task("a", "changing"), task("b", "idle"), task("c", "settled"), task("d
     ],
 )
 def test_a_rolling_phase(serial: int | str | None, groups: list[list[str]]) -> None:
-    """What is down comes up, what is done is looked at, and then the others, so many at a time."""
+    """Idle hosts start first, unchanged hosts are checked, and then the rest change in batches."""
     assert names(batches(Phase(phase="workers", rolling=True, serial=serial), MIXED)) == groups
 
 
-def test_newcomers_that_the_others_must_know_first_go_last() -> None:
+def test_joining_hosts_can_go_last() -> None:
     phase = Phase(phase="workers", rolling=True, newcomers="last")
     assert names(batches(phase, MIXED)) == [["c"], ["a"], ["d"], ["e"], ["b"]]
 
 
-def test_without_rolling_it_is_all_at_once_or_as_many_as_said() -> None:
+def test_a_non_rolling_phase_runs_at_once_or_by_serial() -> None:
     assert names(batches(Phase(phase="workers"), MIXED)) == [["a", "b", "c", "d", "e"]]
     assert names(batches(Phase(phase="workers", serial=2), MIXED)) == [["a", "b"], ["c", "d"], ["e"]]
 
 
 def test_a_percentage_is_of_all_hosts_of_the_phase() -> None:
-    """Also of those that are done already: the second run goes as fast as the first."""
+    """Finished hosts count too, so a second run is as fast as the first."""
     half = [task(host, "settled") for host in "abcd"] + [task(host, "changing") for host in "efgh"]
     phase = Phase(phase="workers", rolling=True, serial="50%")
     assert names(batches(phase, half)) == [["a", "b", "c", "d"], ["e", "f", "g", "h"]]
@@ -96,7 +96,7 @@ def test_each_batch_waits_for_the_one_before(wanted: list[str]) -> None:
         before = {Job("workers", each.host) for each in group}
 
 
-def test_who_leads_goes_last_in_its_phase_only() -> None:
+def test_the_leader_goes_last_in_its_phase_only() -> None:
     phases = (Phase(phase="etcd", rolling=True), Phase(phase="workers", rolling=True))
     tasks = tuple(task(host, "changing", phase.phase) for phase in phases for host in "abc")
     plan = reordered(Plan(Playbook(name="some", phases=phases), tasks), {"etcd": ["a"]})
@@ -107,7 +107,7 @@ def test_who_leads_goes_last_in_its_phase_only() -> None:
     assert plan.hosts(phases[0]) == ("b", "c", "a")
 
 
-def test_the_leader_goes_after_everybody_who_serves_not_after_who_does_not() -> None:
+def test_the_leader_goes_last_among_serving_hosts_only() -> None:
     phase = Phase(phase="etcd", rolling=True)
     tasks = (task("a", "changing", "etcd"), task("b", "idle", "etcd"), task("c", "changing", "etcd"))
     plan = reordered(Plan(Playbook(name="some", phases=(phase,)), tasks), {"etcd": ["a"]})
@@ -125,7 +125,7 @@ def test_the_order_of_the_others_stays(hosts: list[str], last: set[str]) -> None
 @pytest.mark.parametrize(
     ("serving", "disrupting", "felt"), [(True, True, True), (True, False, False), (False, True, False)]
 )
-def test_who_feels_a_task(serving: bool, disrupting: bool, felt: bool) -> None:
+def test_which_tasks_are_disruptive(serving: bool, disrupting: bool, felt: bool) -> None:
     changes = (CHANGE, Change("restart", "true", "fingerprint", disrupts=disrupting))
     assert Task("workers", "a", changes, serving=serving).disrupts == felt
 
@@ -142,7 +142,7 @@ AHEAD = Playbook(
 
 
 def plan_of(*due: str) -> dict[str, int]:
-    """The changes of each phase when these are due; everything runs on one host."""
+    """Return each phase's changes, given these pending ones, all on one host."""
     steps = {phase.phase: [Command(phase.phase, "true", unless=phase.phase)] for phase in AHEAD.phases}
     seen = Facts({Guard(name): name not in due for name in steps})
     plan = make_plan(AHEAD, {"a": steps}, {"a": seen})
@@ -150,16 +150,16 @@ def plan_of(*due: str) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("due", [(), ("backup",), ("backup", "count")])
-def test_what_goes_ahead_is_not_due_by_itself(due: Sequence[str]) -> None:
+def test_an_ahead_phase_is_skipped_without_other_changes(due: Sequence[str]) -> None:
     assert plan_of(*due) == {"one": 0, "backup": 0, "count": 0, "work": 0}
 
 
 @pytest.mark.parametrize("more", ["one", "work"])
-def test_what_goes_ahead_is_due_when_anything_else_is(more: str) -> None:
+def test_an_ahead_phase_runs_with_other_changes(more: str) -> None:
     assert plan_of("backup", more) == {"one": 0, "backup": 1, "count": 0, "work": 0, more: 1}
 
 
-def test_it_is_due_when_another_host_has_changes() -> None:
+def test_an_ahead_phase_runs_if_another_host_has_changes() -> None:
     steps = {phase.phase: [Command(phase.phase, "true", unless=phase.phase)] for phase in AHEAD.phases}
     done: dict[Fact[Any], object] = {Guard(name): True for name in steps}
     facts = {"a": Facts({**done, Guard("backup"): False}), "b": Facts({**done, Guard("work"): False})}
@@ -167,7 +167,7 @@ def test_it_is_due_when_another_host_has_changes() -> None:
     assert [(task.phase, task.host) for task in plan.tasks if task.changes] == [("backup", "a"), ("work", "b")]
 
 
-def test_twice_as_many_hosts_have_twice_as_much_to_wait_for() -> None:
+def test_dependencies_grow_linearly_with_hosts() -> None:
     phases = (Phase(phase="one"), Phase(phase="two"), Phase(phase="three", rolling=True, serial="50%"))
 
     def waits(hosts: int) -> int:

@@ -56,7 +56,7 @@ def test_phases_follow_each_other(world: World) -> None:
     assert sorted(world.made[2:]) == ["two-a", "two-b"]
 
 
-def test_what_happens_is_told(world: World) -> None:
+def test_events_are_emitted(world: World) -> None:
     world.run([Phase(phase="one")], [Task("one", "a", (world.change("x"), world.change("y")))])
     assert [type(event) for event in world.events] == [PhaseStarted, ChangeMade, ChangeMade, PhaseFinished]
     finished = world.events[-1]
@@ -64,7 +64,7 @@ def test_what_happens_is_told(world: World) -> None:
     assert (finished.changes, finished.error) == (2, None)
 
 
-def test_a_change_can_say_what_it_waits_for(world: World) -> None:
+def test_a_change_can_emit_a_note(world: World) -> None:
     world.run([Phase(phase="one")], [Task("one", "a", (world.change("x", "tell waits for apt"),))])
     assert Note("waits for apt", "a") in world.events
 
@@ -85,7 +85,7 @@ def test_a_failure_names_the_change_and_what_it_printed(world: World) -> None:
     assert world.made == ["x"]
 
 
-def test_a_host_that_is_lost_leaves_only_what_it_said(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_output_of_a_lost_host_has_no_markers(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def lost(_host: LocalConnection, script: str, **_options: object) -> None:
         marker = script.splitlines()[-1].split("'")[-2].split()[0]
         raise CommandFailed("the connection was lost", output=f"{marker} 0\nunpacking nginx")
@@ -114,7 +114,7 @@ def test_a_rolling_phase_leaves_the_other_hosts_alone_after_a_failed_check(world
     assert (caught.value.host, caught.value.output, caught.value.hint) == ("a", "not yet", "look at the log")
 
 
-def test_a_host_that_an_earlier_run_left_unwell_stops_the_rollout(world: World) -> None:
+def test_a_host_left_unhealthy_stops_the_rollout(world: World) -> None:
     world.checks["one"] = Check("healthy", "echo not yet; false", deadline=1)
     tasks = [Task("one", "a", (), serving=True), Task("one", "b", (world.change("b"),), serving=True)]
     with pytest.raises(CheckFailed) as caught:
@@ -164,14 +164,14 @@ def test_a_stop_lets_the_running_task_end_and_begins_no_other(world: World) -> N
     assert world.made == ["x"]
 
 
-def test_a_plan_is_looked_through_a_few_times_however_many_hosts_it_has(world: World) -> None:
+def test_plan_scans_do_not_grow_with_the_host_count(world: World) -> None:
     tasks = Counted(Task("one", f"h{number}", (), serving=True) for number in range(100))
     world.run([Phase(phase="one", rolling=True)], tasks)  # type: ignore[arg-type]
     assert tasks.looks < 10
 
 
-def test_after_a_pause_the_hosts_of_a_batch_have_to_be_well_again(world: World, tmp_path: Path) -> None:
-    """The first look is right after the change; what breaks later stops the rollout as well."""
+def test_checks_are_repeated_after_a_pause(world: World, tmp_path: Path) -> None:
+    """The first check runs right after the change; a later failure also stops the rollout."""
     restart = Change("restart", f"echo restarted >>{world.log}", "restart", disrupts=True)
     world.checks["workers"] = Check("well", f"[ ! -e {tmp_path}/looked ] && touch {tmp_path}/looked", deadline=0.1)
     phases = [Phase(phase="workers", rolling=True, pause_seconds=1)]

@@ -30,7 +30,7 @@ def test_an_unset_variable_is_a_failure() -> None:
     assert made("echo $NOT_SET_ANYWHERE") == ([], False)
 
 
-def test_a_change_cannot_eat_the_script_nor_leave_variables_behind() -> None:
+def test_a_change_cannot_read_the_script_or_leak_variables() -> None:
     assert made("cat; X=1", 'test -z "${X:-}"') == ([0, 1], True)
 
 
@@ -40,7 +40,7 @@ def test_changes_on_slow_hosts_have_more_time() -> None:
     assert waits == ["3", "8"]
 
 
-def test_gentle_work_leaves_processors_to_others() -> None:
+def test_gentle_tasks_run_at_low_priority() -> None:
     niceness = [shell(task_script([change("nice")], "", "marker", gentle=gentle).text).text for gentle in (False, True)]
     usual, gentle = (int(text.split()[0]) for text in niceness)
     assert usual < gentle == 19
@@ -57,13 +57,13 @@ def test_a_check_waits_until_its_probe_succeeds(tmp_path: object) -> None:
     assert shell(Check("third-try", probe, deadline=20, interval=0.01).script()).ok
 
 
-def test_a_probe_that_watches_by_itself_is_never_told_to_wait_for_ever() -> None:
-    """kubectl takes a negative timeout for a week."""
+def test_the_remaining_time_is_always_positive() -> None:
+    """kubectl treats a negative timeout as one week."""
     result = shell(Check("watching", "sleep 2; echo $(remaining); false", deadline=1, interval=0.01).script())
     assert (result.ok, result.text.split()) == (False, ["1"])
 
 
-def test_a_check_gives_up_at_its_deadline_and_repeats_the_probes_last_words() -> None:
+def test_a_check_times_out_with_the_last_probe_output() -> None:
     result = shell(Check("never", "echo the reason; false", deadline=1, interval=0.05).script())
     assert not result.ok
     assert result.text == "the reason"

@@ -7,7 +7,7 @@ from kbootstrap.engine.plan import Plan
 
 
 def waits_of(plan: Plan) -> dict[Job, set[Job]]:
-    """With the tasks that a milestone waits for in its place."""
+    """Return each task's dependencies, with milestones expanded to their tasks."""
     found = dependencies(plan)
 
     def jobs(needed: Iterable[Job | Milestone]) -> set[Job]:

@@ -1,4 +1,4 @@
-"""A package database of its own, used by this machine's real dpkg and apt."""
+"""An isolated package database for this machine's real dpkg and apt."""
 
 import fcntl
 import os
@@ -18,7 +18,7 @@ APT::Sandbox::User "root";
 
 
 class PackageWorld:
-    """An installed system below `root`, and packages that are made for a test."""
+    """An installed system under `root`, and packages built for a test."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -37,7 +37,7 @@ class PackageWorld:
 
     @property
     def environment(self) -> dict[str, str]:
-        """What makes dpkg and apt use this system in place of the machine's."""
+        """The settings that point dpkg and apt at this system instead of the machine's."""
         return {
             **os.environ,
             "LC_ALL": "C",
@@ -48,7 +48,7 @@ class PackageWorld:
         }
 
     def package(self, name: str, *, depends: str = "", script: str = "", unpacking: str = "") -> Path:
-        """A package's file; `script` is run when it is configured, `unpacking` before, and again when that failed."""
+        """Build a package. `script` runs on configuration; `unpacking` runs before, and again if that failed."""
         folder = self.root / "tmp" / name
         (folder / "DEBIAN").mkdir(parents=True, exist_ok=True)
         (folder / "usr/share").mkdir(parents=True, exist_ok=True)
@@ -65,7 +65,7 @@ class PackageWorld:
         return file
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
-        """Runs a script as a change is run."""
+        """Run a script the way the engine runs a change."""
         return subprocess.run(
             ["sh", "-eu"], input=script, env=self.environment, capture_output=True, text=True, timeout=60, check=False
         )
@@ -77,7 +77,7 @@ class PackageWorld:
 
     @contextmanager
     def locked(self, file: str) -> Iterator[None]:
-        """Another package run: this process has the lock."""
+        """Hold a lock, like a concurrent package manager."""
         with (self.root / file).open("w") as lock:
             fcntl.lockf(lock, fcntl.LOCK_EX)
             yield

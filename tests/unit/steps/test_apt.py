@@ -1,4 +1,4 @@
-"""Installing packages with this machine's real apt and dpkg, in a system of their own."""
+"""Package installation with this machine's real apt and dpkg, in an isolated root."""
 
 import os
 import threading
@@ -13,7 +13,7 @@ from tests.unit.steps.dpkg_world import PackageWorld
 pytestmark = pytest.mark.slow
 
 QUICKLY = 'tell() { echo "told: $*"; }\nsleep() { command sleep 0.05; }\n'
-"""What the engine says before a change, and a clock on which five seconds are fewer."""
+"""The engine's script prelude, with shortened sleeps."""
 
 
 @pytest.fixture
@@ -48,7 +48,7 @@ def test_another_package_run_is_waited_for(world: PackageWorld, lock: str) -> No
 
 
 def test_package_lists_that_another_run_updates_are_waited_for(world: PackageWorld) -> None:
-    """Without any source apt finds no package; what counts is that it did not give up at the lock."""
+    """Without a repository, apt finds no package; the point is that it did not give up at the lock."""
     with world.locked("var/lib/apt/lists/lock"):
         result = world.run(f"KBOOTSTRAP_SCALE=1\n{installation('some')}")
     assert result.returncode == 100
@@ -73,16 +73,16 @@ def test_a_failed_maintainer_script_is_run_again(world: PackageWorld) -> None:
     assert (result.returncode, world.installed()) == (0, {"some": "installed", "needed": "installed"}), result.stderr
 
 
-def test_a_package_without_what_it_depends_on_is_completed(world: PackageWorld) -> None:
-    """As a full disk leaves it: the one is unpacked, the other is not there."""
+def test_missing_dependencies_are_installed(world: PackageWorld) -> None:
+    """The state after a full disk: one package is unpacked and its dependency is missing."""
     some, needed = world.package("some", depends="needed"), world.package("needed")
     world.run(f"dpkg --unpack {some}")
     result = world.run(installation("some", files=(some, needed)))
     assert (result.returncode, world.installed()) == (0, {"some": "installed", "needed": "installed"}), result.stderr
 
 
-def test_a_package_that_dpkg_wants_to_have_again_is_installed_again(world: PackageWorld) -> None:
-    """As a /var that was mounted noexec leaves it; apt does nothing then on a host without package sources."""
+def test_a_package_that_requires_reinstallation_is_reinstalled(world: PackageWorld) -> None:
+    """The state after a noexec /var. Without repositories, apt then does nothing."""
     world.run(f"dpkg --install {world.package('some', unpacking='false')}")
     assert world.installed() == {"some": "half-installed"}
     result = world.run(installation("some", files=(world.package("some"),)))
@@ -90,9 +90,7 @@ def test_a_package_that_dpkg_wants_to_have_again_is_installed_again(world: Packa
 
 
 @pytest.mark.parametrize("broken", [{"script": "false"}, {"depends": "nothing-has-it"}, {"unpacking": "false"}])
-def test_a_broken_package_of_somebody_else_stays_and_is_no_obstacle(
-    world: PackageWorld, broken: dict[str, str]
-) -> None:
+def test_an_unrelated_broken_package_is_tolerated(world: PackageWorld, broken: dict[str, str]) -> None:
     world.run(f"dpkg --install {world.package('theirs', **broken)}")
     result = world.run(installation("some", files=(world.package("some"),)))
     assert result.returncode == 0, result.stderr

@@ -39,7 +39,7 @@ def test_owner_and_mode_stay() -> None:
     assert "+10.0.0.1 a" in due.diff
 
 
-def test_a_missing_file_is_made() -> None:
+def test_a_missing_file_is_created() -> None:
     due = change(BLOCK, None)
     assert due is not None
     assert "chown root:root" in due.script
@@ -51,17 +51,17 @@ def test_nothing_to_do() -> None:
     assert change(Block(HOSTS, "us", ""), None) is None
 
 
-def test_an_empty_block_is_taken_out() -> None:
+def test_an_empty_block_is_removed() -> None:
     assert merged(Block(HOSTS, "us", ""), "a\n" + WRITTEN + "b\n") == "a\nb\n"
 
 
-def test_a_block_of_somebody_else_is_not_ours() -> None:
+def test_a_block_with_another_marker_is_kept() -> None:
     other = "# BEGIN them\nx\n# END them\n"
     assert merged(BLOCK, other) == other + WRITTEN
 
 
 @given(st.text(alphabet="ab#\n\\", max_size=60), st.text(alphabet="ab\\1", min_size=1, max_size=20))
-def test_merging_twice_is_merging_once(text: str, content: str) -> None:
+def test_merging_is_idempotent(text: str, content: str) -> None:
     block = Block(HOSTS, "us", content)
     once = merged(block, text)
     assert merged(block, once) == once
@@ -69,7 +69,7 @@ def test_merging_twice_is_merging_once(text: str, content: str) -> None:
 
 
 @pytest.mark.parametrize("now", [b"\xff\xfe raw\n", b"plain\n"])
-def test_bytes_that_are_no_text_survive(now: bytes) -> None:
+def test_non_utf8_bytes_are_preserved(now: bytes) -> None:
     stat = PathStat("file", 0o644, "root", "root", now)
     due = BLOCK.diff(Facts({PathState(HOSTS): stat}), frozenset())
     assert due is not None

@@ -66,7 +66,7 @@ def stat_of(path: PurePosixPath) -> PathStat:
 
 
 def diff(step: Step) -> Change | None:
-    """What is due on this machine."""
+    """Return the pending change on this machine."""
     seen: dict[Fact[Any], object] = {fact: stat_of(fact.path) for fact in step.needs() if isinstance(fact, PathState)}
     return step.diff(Facts(seen), frozenset())
 
@@ -136,7 +136,7 @@ def test_chain_is_appended_and_restored(tmp_path: Path) -> None:
     assert diff(step) is None
 
 
-def test_renewal_near_the_end(tmp_path: Path) -> None:
+def test_renewal_near_expiry(tmp_path: Path) -> None:
     apply(certificate(tmp_path))
     assert diff(certificate(tmp_path, now=NOW + timedelta(days=300))) is None
     late = certificate(tmp_path, now=NOW + timedelta(days=310))
@@ -144,7 +144,7 @@ def test_renewal_near_the_end(tmp_path: Path) -> None:
     assert diff(late) is None
 
 
-def test_what_is_older_than_asked_for_is_issued_once(tmp_path: Path) -> None:
+def test_a_certificate_older_than_since_is_reissued_once(tmp_path: Path) -> None:
     later = NOW + timedelta(days=1)
     for step in (certificate(tmp_path), kubeconfig(tmp_path)):
         apply(step)
@@ -154,7 +154,7 @@ def test_what_is_older_than_asked_for_is_issued_once(tmp_path: Path) -> None:
         assert diff(again) is None
 
 
-def test_a_server_whose_certificate_has_expired_serves_nobody(tmp_path: Path) -> None:
+def test_a_server_with_an_expired_certificate_is_not_serving(tmp_path: Path) -> None:
     def revives(days: int, **changes: object) -> bool:
         change = diff(certificate(tmp_path, now=NOW + timedelta(days=days), **changes))
         assert change is not None
@@ -211,7 +211,7 @@ def test_kubeconfig_mode_is_repaired(tmp_path: Path) -> None:
     assert stat_of(step.path).mode == 0o600
 
 
-def test_damaged_kubeconfig_and_other_names_are_issued_anew(tmp_path: Path) -> None:
+def test_damaged_kubeconfig_and_other_names_are_reissued(tmp_path: Path) -> None:
     step = kubeconfig(tmp_path)
     apply(step)
     Path(step.path).write_bytes(Path(step.path).read_bytes()[:900])

@@ -1,4 +1,4 @@
-"""Artifacts on a host: checked, noted, and noticed when they are touched."""
+"""Artifacts on a host: verified, recorded, and redelivered if modified."""
 
 import hashlib
 from pathlib import Path, PurePosixPath
@@ -23,7 +23,7 @@ def pushed(folder: Path, content: bytes = CONTENT) -> str:
     return fetch_from_folder(str(folder)) + "\n"
 
 
-def test_a_delivered_file_is_whole_executable_and_settled(tmp_path: Path) -> None:
+def test_a_delivered_file_is_intact_executable_and_converged(tmp_path: Path) -> None:
     tool = tmp_path / "opt" / "1.0.0" / "tool"
     change = make(delivery(tool), pushed(tmp_path / "incoming"))
     assert change.deliveries == (SHA256,)
@@ -52,7 +52,7 @@ def test_a_file_that_was_removed_or_touched_is_delivered_again(tmp_path: Path) -
     assert due(delivery(tool)) is not None
 
 
-def test_an_unreachable_depot_is_an_error_that_says_so(tmp_path: Path) -> None:
+def test_an_unreachable_artifact_server_is_reported(tmp_path: Path) -> None:
     fetch = fetch_over_http("http://127.0.0.1:9/sha256")
     result = shell(f"{fetch}\nfetch {SHA256} {tmp_path / 'tool'}")
     assert not result.ok
@@ -60,7 +60,7 @@ def test_an_unreachable_depot_is_an_error_that_says_so(tmp_path: Path) -> None:
 
 
 def test_many_files_are_fetched_at_once(tmp_path: Path) -> None:
-    """By one curl: a process for each of a hundred packages took longer than their transfer."""
+    """One curl fetches them all: a process for each of a hundred packages took longer than the transfer."""
     files = {hashlib.sha256(text).hexdigest(): text for text in (b"a", b"b", b"c")}
     artifacts = []
     for digest, text in files.items():

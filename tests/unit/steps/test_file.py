@@ -1,4 +1,4 @@
-"""Files, folders and links: what steps say is what the shell does."""
+"""Files, directories and links: each step's script produces the state that the step describes."""
 
 import subprocess
 from collections.abc import Callable
@@ -39,7 +39,7 @@ def test_a_step_is_satisfied_by_its_own_change(tmp_path: Path, step: Callable[[P
     assert due(step(tmp_path)) is None
 
 
-def test_a_file_is_what_was_asked_for(tmp_path: Path) -> None:
+def test_a_file_matches_its_step(tmp_path: Path) -> None:
     path = tmp_path / "some.conf"
     make(file(path))
     assert path.read_bytes() == b"one\ntwo\n"
@@ -47,7 +47,7 @@ def test_a_file_is_what_was_asked_for(tmp_path: Path) -> None:
     assert [entry.name for entry in tmp_path.iterdir()] == ["some.conf"]
 
 
-def test_only_the_mode_is_mended_when_only_the_mode_is_wrong(tmp_path: Path) -> None:
+def test_only_the_mode_is_fixed_when_only_the_mode_is_wrong(tmp_path: Path) -> None:
     path = tmp_path / "some.conf"
     make(file(path))
     path.chmod(0o666)
@@ -84,7 +84,7 @@ def test_a_file_whose_write_was_cut_short_is_written_again(tmp_path: Path) -> No
     assert [entry.name for entry in tmp_path.iterdir()] == ["some.conf"]
 
 
-def test_a_folder_with_content_is_not_replaced_by_a_file(tmp_path: Path) -> None:
+def test_a_non_empty_directory_is_not_replaced_by_a_file(tmp_path: Path) -> None:
     path = tmp_path / "some.conf"
     path.mkdir()
     (path / "precious").touch()
@@ -100,7 +100,7 @@ def test_a_link_is_moved(tmp_path: Path) -> None:
     assert current.readlink() == Path("2")
 
 
-def test_what_must_be_absent_goes(tmp_path: Path) -> None:
+def test_absent_paths_are_removed(tmp_path: Path) -> None:
     path = tmp_path / "old"
     assert due(Absent(at(path))) is None
     path.touch()

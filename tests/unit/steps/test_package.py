@@ -9,7 +9,7 @@ from tests.unit.steps.dpkg_world import PackageWorld
 
 
 def calls_of_systemd(world: PackageWorld, ending: str) -> list[str]:
-    """What is said to systemd while `some`, which brings a service, is installed; `ending` replaces apt."""
+    """Return the systemctl calls made while installing `some`, which has a service. `ending` replaces apt."""
     step = Packages(("some",), services={"some": "some.service", "other": "other.service"})
     change = step.diff(Facts({InstalledPackages(): {}}), frozenset())
     assert change is not None

@@ -50,11 +50,11 @@ def test_a_higher_limit_of_another_file_is_kept_for_the_next_boot() -> None:
     assert "+-fs.files = 500" in due.diff
 
 
-def test_what_the_host_does_not_have_is_left_alone() -> None:
+def test_missing_parameters_are_skipped() -> None:
     assert change(None, None) is None
 
 
-def test_a_new_file_also_sets_what_a_module_may_have_brought_since() -> None:
+def test_a_new_file_also_sets_parameters_of_newly_loaded_modules() -> None:
     due = change(None, "100", written=False)
     assert due is not None
     assert "net.ipv4.ip_forward=1" in due.script
@@ -76,8 +76,8 @@ Up = Callable[..., bool]
 
 @pytest.fixture
 def up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Up:
-    """Sets parameters of a host whose /proc/sys is a folder, and says whether anything was due. It is killed at the
-    line that `until` is in."""
+    """Apply parameters to a fake /proc/sys and return whether anything changed. The script is killed at the line that
+    contains `until`."""
     monkeypatch.setattr("kbootstrap.steps.sysctl.EARLIER", PurePosixPath(tmp_path / "earlier"))
     for module in ("steps", "facts"):
         place = f"kbootstrap.{module}.sysctl{'s' if module == 'facts' else ''}.proc_path"
@@ -111,7 +111,7 @@ def test_a_parameter_gets_its_earlier_value_back(up: Up, tmp_path: Path) -> None
     assert not up({})
 
 
-def test_others_keep_theirs_until_the_next_boot(up: Up, tmp_path: Path) -> None:
+def test_other_parameters_keep_their_value_until_the_next_boot(up: Up, tmp_path: Path) -> None:
     up({"a": "3"}, returned="")
     up({"a": "4"})  # what is there is ours, from a release that did not note anything
     up({})

@@ -36,7 +36,7 @@ def title(status: UnitStatus, touched: frozenset[PurePosixPath] = frozenset()) -
         ),
     ],
 )
-def test_what_is_done(status: UnitStatus, expected: str | None) -> None:
+def test_action_for_each_unit_state(status: UnitStatus, expected: str | None) -> None:
     assert title(status) == expected
 
 
@@ -51,7 +51,7 @@ def test_enabling_leaves_the_stamp_and_the_service_alone() -> None:
 
 
 @pytest.mark.parametrize(("outdated", "reloads"), [("no", 0), ("yes", 1)])
-def test_a_new_unit_starts_without_reading_all_others_again(tmp_path: Path, outdated: str, reloads: int) -> None:
+def test_a_new_unit_starts_without_a_daemon_reload(tmp_path: Path, outdated: str, reloads: int) -> None:
     change = UNIT.diff(Facts({UnitState(UNIT.name, UNIT.inputs): NO_UNIT}), frozenset())
     assert change is not None
     said = tmp_path / "said"
@@ -71,7 +71,7 @@ def test_a_unit_that_runs_without_its_file_is_read_again() -> None:
 
 
 @pytest.mark.parametrize("killed", [True, False])
-def test_a_retired_unit_goes_with_its_files_and_somebody_elses_stays(tmp_path: Path, killed: bool) -> None:
+def test_a_retired_unit_is_removed_and_a_foreign_one_is_kept(tmp_path: Path, killed: bool) -> None:
     unit, config, folder = tmp_path / "x.service", tmp_path / "x.conf", tmp_path / "x"
     folder.mkdir()
     config.write_text("a: b")
