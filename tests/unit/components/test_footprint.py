@@ -51,7 +51,7 @@ def test_members_and_nodes_leave_by_a_command_of_their_own() -> None:
 def test_the_rules_of_network_policies_go_with_what_enforced_them() -> None:
     with_it = TOPOLOGIES["addons"]
     without = replace(with_it, settings=with_it.settings.model_copy(update={"addons": Addons()}))
-    title = "remove the rules of network policies"
+    title = "remove network policy rules"
     assert [title in titles(retired(site(of, "w1"))) for of in (with_it, without)] == [False, True]
     tier = TOPOLOGIES["load-balancers"]
     assert [title in titles(retired(site(tier, name))) for name in ("lb1", "w1")] == [False, True]

@@ -88,7 +88,7 @@ def test_only_what_differs_is_applied() -> None:
 def test_what_the_inventory_no_longer_has_goes() -> None:
     found = due(memories=memory(SHOP, CONFIG))
     assert found.title == (
-        "delete what the inventory no longer has; delete Namespace shop with everything in it, its volumes too"
+        "delete objects removed from the inventory; delete Namespace shop with everything in it, its volumes too"
     )
     assert found.script.index("delete ConfigMap") < found.script.index("delete Namespace")
     assert found.script.index("delete Namespace") < found.script.index("delete secret")
@@ -109,7 +109,7 @@ def test_what_is_to_be_kept_stays() -> None:
     kept = {**SHOP, "metadata": {"name": "shop", "annotations": {KEPT: "true"}}}
     found = due(memories=memory(kept, CONFIG))
     assert found.title == (
-        "delete what the inventory no longer has; leave Namespace shop with everything in it as it is"
+        "delete objects removed from the inventory; leave Namespace shop with everything in it as it is"
     )
     assert found.diff.splitlines() == ["delete ConfigMap web", "leave Namespace shop with everything in it as it is"]
     assert "delete Namespace" not in found.script

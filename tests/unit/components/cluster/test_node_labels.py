@@ -109,7 +109,7 @@ def test_a_label_and_a_taint_go_with_the_inventory_and_others_stay(node: Node) -
     node.up(GPU)
     assert node.now.labels == {WORKER: "", "gpu": "true", "theirs": "x"}
     assert node.due(GPU) is None
-    assert node.up(PLAIN) == "no longer gpu\nno longer gpu:NoSchedule"
+    assert node.up(PLAIN) == "remove gpu\nremove gpu:NoSchedule"
     assert node.now == before
     assert node.due(PLAIN) is None
 
@@ -119,7 +119,7 @@ def test_roles_come_and_go(node: Node) -> None:
     before = node.now
     node.up(BOTH)
     assert (node.now.labels, node.now.taints) == ({WORKER: "", CONTROL_PLANE: ""}, frozenset())
-    assert node.up(ALONE) == f"{CONTROL_PLANE}:NoSchedule\nno longer {WORKER}"
+    assert node.up(ALONE) == f"{CONTROL_PLANE}:NoSchedule\nremove {WORKER}"
     assert node.now == before
 
 
@@ -148,7 +148,7 @@ def test_a_node_of_an_earlier_release_has_no_notes(node: Node) -> None:
     taint = {"key": CONTROL_PLANE, "effect": "NoSchedule"}
     node.write({"metadata": {"name": "n1", "labels": {CONTROL_PLANE: "", "gpu": "true"}}, "spec": {"taints": [taint]}})
     node.by_hand()
-    assert node.up(BOTH) == f"{WORKER}=\nno longer {CONTROL_PLANE}:NoSchedule"
+    assert node.up(BOTH) == f"{WORKER}=\nremove {CONTROL_PLANE}:NoSchedule"
     assert node.now.labels == {CONTROL_PLANE: "", WORKER: "", "gpu": "true", "theirs": "x"}
     assert node.now.taints == {THEIRS}
 
@@ -156,6 +156,6 @@ def test_a_node_of_an_earlier_release_has_no_notes(node: Node) -> None:
 def test_labels_of_an_earlier_release_are_known_after_one_run(node: Node) -> None:
     node.write({"metadata": {"name": "n1", "labels": {WORKER: "", "gpu": "true"}}, "spec": {}})
     gpu = replace(PLAIN, labels={"gpu": "true"})
-    assert node.up(gpu) == "note which labels and taints are the inventory's"
+    assert node.up(gpu) == "record which labels and taints belong to the inventory"
     node.up(PLAIN)
     assert node.now.labels == {WORKER: ""}

@@ -138,7 +138,7 @@ def test_the_image_of_an_add_on_that_has_gone_is_not_kept() -> None:
     }
     due = last.diff(Facts({ImportedImages(): there}), frozenset())
     assert due is not None
-    assert due.title == "no longer keep registry.k8s.io/metrics-server/metrics-server:v0.8.1"
+    assert due.title == "unpin registry.k8s.io/metrics-server/metrics-server:v0.8.1"
     assert due.script.endswith("v0.8.1 io.cri-containerd.pinned= >/dev/null")
     there["registry.k8s.io/metrics-server/metrics-server:v0.8.1"] = Imported("abc", pinned=False)
     assert last.diff(Facts({ImportedImages(): there}), frozenset()) is None
