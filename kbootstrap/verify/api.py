@@ -29,7 +29,7 @@ class ApiAccess:
 
     port: int
     """The tunnel's port on this machine's loopback address."""
-    ca: bytes
+    authority: bytes
     certificate: bytes
     key: bytes = field(repr=False)
 

@@ -62,7 +62,7 @@ class CertificateFile:
     """A certificate file, the CA that must have signed it, and the attributes that it must at least have."""
 
     path: str
-    ca: str
+    authority: str
     common_name: str
     organizations: tuple[str, ...] = ()
     names: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""A stand-in for Go: knows one module, and "builds" files that say how they were built."""
+"""A fake Go: it knows one module, and "builds" files that record how they were built."""
 
 import json
 import stat
@@ -44,7 +44,7 @@ elif argv[0] == "build":
 
 
 class FakeGo:
-    """A folder with a `go` in it, for PATH."""
+    """A directory with a fake `go`, to put on PATH."""
 
     def __init__(self, home: Path) -> None:
         self.home = home
@@ -56,7 +56,7 @@ class FakeGo:
         self.settle()
 
     def settle(self, *, version: str = "1.26.8", seconds: float = 0.0, fails: str = "", needs: str = "1.26.0") -> None:
-        """How it behaves from now on."""
+        """Set the behavior of later runs."""
         (self.home / "settings").write_text(json.dumps({"version": version, "seconds": seconds, "fails": fails}))
         go_mod = {
             "Go": needs,
@@ -74,10 +74,10 @@ class FakeGo:
         (self.home / "go.mod.json").write_text(json.dumps(go_mod))
 
     def pid(self) -> int:
-        """The process that builds."""
+        """The process that runs the build."""
         return int((self.home / "pid").read_text())
 
     def calls(self, verb: str) -> list[str]:
-        """What it was asked to do."""
+        """The recorded invocations."""
         calls = self.home / "calls"
         return [line for line in calls.read_text().splitlines() if line.startswith(verb)] if calls.exists() else []

@@ -1,4 +1,4 @@
-"""An HTTP proxy on this machine that leads to one server, whichever name is asked for."""
+"""A local HTTP proxy that forwards to one server, regardless of the requested hostname."""
 
 import base64
 import socket
@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 @dataclass
 class Gateway:
-    """`refused` hosts are not connected to; with a `login` (USER:PASSWORD) nobody else gets through."""
+    """`refused` hosts are blocked; with a `login` (USER:PASSWORD), clients must authenticate."""
 
     address: str
     login: str | None = None
@@ -22,7 +22,7 @@ class Gateway:
 
 @contextmanager
 def gateway(server: str, at: str = "127.0.0.1") -> Iterator[Gateway]:
-    """A proxy to the server at an address such as http://127.0.0.1:8000, while the block lasts. It listens at `at`."""
+    """Run a proxy at `at` that forwards to the server at an address such as http://127.0.0.1:8000."""
     place = urlsplit(server)
 
     class Request(BaseHTTPRequestHandler):
@@ -70,7 +70,7 @@ def gateway(server: str, at: str = "127.0.0.1") -> Iterator[Gateway]:
 
 
 def pump(source: socket.socket, target: socket.socket) -> None:
-    """Everything from one end to the other, until there is no more."""
+    """Copy data from one end to the other until EOF."""
     with suppress(OSError):
         while data := source.recv(1 << 16):
             target.sendall(data)

@@ -1,4 +1,4 @@
-"""A web server on this machine that publishes files as the projects do, and can misbehave."""
+"""A local web server that publishes files as upstream projects do, and can inject faults."""
 
 import hashlib
 import io
@@ -32,14 +32,14 @@ class Publisher:
     logins: set[str | None] = field(default_factory=set)
 
     def publish(self, path: str, content: bytes) -> None:
-        """A file, and its digest in a file beside it."""
+        """Publish a file and its digest file."""
         self.files[path] = content
         self.files[f"{path}.sha256"] = hashlib.sha256(content).hexdigest().encode()
 
 
 @contextmanager
 def publishing(tls: ssl.SSLContext | None = None) -> Iterator[Publisher]:
-    """A publisher while the block lasts. With `tls` it is every host that its certificate names."""
+    """Run a publisher. With `tls` it serves every host that its certificate names."""
     over = Event()
 
     class Request(BaseHTTPRequestHandler):
@@ -80,7 +80,7 @@ def publishing(tls: ssl.SSLContext | None = None) -> Iterator[Publisher]:
 
 
 def whole(request: BaseHTTPRequestHandler, content: bytes, _over: Event) -> None:
-    """As it should be."""
+    """Send a correct response."""
     request.send_response(200)
     request.send_header("Content-Length", str(len(content)))
     request.end_headers()
@@ -88,7 +88,7 @@ def whole(request: BaseHTTPRequestHandler, content: bytes, _over: Event) -> None
 
 
 def truncated(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
-    """Promises everything, sends half."""
+    """Announce the full length, but send half."""
     request.send_response(200)
     request.send_header("Content-Length", str(len(content)))
     request.end_headers()
@@ -96,12 +96,12 @@ def truncated(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> N
 
 
 def corrupted(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
-    """The right length, another content."""
+    """Send the right length with the wrong content."""
     whole(request, bytes([content[0] ^ 1]) + content[1:], over)
 
 
 def hanging(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
-    """Begins, and never goes on."""
+    """Start the response, then hang."""
     request.send_response(200)
     request.send_header("Content-Length", str(len(content)))
     request.end_headers()
@@ -111,7 +111,7 @@ def hanging(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> Non
 
 
 def dripping(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
-    """A byte now and then: never silent for long, and never done."""
+    """Send a byte at a time, without stalling and without finishing."""
     request.send_response(200)
     request.send_header("Content-Length", "1000000")
     request.end_headers()
@@ -127,7 +127,7 @@ def rate_limited(request: BaseHTTPRequestHandler, _content: bytes, _over: Event)
 
 
 def failing(times: int, status: int = 503) -> Misbehaviour:
-    """An error for the first `times` requests, then as it should be."""
+    """Return an error for the first `times` requests, then a correct response."""
     left = [times]
 
     def answer(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
@@ -141,7 +141,7 @@ def failing(times: int, status: int = 503) -> Misbehaviour:
 
 
 def breaking_off(after: int) -> Misbehaviour:
-    """So many bytes at a time, from where the client wants to go on."""
+    """Send a limited number of bytes per request, from the offset that the client requests."""
 
     def answer(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
         begin = int(request.headers.get("Range", "bytes=0-")[len("bytes=") : -1])
@@ -155,7 +155,7 @@ def breaking_off(after: int) -> Misbehaviour:
 
 
 def in_turn(*answers: Misbehaviour) -> Misbehaviour:
-    """Each for one request."""
+    """Use each behavior for one request."""
     left = list(answers)
 
     def answer(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
@@ -165,7 +165,7 @@ def in_turn(*answers: Misbehaviour) -> Misbehaviour:
 
 
 def redirecting(url: str) -> Misbehaviour:
-    """It is elsewhere."""
+    """Redirect the request."""
 
     def answer(request: BaseHTTPRequestHandler, content: bytes, over: Event) -> None:
         request.send_response(302)

@@ -21,7 +21,7 @@ PAUSE = ArtifactRef("pause", "3.10.2", ArtifactKind.IMAGE)
 
 
 def made(folder: Path, *, key: Path | None = None, without: str = "", **files: bytes) -> Path:
-    """A bundle with a program, an image, and a list of packages."""
+    """A bundle with a binary, an image and a package index."""
     files = {"kubelet": b"a program" * 1000, "pause": b"an image", "Packages": b"Package: nginx\n", **files}
     about = {
         "kubelet": ("binaries/kubelet-1.36.4.gz", KUBELET.kind, KUBELET.version, ("build kubelet 1.36.4 ab",)),
@@ -79,7 +79,7 @@ def test_the_same_files_make_the_same_bundle(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [100, 2000, 3100])
-def test_one_that_is_cut_off_is_refused_at_once(tmp_path: Path, size: int) -> None:
+def test_a_truncated_bundle_is_rejected_immediately(tmp_path: Path, size: int) -> None:
     path = made(tmp_path / "a")
     path.write_bytes(path.read_bytes()[:size])
     with pytest.raises(ArtifactError, match=r"truncated|damaged") as caught:
@@ -120,14 +120,14 @@ def test_a_changed_tar_header_is_reported_as_damage(tmp_path: Path, cache: Cache
 
 
 @pytest.mark.parametrize("content", [b"", b"hello" * 1000, b"\x1f\x8b" + bytes(600)])
-def test_what_is_no_bundle(tmp_path: Path, content: bytes) -> None:
+def test_a_file_that_is_not_a_bundle(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "file"
     path.write_bytes(content)
     with pytest.raises(InvalidInput, match="not a bundle"):
         open_bundle(path)
 
 
-def test_one_of_a_later_kbootstrap_says_how_to_read_it(tmp_path: Path) -> None:
+def test_a_newer_format_names_the_version_to_install(tmp_path: Path) -> None:
     path = made(tmp_path / "a")
     path.write_bytes(path.read_bytes().replace(b'"format": 1', b'"format": 9'))
     with pytest.raises(InvalidInput, match="format 9") as caught:
@@ -135,7 +135,7 @@ def test_one_of_a_later_kbootstrap_says_how_to_read_it(tmp_path: Path) -> None:
     assert "kbootstrap 0.1.0" in (caught.value.hint or "")
 
 
-def test_what_only_an_earlier_bundle_has(tmp_path: Path, cache: Cache) -> None:
+def test_an_incremental_bundle_needs_the_earlier_one(tmp_path: Path, cache: Cache) -> None:
     later = open_bundle(made(tmp_path / "later", without="kubelet"))
     with pytest.raises(ArtifactError, match=r"lacks files from the earlier one: kubelet 1\.36\.4"):
         later.load(cache, ignore)
@@ -175,7 +175,7 @@ def test_a_file_without_public_keys(tmp_path: Path, text: str) -> None:
         public_keys(tmp_path / "keys")
 
 
-def test_the_bill_of_materials_names_everything_as_scanners_look_it_up(tmp_path: Path) -> None:
+def test_the_sbom_has_a_package_url_for_everything(tmp_path: Path) -> None:
     bundle: Bundle = open_bundle(made(tmp_path / "a"))
     items = [
         *bundle.contents.items,

@@ -102,7 +102,7 @@ def test_a_damaged_index_is_an_empty_one(cache: Cache) -> None:
     assert REF in cache.find({REF: ["key"]})
 
 
-def test_a_workplace_is_emptied_of_what_killed_processes_left(cache: Cache) -> None:
+def test_work_directories_of_killed_processes_are_removed(cache: Cache) -> None:
     left = cache.root / "work" / "kubernetes-1.36.4-amd64~abc"
     other = cache.root / "work" / "etcd-3.6.16-amd64~abc"
     for folder in (left, other):
@@ -115,7 +115,7 @@ def test_a_workplace_is_emptied_of_what_killed_processes_left(cache: Cache) -> N
     assert not work.exists()
 
 
-def test_one_process_at_a_time_in_a_workplace(cache: Cache) -> None:
+def test_a_work_directory_is_locked(cache: Cache) -> None:
     holder = subprocess.Popen([sys.executable, "-c", HOLD, str(cache.root)], stdout=subprocess.PIPE, text=True)
     assert holder.stdout is not None
     assert holder.stdout.readline() == "held\n"

@@ -43,18 +43,18 @@ def test_verify_finds_damage(publisher: Publisher) -> None:
     path = Path(row["path"])
     path.chmod(0o644)
     path.write_bytes(b"kubelot")
-    with pytest.raises(ArtifactError, match=r"damaged and dropped: kubelet 1\.36\.4"):
+    with pytest.raises(ArtifactError, match=r"deleted as corrupt: kubelet 1\.36\.4"):
         run("verify")
     assert default_cache().find({ArtifactRef("kubelet", "1.36.4"): ["any"]}) == {}
     assert not path.exists()
 
 
-def test_a_version_that_is_none_is_the_users_mistake() -> None:
-    with pytest.raises(InvalidInput, match="no version"):
+def test_an_invalid_version_is_rejected() -> None:
+    with pytest.raises(InvalidInput, match="is not a version"):
         run("fetch", "--kubernetes", "newest")
 
 
-def test_an_unknown_artifact_is_the_users_mistake() -> None:
+def test_an_unknown_artifact_is_rejected() -> None:
     with pytest.raises(ArtifactError, match="kublet"):
         run("fetch", "kublet")
 
@@ -63,5 +63,5 @@ def test_a_name_may_have_its_own_version(publisher: Publisher) -> None:
     publisher.publish(f"{KUBERNETES}/kubelet", b"kubelet")
     run("fetch", "kubelet=v1.36.4", "--kubernetes", "1.37.1", "--source", "release", "--mirror", publisher.address)
     assert [(row["name"], row["version"]) for row in json.loads(run("list", "--json"))] == [("kubelet", "1.36.4")]
-    with pytest.raises(InvalidInput, match="no version"):
+    with pytest.raises(InvalidInput, match="is not a version"):
         run("fetch", "kubelet=")

@@ -65,7 +65,7 @@ def test_one_connection_can_ask_again_and_an_empty_file_is_fine(tmp_path: Path) 
         connection.close()
 
 
-def test_a_damaged_file_is_removed_when_a_host_comes_back_for_it(tmp_path: Path) -> None:
+def test_a_damaged_file_is_removed_on_a_repeated_request(tmp_path: Path) -> None:
     served = artifact(tmp_path, b"content")
     served.path.write_bytes(b"c0ntent")
     path = f"/sha256/{served.sha256}"
@@ -75,7 +75,7 @@ def test_a_damaged_file_is_removed_when_a_host_comes_back_for_it(tmp_path: Path)
         assert not served.path.exists()
 
 
-def test_a_good_file_can_be_taken_again(tmp_path: Path) -> None:
+def test_an_intact_file_can_be_downloaded_again(tmp_path: Path) -> None:
     served = artifact(tmp_path, b"content")
     with Depot([served], bind="127.0.0.1") as depot:
         for _ in range(3):

@@ -97,19 +97,19 @@ def test_everything_that_is_missing_in_an_order_that_can_be_installed(apt: FakeA
     assert found.size == sum(deb.size for deb in found.debs)
 
 
-def test_apt_is_told_of_the_proxy(apt: FakeApt, cache: Cache) -> None:
+def test_apt_uses_the_proxy(apt: FakeApt, cache: Cache) -> None:
     proxy = {"https_proxy": "http://proxy.example:3128"}
     packages(["nginx"], release="bookworm", arch="amd64", installed={}, cache=cache, environment=proxy)
     assert (apt.home / "proxy").read_text() == "http://proxy.example:3128"
 
 
-def test_what_a_host_has_is_left_out(apt: FakeApt, cache: Cache) -> None:
+def test_installed_packages_are_omitted(apt: FakeApt, cache: Cache) -> None:
     assert names(ask(cache, {"libnl", "bash"})) == ["keepalived", "nginx"]
     assert "apt-cache show --no-all-versions bash libnl" in apt.calls()
 
 
 def test_what_a_host_has_counts_in_its_own_version(apt: FakeApt, tmp_path: Path) -> None:
-    """And without what its newest version would need: with that, apt would find it broken."""
+    """The newest version's dependencies are omitted: with them, apt would consider the package broken."""
     status = Apt(tmp_path, "bookworm", "amd64", tmp_path / "status")
     status.status.touch()
     assert status.as_installed({"bash": OLD}) == (
@@ -123,7 +123,7 @@ def test_a_hosts_own_status_is_taken_as_it_is(apt: FakeApt, cache: Cache) -> Non
     assert not any(call.startswith("apt-cache") for call in apt.calls())
 
 
-def test_the_second_call_asks_nobody(apt: FakeApt, cache: Cache) -> None:
+def test_the_second_call_uses_only_the_cache(apt: FakeApt, cache: Cache) -> None:
     found = ask(cache, {"bash"})
     calls = apt.calls()
     assert ask(cache, {"bash"}) == found
@@ -148,7 +148,7 @@ def test_a_lost_file_is_fetched_again(apt: FakeApt, cache: Cache) -> None:
     assert lost.path.exists()
 
 
-def test_after_a_week_they_are_looked_for_anew_and_kept_if_that_fails(apt: FakeApt, cache: Cache) -> None:
+def test_packages_are_refreshed_weekly_and_kept_on_failure(apt: FakeApt, cache: Cache) -> None:
     found = ask(cache, set())
     (answer,) = (cache.root / "packages").iterdir()
     os.utime(answer, (1, 1))

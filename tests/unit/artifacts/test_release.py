@@ -109,7 +109,7 @@ def test_a_mirror_that_holds_what_is_listed_has_everything(
         (failing(99, 403), "403"),
     ],
 )
-def test_a_file_that_does_not_come_right_is_an_error_and_not_kept(
+def test_a_bad_download_is_an_error_and_not_kept(
     publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str, misbehaviour: Misbehaviour, said: str
 ) -> None:
     publisher.misbehaving[kubelet] = misbehaviour
@@ -123,7 +123,7 @@ def test_a_file_that_does_not_come_right_is_an_error_and_not_kept(
     assert obtain([KUBELET], impatient, cache)[KUBELET].path.read_bytes() == CONTENT
 
 
-def test_a_server_that_hangs_is_given_up(
+def test_a_hanging_server_times_out(
     publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str
 ) -> None:
     publisher.misbehaving[kubelet] = hanging
@@ -132,16 +132,14 @@ def test_a_server_that_hangs_is_given_up(
     assert cache.contents() == []
 
 
-def test_a_server_that_drips_is_given_up(
-    publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str
-) -> None:
+def test_a_slow_server_times_out(publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str) -> None:
     publisher.misbehaving[kubelet] = dripping
     with pytest.raises(Unavailable, match="too slow"):
         obtain([KUBELET], replace(impatient, download_deadline=0.2), cache)
 
 
 @pytest.mark.parametrize("misbehaviour", [failing(2), failing(2, 429)])
-def test_passing_failures_are_tried_again(
+def test_transient_failures_are_retried(
     publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str, misbehaviour: Misbehaviour
 ) -> None:
     publisher.misbehaving[kubelet] = misbehaviour
@@ -149,7 +147,7 @@ def test_passing_failures_are_tried_again(
     assert publisher.asked[kubelet] == 3
 
 
-def test_a_connection_that_breaks_is_taken_up_where_it_broke(
+def test_a_broken_download_is_resumed(
     publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str
 ) -> None:
     publisher.misbehaving[kubelet] = breaking_off(after=2500)
@@ -157,10 +155,10 @@ def test_a_connection_that_breaks_is_taken_up_where_it_broke(
     assert publisher.asked[kubelet] == 5
 
 
-def test_a_file_that_changes_meanwhile_is_fetched_anew(
+def test_a_download_restarts_if_the_file_changes(
     publisher: Publisher, impatient: SourceSettings, cache: Cache, kubelet: str
 ) -> None:
-    """The server says so by sending all of it."""
+    """The server signals the change by sending the whole file."""
     publisher.misbehaving[kubelet] = in_turn(breaking_off(after=100), truncated, whole)
     assert obtain([KUBELET], impatient, cache)[KUBELET].path.read_bytes() == CONTENT
 
@@ -234,7 +232,7 @@ def test_a_failed_build_does_not_hide_why_the_download_failed(
     assert re.search(f"{advice}.*install Go", str(caught.value.hint))
 
 
-def test_why_releases_are_not_taken_is_said(
+def test_the_reason_for_not_downloading_is_reported(
     impatient: SourceSettings, cache: Cache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(BuildSource, "provide", lambda *_: pytest.fail("built"))
@@ -245,7 +243,7 @@ def test_why_releases_are_not_taken_is_said(
     assert Note("no downloads: 127.0.0.1:1: Connection refused") in events
 
 
-def test_what_is_missing_is_asked_for_once(publisher: Publisher, impatient: SourceSettings, cache: Cache) -> None:
+def test_a_missing_file_is_not_retried(publisher: Publisher, impatient: SourceSettings, cache: Cache) -> None:
     with pytest.raises(Unavailable, match="404"):
         obtain([KUBELET], impatient, cache)
     assert publisher.asked == {f"{KUBERNETES}/kubelet.sha256": 1}
@@ -273,7 +271,7 @@ def test_a_pinned_digest_is_what_counts(
     assert publisher.asked[f"{kubelet}.sha256"] == 0
 
 
-def test_nobody_there(impatient: SourceSettings, cache: Cache) -> None:
+def test_connection_refused(impatient: SourceSettings, cache: Cache) -> None:
     with pytest.raises(Unavailable, match="refused"):
         obtain([KUBELET], replace(impatient, mirror="http://127.0.0.1:1"), cache)
 

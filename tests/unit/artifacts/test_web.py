@@ -38,7 +38,7 @@ def environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, ssl.SSLContext]:
-    """The file of a private CA, and what a server needs that is dl.k8s.io and others."""
+    """A private CA's file, and the TLS setup for a server that poses as dl.k8s.io and others."""
     folder, now = tmp_path_factory.mktemp("tls"), datetime.now(UTC)
     private = create_authority("Example CA", "example", now, 30)
     pem = b"".join(issue(private, CertificateSpec("places", names=("dl.k8s.io", STORE), server=True), now, 1))
@@ -51,7 +51,7 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, ssl.SSLCo
 
 @pytest.fixture
 def internet(authority: tuple[Path, ssl.SSLContext], monkeypatch: pytest.MonkeyPatch) -> Iterator[Publisher]:
-    """The real names with certificates that this machine trusts; only a proxy leads there."""
+    """The real hostnames with trusted certificates, reachable only through a proxy."""
     monkeypatch.setenv("SSL_CERT_FILE", str(authority[0]))
     with publishing(authority[1]) as opened:
         opened.publish(f"{KUBERNETES}/kubelet", b"kubelet")
@@ -84,7 +84,7 @@ def test_through_the_proxy_of_the_environment(
     assert KUBELET in obtain([KUBELET], direct, cache)
 
 
-def test_a_proxy_that_wants_a_login_is_asked_once(proxy: Gateway, direct: SourceSettings, cache: Cache) -> None:
+def test_a_proxy_authentication_error_is_not_retried(proxy: Gateway, direct: SourceSettings, cache: Cache) -> None:
     proxy.login = LOGIN
     with pytest.raises(Unavailable, match=r"the proxy 127\.0\.0\.1:\d+ did not connect to dl.k8s.io: 407") as caught:
         obtain([KUBELET], replace(direct, proxy=proxy.address.replace("//", "//robot:Wrong@")), cache)
@@ -102,7 +102,7 @@ def test_the_host_that_a_proxy_refuses_is_named(
         obtain([KUBELET], replace(direct, proxy=proxy.address), cache)
 
 
-def test_an_authority_that_is_not_trusted_is_asked_once(
+def test_an_untrusted_ca_is_not_retried(
     proxy: Gateway, direct: SourceSettings, cache: Cache, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("SSL_CERT_FILE")
@@ -144,7 +144,7 @@ def test_addresses_that_need_no_proxy(host: str) -> None:
     assert not is_named(host, ["192.168.0.0/16", "10.0.0.0/33"])
 
 
-def test_this_machine_is_asked_directly(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_loopback_bypasses_the_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("http_proxy", "http://proxy.example:3128")
     monkeypatch.setenv("no_proxy", "10.0.0.0/8")
     web = Web()
@@ -189,13 +189,13 @@ def test_a_mirrors_login_does_not_show(publisher: Publisher, impatient: SourceSe
 
 
 @pytest.mark.parametrize("mirror", ["files.example/k8s", "https://robot:Unmis/takable@files.example", "https:///k8s"])
-def test_a_mirror_that_is_no_address(mirror: str, impatient: SourceSettings, cache: Cache) -> None:
+def test_an_invalid_mirror_url(mirror: str, impatient: SourceSettings, cache: Cache) -> None:
     with pytest.raises(InvalidInput, match="the mirror's URL is not valid") as caught:
         obtain([KUBELET], replace(impatient, mirror=mirror), cache)
     assert "takable" not in str(caught.value)
 
 
-def test_a_folder_as_mirror(impatient: SourceSettings, cache: Cache, tmp_path: Path) -> None:
+def test_a_directory_as_mirror(impatient: SourceSettings, cache: Cache, tmp_path: Path) -> None:
     folder = tmp_path / "stick" / KUBERNETES
     folder.mkdir(parents=True)
     settings = replace(impatient, mirror=f"file://{tmp_path}/stick")

@@ -1,4 +1,4 @@
-"""The suite about applications: its shell is really run, with a stand-in for curl on each host."""
+"""The applications suite: its shell commands really run, with a fake curl on each host."""
 
 import base64
 import hashlib
@@ -40,7 +40,7 @@ GOOD: Mapping[str, str] = {
 
 @dataclass
 class World:
-    """The cluster, and what curl says."""
+    """The cluster and the fake curl's responses."""
 
     cluster: Cluster
     folder: Path
@@ -91,8 +91,8 @@ def test_only_clusters_with_applications_have_it(world: World) -> None:
     assert SUITE not in cluster_suites(TOPOLOGIES["vip"])
 
 
-def test_any_answer_of_an_application_is_good_but_silence_is_not(world: World) -> None:
-    """Nobody listens for `queue` here."""
+def test_any_response_passes_but_no_response_fails(world: World) -> None:
+    """Nothing listens for `queue` here."""
     assert failed_tests(world.outcomes()) == {"test_answers[queue]"}
 
 
@@ -116,7 +116,7 @@ def test_the_key_must_be_that_of_the_inventory(world: World) -> None:
         ("http_notes", "exit 99", "the request failed with exit code 99"),
     ],
 )
-def test_what_is_wrong_is_told(world: World, asked: str, answer: str, found: str) -> None:
+def test_the_cause_is_reported(world: World, asked: str, answer: str, found: str) -> None:
     name = asked.partition("_")[2]
     outcomes = world.outcomes(**{asked: answer})
     assert failed_tests(outcomes) == {"test_answers[queue]", f"test_answers[{name}]"}

@@ -1,4 +1,4 @@
-"""The suites about all hosts together pass on a recorded healthy cluster, and each test fails on its fault."""
+"""The cluster-wide suites pass on a recorded healthy cluster, and each test fails on its fault."""
 
 import copy
 import dataclasses
@@ -56,13 +56,13 @@ def healthy_hosts() -> dict[str, RecordedHost]:
 
 @dataclass
 class TwoMembers:
-    """What two members say: the list of members they both have, and their statuses."""
+    """The responses of two members: their shared member list and their statuses."""
 
     members: list[dict[str, Any]]
     first: dict[str, Any]
     second: dict[str, Any]
     only_second: list[dict[str, Any]] = dataclasses.field(default_factory=list)
-    """What the second one alone has on its list."""
+    """Entries that only the second member has in its list."""
 
     def answers(self) -> dict[str, Answer]:
         said = {"cp1": (self.members, self.first), "w1": ([*self.members, *self.only_second], self.second)}
@@ -175,7 +175,7 @@ def test_a_member_that_does_not_answer_is_named() -> None:
     assert finding.found == "w1: Error: context deadline exceeded"
 
 
-def test_an_etcd_that_does_not_answer_at_all_is_told_once() -> None:
+def test_an_unresponsive_etcd_is_reported_once() -> None:
     silence = Answer("member list", exit_code=1, stderr="Error: context deadline exceeded")
     assert failed_tests(ask_etcd({"cp1": silence, "w1": silence})) == {"test_all_answer"}
 
@@ -262,7 +262,7 @@ def test_metrics_server(
     ],
 )
 def test_traefik(broken: str, said: str, failed: set[str]) -> None:
-    """Each instance is asked at its own port."""
+    """Each instance is queried at its own port."""
     well = Answer(r"http://198.18.8.1[12]:30[012]08/ping", "200")
     hosts = {"cp1": recorded_host("cp1", well), "w1": recorded_host("w1", Answer(f"{broken}/ping", said), well)}
     assert failed_tests(outcomes_of(CLUSTER, ["cluster/test_traefik.py"], hosts, cluster=with_addons())) == failed
@@ -302,7 +302,7 @@ def test_default_storage_class(classes: list[str], failed: set[str], monkeypatch
     ("w1", "fails"),
     [("nas:/volumes /srv/volumes", False), ("nas:/backups /srv/volumes", True), ("/dev/sda1 /", True)],
 )
-def test_shared_folder(w1: str, fails: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shared_directory(w1: str, fails: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     shared = Addons.model_validate({"local-path": {"path": "/srv/volumes", "shared": True, "default_class": False}})
     cluster = recorded_cluster()
     cluster = dataclasses.replace(cluster, settings=cluster.settings.model_copy(update={"addons": shared}))
@@ -458,20 +458,20 @@ def test_an_election_that_is_under_way_is_waited_for(monkeypatch: pytest.MonkeyP
     assert sum(":10259 " in asked for asked in hosts["cp1"].asked) == 2
 
 
-def test_a_leader_may_be_called_otherwise_than_in_the_inventory(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A cloud's hosts have names of its own, which leases bear."""
+def test_a_leaders_hostname_may_differ_from_the_inventory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cloud hosts have provider-assigned hostnames, which appear in leases."""
     api = recorded_kube()
     for daemon in ("kube-controller-manager", "kube-scheduler"):
         api.objects[f"{LEASES}/{daemon}"]["spec"]["holderIdentity"] = "ip-10-0-0-11_a5d7d3ed"
     assert failed_tests(run(monkeypatch, healthy_hosts(), api, ("cluster/test_leaders.py",))) == set()
 
 
-def test_a_leader_that_cannot_be_asked_for_its_name_is_no_stranger(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_leader_that_cannot_be_queried_is_not_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = {"w1": recorded_host("w1")}
     assert failed_tests(run(monkeypatch, hosts, recorded_kube(), ("cluster/test_leaders.py",))) == set()
 
 
-def test_without_a_way_to_the_api_one_test_says_so_and_the_others_are_left_out() -> None:
+def test_without_api_access_one_test_fails_and_the_others_are_skipped() -> None:
     outcomes = outcomes_of(CLUSTER, cluster_suites(recorded_cluster()), healthy_hosts(), api="cp1: connection refused")
     assert failed_tests(outcomes) == {"test_access"}
     assert sum(outcome.verdict is Verdict.SKIPPED for outcome in outcomes) > 10

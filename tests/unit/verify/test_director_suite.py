@@ -1,4 +1,4 @@
-"""What `verify` looks at on directors: hosts whose kernel hands connections to the API on."""
+"""What `verify` checks on LVS directors: hosts whose kernel forwards API connections."""
 
 import pytest
 
@@ -29,7 +29,7 @@ def look(*broken: Answer, cluster: Cluster = CLUSTER) -> list[Outcome]:
 
 
 @pytest.mark.parametrize("topology", ["lvs-dr", "lvs-tunnel", "lvs-nat"])
-def test_directors_are_not_told_to_ask_the_virtual_ip(topology: str) -> None:
+def test_directors_do_not_query_the_virtual_ip(topology: str) -> None:
     cluster = TOPOLOGIES[topology]
     suites = host_suites(cluster, cluster.host(DIRECTOR))
     assert SUITE in suites
@@ -96,7 +96,7 @@ def test_each_method_and_scheduler_as_ipvsadm_prints_them(topology: str) -> None
 
 
 def test_slow_hosts_have_more_time() -> None:
-    """For the answers, and for the commands that ask."""
+    """Both the response timeouts and the command timeouts are scaled."""
     host = RecordedHost(DIRECTOR, {}, WELL)
     outcomes_of(DIRECTOR, [SUITE], {DIRECTOR: host}, cluster=slowed(CLUSTER, 2.5))
     questions = [command for command in host.asked if command.startswith("curl")]

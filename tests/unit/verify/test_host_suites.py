@@ -207,7 +207,7 @@ FAULTS = [
 ]
 
 NOT_BREAKABLE_HERE = {"system.test_module"}
-"""Left out in containers, where the recording is from."""
+"""Skipped in containers, where the recording was made."""
 
 
 def test_a_healthy_host_passes() -> None:
@@ -249,7 +249,7 @@ def test_names_may_have_a_domain_and_a_hosts_own_leads_anywhere(own: str) -> Non
     assert failed_tests(outcomes_of(HOST, ["hosts/test_system.py"], {HOST: host})) == set()
 
 
-def test_certificates_that_end_soon_fail() -> None:
+def test_expiring_certificates_fail() -> None:
     late = RECORDED_AT + timedelta(days=360)
     outcomes = outcomes_of(HOST, ["hosts/test_certificates.py"], {HOST: recorded_host(HOST)}, now=late)
     assert {test.partition("[")[0] for test in failed_tests(outcomes)} == {"test_certificate", "test_kubeconfig"}
@@ -264,7 +264,7 @@ def test_certificates_that_are_not_valid_yet_fail() -> None:
     assert {test.partition("[")[0] for test in failed_tests(outcomes)} == {"test_certificate", "test_kubeconfig"}
 
 
-def test_authorities_that_end_soon_fail() -> None:
+def test_expiring_cas_fail() -> None:
     late = RECORDED_AT + timedelta(days=3600)
     outcomes = outcomes_of(HOST, ["hosts/test_certificates.py"], {HOST: recorded_host(HOST)}, now=late)
     assert "test_authority[/etc/kubernetes/pki/ca.crt]" in failed_tests(outcomes)

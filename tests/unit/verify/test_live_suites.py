@@ -1,4 +1,4 @@
-"""The live suites pass on a cluster that plays along, fail on each fault, and always take their namespace away."""
+"""The live suites pass on a simulated cluster, fail on each fault, and always delete their namespace."""
 
 import json
 import re
@@ -25,7 +25,7 @@ NODES = ("cp1", "w1")
 
 @dataclass
 class PlayedCluster:
-    """An API whose objects come alive at once; what is broken in it is a field."""
+    """A fake API whose objects are ready immediately; its fields inject faults."""
 
     namespaces: dict[str, Object] = field(default_factory=dict)
     created: list[Object] = field(default_factory=list)
@@ -105,9 +105,9 @@ class PlayedHost:
     leaks: str = ""
     """What its pods do that a NetworkPolicy forbids."""
     answered: str = "answer 0 1 129 128 0 1 0 1 0 0 0 0\n"
-    """By the cluster's DNS on it, when it is asked for them."""
+    """The response of the host's cluster DNS pod to queries for external names."""
     lost: str = ""
-    """The host no longer answers when a script has this in it."""
+    """The host becomes unreachable when a script contains this text."""
 
     def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         raise AssertionError(f"not expected: {command}")
@@ -183,7 +183,7 @@ def test_a_fault_is_noticed_by_exactly_its_tests(
     assert played.namespaces == {}
 
 
-def test_a_cluster_that_plays_along_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_healthy_cluster_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     api = PlayedCluster()
     outcomes = play(monkeypatch, api)
     assert [outcome for outcome in outcomes if outcome.verdict is not Verdict.PASSED] == []
@@ -193,19 +193,19 @@ def test_a_cluster_that_plays_along_passes(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_names_are_not_asked_for_where_hosts_find_none(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A closed network may have no name server at all."""
+    """An air-gapped network may have no name server at all."""
     outcomes = play(monkeypatch, PlayedCluster(), known="", answered="answer 0 1 129 130 0 1 0 0 0 0 0 0\n")
     assert failed_tests(outcomes) == set()
 
 
-def test_why_a_pod_does_not_run_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_why_a_pod_does_not_run_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     outcomes = play(monkeypatch, PlayedCluster(unready=("w1",), warnings=("cni plugin not initialized",)))
     [failure] = [outcome for outcome in outcomes if outcome.verdict is Verdict.FAILED]
     assert failure.finding is not None
     assert failure.finding.found == "cni plugin not initialized"
 
 
-def test_what_the_api_refuses_is_told_and_the_namespace_goes_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_api_errors_are_reported_and_the_namespace_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     api = PlayedCluster(refuses="DaemonSet")
     outcomes = play(monkeypatch, api)
     failures = [outcome for outcome in outcomes if outcome.verdict is Verdict.FAILED]
@@ -225,7 +225,7 @@ def test_a_namespace_that_stays_is_a_failure(monkeypatch: pytest.MonkeyPatch) ->
     assert {test.rpartition(":")[2] for test in failed} == {"teardown"}
 
 
-def test_an_interrupted_check_takes_its_namespace_away() -> None:
+def test_an_interrupted_check_deletes_its_namespace() -> None:
     api: Any = PlayedCluster()
     with pytest.raises(KeyboardInterrupt), stage.staged(api, "agnhost:1", 1.0):
         assert len(api.namespaces) == 1
@@ -239,7 +239,7 @@ def namespace(name: str, owner: str, age: timedelta) -> Object:
     return {"metadata": metadata, "status": {"phase": "Active"}}
 
 
-def test_what_killed_verifications_left_goes_away_and_that_of_others_stays() -> None:
+def test_only_stale_namespaces_are_deleted() -> None:
     dead, alive = f"{manifests.owner().rpartition('/')[0]}/999999999", manifests.owner()
     young, old = timedelta(minutes=1), timedelta(hours=1)
     left = [
@@ -255,7 +255,7 @@ def test_what_killed_verifications_left_goes_away_and_that_of_others_stays() -> 
     assert set(api.namespaces) == {"kbootstrap-verify-mine", "kbootstrap-verify-theirs", "precious"}
 
 
-def test_the_namespace_is_told_when_it_does_not_go_away(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_stuck_namespace_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stage, "GONE_SECONDS", 0.0)
     api: Any = PlayedCluster(stuck=True)
     with pytest.raises(CheckFailed, match="still exists"), stage.staged(api, "agnhost:1", 1.0):
@@ -300,7 +300,7 @@ def test_in_a_large_cluster_a_silent_pod_is_found_by_the_hosts_before_it(monkeyp
 
 
 @pytest.mark.parametrize(("lost", "test"), [("pod-to-pod", "test_pod_to_pod"), (" reached ", "test_isolation")])
-def test_tests_of_a_lost_host_are_left_out_and_the_others_run(monkeypatch, lost, test) -> None:
+def test_only_the_tests_of_a_lost_host_are_skipped(monkeypatch, lost, test) -> None:
     outcomes = play(monkeypatch, PlayedCluster(), lost=lost)
     verdicts = {outcome.test: outcome.verdict for outcome in outcomes}
     assert (verdicts[f"{test}[cp1]"], verdicts[f"{test}[w1]"]) == (Verdict.SKIPPED, Verdict.PASSED)

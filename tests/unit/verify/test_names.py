@@ -1,4 +1,4 @@
-"""Names outside of the cluster, asked for by real scripts of a real name server's socket."""
+"""External DNS names, queried by the real scripts over a real socket."""
 
 import socket
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ from kbootstrap.verify.names import answer, asking, finding, found
 from tests.local_host import shell
 
 KNOWN = b"\x08registry\x07example\x00\x00\x01\x00\x01"
-"""A question for the addresses of registry.example, as it is on the wire."""
+"""A query for the addresses of registry.example, in wire format."""
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def test_a_name_server_is_asked(names: list[str], expected: str, port: int) -> N
     assert answer(shell(asking("127.0.0.1", port, names, Timeouts())).text) == expected
 
 
-def test_silence_is_no_answer() -> None:
+def test_no_response_is_reported() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as unused:
         unused.bind(("127.0.0.1", 0))
         closed = unused.getsockname()[1]
@@ -55,7 +55,7 @@ def test_silence_is_no_answer() -> None:
 
 
 def test_the_names_that_a_host_finds() -> None:
-    """Of those given and those of its sources; only what its name servers say counts, not its own files."""
+    """Given names and source hostnames are resolved through DNS only, not through the host's own files."""
     sources = "grep() { echo http://deb.example; echo https://mirror.example; }\n"
     asked = 'timeout() { [ "$*" = "5 getent -s dns ahostsv4 deb.example." ]; }\n'
     said = shell(sources + asked + finding(["registry.example"], Timeouts()))

@@ -1,4 +1,4 @@
-"""Reading what commands print."""
+"""Parsing of command output."""
 
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
@@ -60,7 +60,7 @@ def test_probes_are_repeated_until_answered_or_too_late() -> None:
 
 
 class Host(BaseHTTPRequestHandler):
-    """Says by which name it was asked for."""
+    """Responds with the requested hostname."""
 
     def do_GET(self) -> None:
         self.send_response(200)
@@ -68,7 +68,7 @@ class Host(BaseHTTPRequestHandler):
         self.wfile.write(self.headers["Host"].encode())
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nobody reads it."""
+        """Log nothing."""
 
 
 def test_a_probe_may_ask_for_another_name() -> None:
@@ -80,7 +80,7 @@ def test_a_probe_may_ask_for_another_name() -> None:
         server.shutdown()
 
 
-def test_a_host_that_said_nothing_reached_nothing() -> None:
+def test_empty_output_fails_every_probe() -> None:
     probes = [Probe("a", "b", "http://x", "y")]
     assert unanswered(probes, "a", "") == {"b": "no response"}
     assert unanswered(probes, "a", "the connection was lost") == {"b": "the connection was lost"}

@@ -1,4 +1,4 @@
-"""Reports: what is told to people, to CI systems and to programs."""
+"""Reports as text, JUnit XML and JSON."""
 
 import json
 from dataclasses import replace
@@ -37,7 +37,7 @@ def rendered(report: Report, *, verbose: bool = False) -> str:
     return console.export_text()
 
 
-def test_people_see_what_was_expected_and_found() -> None:
+def test_the_summary_shows_expected_and_found() -> None:
     text = rendered(REPORT)
     for part in (
         "cp1",
@@ -55,13 +55,13 @@ def test_people_see_what_was_expected_and_found() -> None:
     assert "The member answers" not in text
 
 
-def test_verbose_names_every_test_and_why_it_was_left_out() -> None:
+def test_verbose_lists_every_test_and_skip_reason() -> None:
     text = rendered(REPORT, verbose=True)
     assert "The member answers" in text
     assert "DNS works (there is no pod)" in text
 
 
-def test_a_report_about_nothing_is_no_success() -> None:
+def test_an_empty_report_is_not_a_success() -> None:
     assert not Report("demo", (), 0.0).ok
     assert "No tests were run" in rendered(Report("demo", (), 0.0))
     assert Report("demo", (PASSED, SKIPPED), 0.0).ok
@@ -94,7 +94,7 @@ def test_junit_holds_whatever_a_host_prints(output: str) -> None:
 
 
 @given(st.text())
-def test_people_can_be_shown_whatever_a_host_prints(output: str) -> None:
+def test_the_summary_renders_any_host_output(output: str) -> None:
     broken = Outcome("cp1", "x", "t", output, Verdict.FAILED, 0.0, Finding(output, output, output, output, output))
     rendered(Report("demo", (broken,), 0.0, (output,)), verbose=True)
 
@@ -105,7 +105,7 @@ def test_json() -> None:
     assert value["outcomes"][0]["finding"]["found"] == "nothing"
 
 
-def test_a_limit_leaves_out_what_concerns_all() -> None:
+def test_a_limit_skips_cluster_wide_tests() -> None:
     cluster = recorded_cluster()
     limited = scope(cluster, ("worker",))
     assert [host.name for host in limited.hosts] == ["w1"]

@@ -1,4 +1,4 @@
-"""The suites about tenants notice what is open."""
+"""The tenant suites detect gaps in isolation."""
 
 import json
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ WITH_TENANTS = TOPOLOGIES["addons"]
 @dataclass
 class Played(PlayedCluster):
     admits: str = "nothing"
-    """A member may create what has this in its JSON."""
+    """A member may create any object whose JSON contains this text."""
     shops_name: str = "shop.test"
     reaches: tuple[str, ...] = ("kubernetes.default",)
     visible: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""Sessions in processes: they see hosts only through this one, and end when they are told to."""
+"""Sessions in subprocesses: they reach hosts only through this process, and exit when signaled."""
 
 import io
 import multiprocessing
@@ -50,7 +50,7 @@ def test_a_session_runs_its_commands_on_the_connection_of_this_process() -> None
     assert any("endpoint health" in command for command in host.asked)
 
 
-def test_a_session_that_does_not_end_is_ended_and_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_session_is_stopped_and_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(workers, "SESSION_SECONDS", 1.0)
     monkeypatch.setattr(workers, "ENDING_SECONDS", 1.0)
 
@@ -76,7 +76,7 @@ def test_an_interrupted_crew_starts_nothing_more() -> None:
     assert run(crew, recorded_host(HOST), "hosts/test_etcd.py") == []
 
 
-def test_errors_come_back_as_what_they_are() -> None:
+def test_errors_keep_their_type() -> None:
     ours, theirs = multiprocessing.Pipe()
     connection = FakeConnection(HOST)
     connection.expect("true", "yes")
@@ -115,7 +115,7 @@ def test_a_session_asks_each_of_a_thousand_hosts() -> None:
 
 
 def test_a_job_is_sent_while_another_thread_asks_the_cluster_for_its_nodes() -> None:
-    """The cluster keeps the answer, and a dictionary that grows cannot be pickled."""
+    """The cluster caches the result, and a dictionary cannot be pickled while it grows."""
     sent = replace(job(), cluster=replace(recorded_cluster()))
 
     class Interrupted(pickle.Pickler):
@@ -147,7 +147,7 @@ def test_a_host_that_is_lost_while_hosts_are_compared_is_noted_and_differs_in_no
     assert list(crew.lost) == ["w1"]
 
 
-def test_a_session_ends_well_while_another_one_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_session_exits_cleanly_while_another_one_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     crew, read, reads = Crew(), forkserver.read_signed, count(1)
     other = Thread(target=run, args=(crew, recorded_host(HOST), "hosts/test_etcd.py"))
 

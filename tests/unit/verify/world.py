@@ -43,7 +43,7 @@ def with_addons() -> Cluster:
 
 @dataclass(frozen=True)
 class Answer:
-    """What a command that matches `pattern` gives instead of what was recorded."""
+    """The result that replaces the recorded one for commands that match `pattern`."""
 
     pattern: str
     stdout: str = ""
@@ -54,14 +54,14 @@ class Answer:
 
 @dataclass
 class RecordedHost:
-    """A Remote that answers as recorded, but for what is broken. Whatever was not recorded is a test's mistake."""
+    """A Remote that replays the recording, except for injected faults. An unrecorded command is a bug in the test."""
 
     name: str
     answers: Mapping[str, Sequence[Any]]
     broken: Sequence[Answer] = ()
     asked: list[str] = field(default_factory=list)
     allowed: set[float] = field(default_factory=set)
-    """Seconds that commands were given."""
+    """The timeouts that commands were given, in seconds."""
 
     def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         self.asked.append(command)
@@ -114,7 +114,7 @@ def recorded_kube() -> RecordedKube:
 
 
 def use_kube(monkeypatch: pytest.MonkeyPatch, api: object) -> None:
-    """Makes the suites' `api` this one."""
+    """Use this API as the suites' `api` fixture."""
 
     @contextmanager
     def opened(_access: ApiAccess, _scale: float = 1.0) -> Iterator[object]:
@@ -134,7 +134,7 @@ def outcomes_of(
     now: datetime | None = None,
     image_problems: Mapping[str, str] | None = None,
 ) -> list[Outcome]:
-    """Runs suites in this process."""
+    """Run suites in this process."""
     told: list[Outcome] = []
     job = Job(
         subject=subject,
@@ -156,7 +156,7 @@ def failed_tests(outcomes: Sequence[Outcome]) -> set[str]:
 
 
 def functions(outcomes: Sequence[Outcome]) -> set[str]:
-    """The tests, without what they were parametrized with, by suite."""
+    """The test names by suite, without their parameters."""
     return {f"{outcome.suite}.{outcome.test.partition('[')[0]}" for outcome in outcomes}
 
 
