@@ -308,11 +308,11 @@ def test_the_timer_fires_and_can_be_taken_away(bed: Bed) -> None:
     bed.run("backup", "schedule", "*:*:0/20").expect(0, "*:*:0/20")
     wait_until(lambda: len(set(places(bed)) - before) >= 1, seconds=120, what="a backup by the timer")
     assert bed.ssh("cp1", "systemctl show --value -p Result etcd-backup.service") == "success"
-    bed.run("backup", "schedule", "--off").expect(0, "only when asked", "no timer")
+    bed.run("backup", "schedule", "--off").expect(0, "on demand only", "no timer")
     ended = "while systemctl is-active etcd-backup.service | grep -q activating; do sleep 0.5; done"
     bed.on_all(ended, bed.control_planes)  # what has begun goes on
     assert bed.ssh("cp1", "systemctl list-timers --all --no-legend etcd-backup.timer") == ""
-    bed.run("backup", "schedule", "every full moon").expect(3, "no calendar event")
+    bed.run("backup", "schedule", "every full moon").expect(3, "not a calendar event")
     assert bed.plan() == {}
 
 
@@ -326,6 +326,6 @@ def test_a_reset_keeps_local_backups_and_a_bare_host_is_restored_by_sftp(bed: Be
     identity = tmp_path / "key.txt"
     identity.write_text(f"{key}\n")
     outcome = bed.run("restore", "--from", "vault", "--identity", str(identity), "--yes", timeout=900)
-    outcome.expect(0, f"{backup} from vault", "is back after")
+    outcome.expect(0, f"{backup} from vault", "restored in")
     bed.note(outcome.timing)
     assert bed.kubectl("get configmap before --output=jsonpath='{.data.a}'") == "b"

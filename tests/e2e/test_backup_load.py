@@ -188,6 +188,6 @@ def test_a_restore_is_quick(loaded: Loaded) -> None:
     bed = loaded.bed
     outcome = bed.run("restore", "latest", "--identity", str(loaded.identity), "--yes")
     bed.note(outcome.timing)
-    outcome.expect(0, "is back after")
+    outcome.expect(0, "restored in")
     count = len(bed.kubectl("--namespace=load get configmaps --output=name").splitlines())
     assert count == OBJECTS + 1  # and the authority's, which every namespace has

@@ -226,6 +226,6 @@ def test_status_tells_when_one_is_overdue(bed: Bed) -> None:
         what="the end of runs",
     )
     time.sleep(16)
-    bed.run("status").expect(CHECK_FAILED, "overdue: the last good one is", "one is due every 0:00:10")
+    bed.run("status").expect(CHECK_FAILED, "overdue: the last valid one is", "one is due every 0:00:10")
     bed.run("backup", "schedule", "--off").expect()
     bed.run("status").expect(0, "last good")

@@ -65,7 +65,7 @@ def test_a_killed_and_a_failed_release_are_mended_and_uninstalled(shared: Bed, c
         assert process.returncode == 1, out + err
         assert "pending-install" in status()
 
-        shared.run("status").expect(7, "its last upgrade is pending-install", "`kbootstrap up` goes on")
+        shared.run("status").expect(7, "its last upgrade is pending-install", "`kbootstrap up` retries it")
 
         want(data={"colour": "blue"})
         assert "hunter2" not in shared.run("plan", "--diff").expect(2, "shop 1.2.3").text

@@ -104,9 +104,9 @@ def test_a_full_disk(bed: Bed) -> None:
 def test_production_needs_its_name(bed: Bed) -> None:
     bed.write({"drills": {"production": True}})
     try:
-        bed.run("drill", "run", "keepalived-stop").expect(REFUSED, "users depend on")
+        bed.run("drill", "run", "keepalived-stop").expect(REFUSED, "is treated as a production cluster")
         wrong = bed.run("drill", "run", "keepalived-stop", "--yes-break-production", "other")
-        wrong.expect(REFUSED, "this cluster is called")
+        wrong.expect(REFUSED, "this cluster is named")
     finally:
         bed.write({})
 
@@ -126,7 +126,7 @@ def test_killed_in_the_middle_the_host_heals_itself_and_status_says_so(bed: Bed)
     bed.run("status").expect(CheckFailed.exit_code, "cut short")
     _, [result] = drilled(bed, "keepalived-stop")
     assert result["verdict"] == "passed"
-    assert "was cut short; the host healed itself at" in result["remarks"][0]
+    assert "was interrupted; the host undid the fault at" in result["remarks"][0]
 
 
 def test_killed_while_a_host_has_no_power_it_gets_it_back(bed: Bed) -> None:

@@ -48,7 +48,7 @@ def test_keepalived_announces_itself_every_ten_seconds(bed: Bed) -> None:
         require_failed(bed, "vip-handover", says=r"requests: .* s, and 0.5 s are allowed")
         require_failed(bed, "keepalived-stop", says=r"requests: .* s, and 1 s are allowed")
         for drill in ("vip-holder-power-off", "partition", "partition-inbound", "partition-outbound"):
-            require_failed(bed, drill, says=r".* s, and 3 s are allowed|did not come about")
+            require_failed(bed, drill, says=r".* s, and 3 s are allowed|did not happen")
 
 
 def test_a_proxy_with_one_back_end(bed: Bed) -> None:
@@ -78,7 +78,7 @@ esac
     program = "/usr/local/bin/df"
     bed.on_all(f"cat >{program} <<'END'\n{blind}END\nchmod 755 {program}", bed.control_planes)
     try:
-        require_failed(bed, "disk-full", says="status says so: did not come about")
+        require_failed(bed, "disk-full", says="status says so: did not happen")
     finally:
         bed.on_all(f"rm -f {program}", bed.control_planes)
 
@@ -138,7 +138,7 @@ def test_a_lease_of_two_minutes(bed: Bed, daemon: str) -> None:
         led_since = renewed(bed, daemon)
         # The lease of one that was restarted runs for two minutes, too, and then another leads.
         wait_until(lambda: renewed(bed, daemon) != led_since, seconds=180, what=f"a kube-{daemon} leads")
-        require_failed(bed, f"{daemon}-kill", says=f"another kube-{daemon} leads: did not come about")
+        require_failed(bed, f"{daemon}-kill", says=f"another kube-{daemon} leads: did not happen")
 
 
 def renewed(bed: Bed, daemon: str) -> str:
@@ -151,13 +151,13 @@ def test_pods_tolerate_an_hour(bed: Bed) -> None:
     """They were made while the apiservers said so."""
     flag = "s/\\(default-[a-z-]*-toleration-seconds\\)=[0-9]*/\\1=3600/"
     with restarted(bed, f"sed -i '{flag}' {APISERVER}", APISERVER):
-        require_failed(bed, "worker-power-off", says="its pods are ready elsewhere: did not come about")
+        require_failed(bed, "worker-power-off", says="its pods are ready elsewhere: did not happen")
 
 
 def test_a_kubelet_that_does_not_come_back_by_itself(bed: Bed) -> None:
     bed.ssh("w1", "systemctl disable kubelet")
     try:
-        require_failed(bed, "cold-restart", says="healthy without a hand on it: did not come about|w1")
+        require_failed(bed, "cold-restart", says="healthy without a hand on it: did not happen|w1")
     finally:
         bed.ssh("w1", "systemctl enable --now kubelet")
         wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")

@@ -78,10 +78,10 @@ def test_all_hosts_that_cannot_be_reached_are_named(bed: Bed) -> None:
     [
         pytest.param(
             {"sudo": "nopasswd", "sudo_password": None},
-            ["w1", "sudo wants a password", "sudo: password"],
-            id="not told of",
+            ["w1", "sudo requires a password", "sudo: password"],
+            id="not configured",
         ),
-        pytest.param({"sudo_password": {"env": "WRONG"}}, ["w1", "does not accept the password"], id="wrong"),
+        pytest.param({"sudo_password": {"env": "WRONG"}}, ["w1", "rejected the password"], id="wrong"),
     ],
 )
 def test_sudo_that_wants_a_password(bed: Bed, entry: dict[str, Any], said: list[str]) -> None:
@@ -120,7 +120,7 @@ def test_another_machine_has_the_vip(bed: Bed) -> None:
     try:
         with unchanged(bed, "cp1"):
             bed.write({"hosts": {"w2": None}})
-            refused(bed, UNFIT, f"answers for the VIP {bed.spec.vip}")
+            refused(bed, UNFIT, f"responds for the VIP {bed.spec.vip}")
     finally:
         bed.ssh("w2", f"ip address del {bed.spec.vip}/32 dev eth0")
         bed.write({})
@@ -159,7 +159,7 @@ UNFIT_HOSTS = (
         "mount -t tmpfs -o size=20m small /var/lib/etcd",
         "umount /var/lib/etcd",
         "/var/lib/etcd has",
-        "make room",
+        "free up space",
     ),
     Unfit(
         "w2",

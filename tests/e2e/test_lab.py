@@ -169,7 +169,7 @@ def test_up_adds_hosts_but_does_not_change_them(lab: Lab) -> None:
     Lab.up(standard(name=NAME, subnet=SUBNET, control_planes=1, workers=2))
     assert ssh(lab, "w2", "hostname") == "w2"
     assert boot_id(lab, "cp1") == before
-    with pytest.raises(LabError, match="w2 would change or go"):
+    with pytest.raises(LabError, match="w2 would be changed or removed"):
         Lab.up(pair())
 
 

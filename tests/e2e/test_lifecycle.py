@@ -84,7 +84,7 @@ def require_healthy(bed: Bed) -> None:
 
 def test_the_saved_plan_of_the_release_is_read(bed: Bed) -> None:
     """It is refused as outdated, because the label that it would set has left the inventory."""
-    bed.run("up", "--plan", "released.plan").expect(1, "since the plan was made", "label node w1")
+    bed.run("up", "--plan", "released.plan").expect(1, "since the plan was created", "label node w1")
 
 
 def test_takeover(bed: Bed) -> None:
@@ -144,7 +144,7 @@ def test_power_cut(bed: Bed) -> None:
 def test_upgrade(bed: Bed) -> None:
     """It is killed once, and continued as `status` advises."""
     bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
-    require_reported(bed, "was cut short", f"`kbootstrap upgrade --to {NEWER}` goes on")
+    require_reported(bed, "was interrupted", f"`kbootstrap upgrade --to {NEWER}` resumes it")
     done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", "upgrade.html", timeout=1200)
     done.expect(0, f"runs Kubernetes {NEWER}")
     require_unnoticed(report(bed, done, "upgrade"))
@@ -156,7 +156,7 @@ def test_backup_and_restore(life: Life) -> None:
     bed = life.bed
     [backup] = json.loads(bed.run("backup", "run", "--json").expect().out.splitlines()[0]).values()
     write_after(bed)
-    bed.run("restore", backup, "--identity", str(life.identity), "--yes").expect(0, "is back after")
+    bed.run("restore", backup, "--identity", str(life.identity), "--yes").expect(0, "restored in")
     require_as_before(bed)
     require_healthy(bed)
 

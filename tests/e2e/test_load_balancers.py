@@ -191,7 +191,7 @@ def test_load_balancers_hand_over_before_they_are_booted_anew(bed: Bed, outside:
 def test_an_application_without_a_service_is_named(bed: Bed) -> None:
     bed.kubectl("delete service billing")
     try:
-        bed.run("verify").expect(7, f"https://billing.example.com at {VIP} (cp1): 502: no worker answers for it")
+        bed.run("verify").expect(7, f"https://billing.example.com at {VIP} (cp1): 502: no worker responds")
     finally:
         bed.ssh("cp1", "kubectl apply -f -", said=service("billing"))
     bed.run("verify").expect(0, "tests passed")

@@ -48,7 +48,7 @@ def lock_states(bed: Bed) -> set[str]:
 def test_a_second_run_is_refused_with_the_firsts_owner_and_age(shared: Bed) -> None:
     with slow_run(shared):
         refused = shared.run("up").expect(LOCKED, "root@", "playbook run", "unlock")
-        assert re.search(r"since \d+ s \(run \d{8}-\d{6}-", refused.text)
+        assert re.search(r"started \d+ s ago \(run \d{8}-\d{6}-", refused.text)
         assert "Traceback" not in refused.text
         shared.run("plan").expect(0)  # who only looks is not in the way
 

@@ -44,10 +44,10 @@ def test_a_namespace_goes_only_when_that_is_confirmed(bed: Bed) -> None:
     bed.run("up").expect(3, "no Kubernetes objects")
     bed.write({})
     assert json.loads(bed.run("plan", "--json").expect(CHANGES).out)["losses"] == [LOSS]
-    bed.run("up", "--yes").expect(0, "Not done", LOSS)
+    bed.run("up", "--yes").expect(0, "Skipped to avoid data loss", LOSS)
     assert bed.kubectl("-n shop get configmap web by-hand --ignore-not-found --output=name") == "configmap/by-hand"
     bed.run("plan", "--out", "plan.json").expect(CHANGES, LOSS)
-    bed.run("up", "--plan", "plan.json", "--allow-data-loss").expect(0, "Done, as confirmed", LOSS)
+    bed.run("up", "--plan", "plan.json", "--allow-data-loss").expect(0, "Applied, as confirmed", LOSS)
     assert not bed.kubectl("get namespace shop --ignore-not-found")
     bed.require_converged()
 
@@ -65,6 +65,6 @@ def test_an_add_on_gets_new_volumes_for_those_of_a_lost_host(bed: Bed) -> None:
     bed.run("node", "replace", lost, "--yes", "--no-verify").expect(0, "its add-on gets a new, empty volume")
     lost = worker_with_volume()
     bed.lab.power_off(lost)
-    bed.run("node", "remove", lost, "--gone", "--yes", "--no-verify").expect(0, f"were on {lost}")
+    bed.run("node", "remove", lost, "--gone", "--yes", "--no-verify").expect(0, f"was on {lost}")
     assert bed.kubectl("-n logs get statefulset logs --output=jsonpath={.status.readyReplicas}") == "2"
     assert not bed.plan()
