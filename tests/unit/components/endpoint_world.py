@@ -1,4 +1,4 @@
-"""`kube-endpoint` run for real, with a curl and an nginx that do as the test says."""
+"""The real `kube-endpoint`, with fakes of curl and nginx that the test controls."""
 
 import os
 import signal
@@ -135,21 +135,21 @@ class World:
         new.rename(self.folder / name)
 
     def answers(self, address: str, said: str = "200") -> None:
-        """What an apiserver says from now on: a code (000: nothing) and curl's error."""
+        """Set an apiserver's response from now on: a status code (000 for none) and curl's error."""
         self.write(f"answers/{address}", said)
 
     def answers_first(self, address: str, *said: str) -> None:
-        """What the next questions to it get, each one of these, before it says what it says."""
+        """Queue responses for an apiserver's next checks, before its standing response."""
         self.write(f"answers/{address}.first", "".join(f"{one}\n" for one in said))
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """A subcommand, to its end."""
+        """Run a subcommand to completion."""
         with self.start(*arguments) as process:
             out, err = process.communicate(timeout=20)
         return subprocess.CompletedProcess(arguments, process.returncode, out, err)
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
-        """A subcommand, not waited for."""
+        """Start a subcommand without waiting for it."""
         process = subprocess.Popen(
             [f"{self.folder}/kube-endpoint", *arguments],
             env={**os.environ, "PATH": f"{self.folder}/bin:{os.environ['PATH']}"},
@@ -182,7 +182,7 @@ class World:
         return " ".join(n for n, backup in last if not backup) + " | " + " ".join(n for n, backup in last if backup)
 
     def reloads(self) -> int:
-        """How often nginx has been told to."""
+        """How often nginx was told to reload."""
         file = self.folder / "reloads"
         return file.read_text().count("--") if file.exists() else 0
 
@@ -192,7 +192,7 @@ class World:
         return file.read_text().splitlines() if file.exists() else []
 
     def shown(self) -> dict[str, tuple[str, str, str]]:
-        """What `show` says: state, reason and since, by address."""
+        """The output of `show`: state, reason and since, by address."""
         done = self.run("show")
         assert (done.returncode, done.stderr) == (0, "")
         rows = [line.split("\t") for line in done.stdout.splitlines()]

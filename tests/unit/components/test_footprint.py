@@ -1,4 +1,4 @@
-"""What a host no longer runs when its roles, or settings, are others."""
+"""Services that are removed from a host when its roles or settings change."""
 
 from collections.abc import Sequence
 from dataclasses import replace

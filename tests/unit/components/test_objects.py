@@ -1,4 +1,4 @@
-"""Configuration that is data."""
+"""Merging and serialization of structured configuration."""
 
 import pytest
 import yaml

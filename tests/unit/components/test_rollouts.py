@@ -1,4 +1,4 @@
-"""Cordons that a run has left, and boots."""
+"""Cordons that a run left behind, and reboots."""
 
 import json
 from dataclasses import replace

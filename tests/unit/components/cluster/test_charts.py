@@ -1,4 +1,4 @@
-"""Releases of charts: what is due with one, and what a plan says of it."""
+"""Helm releases: the changes that they need, and how a plan describes them."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""What the inventory adds to the cluster, and takes out of it again."""
+"""Objects that the inventory adds to the cluster and removes from it."""
 
 import base64
 import json
@@ -41,7 +41,7 @@ def memory(*objects: Object, entry: str = "shop") -> dict[str, Memory]:
 def change(
     *objects: Object, memories: dict[str, Memory] | None = None, there: tuple[Object, ...] = (), entry: str = "shop"
 ) -> Change | None:
-    """What is due for an inventory with these objects, in a cluster with others."""
+    """The change for an inventory with these objects, in a cluster that has others."""
     step = InventoryObjects({entry: objects} if objects else {})
     live = {ObjectKey.of(item): marked(item, OWNER, entry) for item in there}
     applied, remembered = AppliedObjects.of(objects), Memories()

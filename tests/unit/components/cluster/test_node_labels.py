@@ -1,4 +1,4 @@
-"""What the inventory no longer says of a node is taken off; what others have set stays."""
+"""Labels and taints that leave the inventory are removed from the node; those set by others stay."""
 
 import json
 from dataclasses import replace
@@ -53,7 +53,7 @@ elif command[0] == "taint":
     node["spec"]["taints"] = taints
 json.dump(node, open(path, "w"))
 """
-"""Stands in for kubectl: one node in a file, and so many changes until it is killed."""
+"""A fake kubectl that keeps one node in a file, and is killed after a given number of changes."""
 
 
 class Node:
@@ -77,7 +77,7 @@ class Node:
         return step.diff(Facts({ClusterNodes(): {"n1": self.now}}), frozenset())
 
     def up(self, wanted: Host, steps: int = 99) -> str:
-        """What `plan` says; it is killed after so many changes."""
+        """Run `up` and return the plan's diff. It is killed after the given number of changes."""
         due = self.due(wanted)
         if due is None:
             return ""
@@ -87,7 +87,7 @@ class Node:
         return due.diff
 
     def by_hand(self) -> None:
-        """Somebody's own label and taint."""
+        """Set a label and a taint as a user would."""
         node = json.loads(self.file.read_text())
         node["metadata"].setdefault("labels", {})["theirs"] = "x"
         node["spec"].setdefault("taints", []).append({"key": "theirs", "effect": "NoExecute"})
@@ -144,7 +144,7 @@ def test_a_script_may_be_sent_again(node: Node) -> None:
 
 
 def test_a_node_of_an_earlier_release_has_no_notes(node: Node) -> None:
-    """What such a release alone sets goes; of anything else nobody knows whose it is."""
+    """Only what an earlier release always set is removed; the owner of anything else is unknown."""
     taint = {"key": CONTROL_PLANE, "effect": "NoSchedule"}
     node.write({"metadata": {"name": "n1", "labels": {CONTROL_PLANE: "", "gpu": "true"}}, "spec": {"taints": [taint]}})
     node.by_hand()

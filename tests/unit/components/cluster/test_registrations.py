@@ -1,4 +1,4 @@
-"""A node that is made anew keeps all that people have set, wherever the run dies."""
+"""A recreated Node object keeps everything that users have set, wherever the run is interrupted."""
 
 import json
 import sys
@@ -71,7 +71,7 @@ elif words[0] == "get":
     found = store.get(" ".join(words[1:]), {}).get(part[0], {}).get(part[1], "")
     print(found, end="")
 """
-"""Stands in for kubectl: objects in a file, and so many changes until it is killed."""
+"""A fake kubectl that keeps objects in a file, and is killed after a given number of changes."""
 
 
 class Cluster:
@@ -123,7 +123,7 @@ def test_a_node_that_its_kubelet_has_registered_meanwhile_gets_its_labels_back(t
 
 
 def test_others_look_for_its_part_again() -> None:
-    """flanneld looks at a node anew when these annotations change, and not for another part."""
+    """flanneld rereads a node when these annotations change, not when its pod CIDR does."""
     made = successor(NODE, NEW)
     assert made["metadata"]["annotations"] == {"team": "a"}
     assert made["spec"]["podCIDRs"] == [str(NEW)]

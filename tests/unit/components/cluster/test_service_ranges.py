@@ -1,4 +1,4 @@
-"""Services go to another range once, and leave the former one when the inventory does."""
+"""Services move to a new CIDR once, and the former CIDR is removed when the inventory drops it."""
 
 import subprocess
 
@@ -16,7 +16,7 @@ AFTER = {"services": "10.97.0.0/16"}
 
 
 def script(network: dict[str, object], *ranges: ServiceRange, host: str = "cp1") -> str:
-    """What is run on a host of a cluster with these ranges; none: its API does not answer."""
+    """The commands for a host of a cluster with these CIDRs; none means that its API does not respond."""
     place = sites.site(sites.cluster(sites.TOPOLOGIES["vip"].hosts, {"network": network}), host)
     place.facts._values[KnownServiceRanges()] = ServiceRanges(ranges) if ranges else None
     return "".join(step.script for step in service_ranges(place))

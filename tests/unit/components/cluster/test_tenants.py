@@ -1,4 +1,4 @@
-"""What tenants have in the cluster, and whom their pods reach."""
+"""The cluster objects of tenants, and what their pods can reach."""
 
 from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Network

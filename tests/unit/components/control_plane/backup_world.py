@@ -1,4 +1,4 @@
-"""An etcd host with `etcd-backup`: an etcd, an age and an rclone of a few lines of shell."""
+"""An etcd host with `etcd-backup`, and shell fakes of etcd, age and rclone."""
 
 import json
 import os
@@ -97,7 +97,7 @@ esac
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """An etcd host and what is around it."""
+    """An etcd host and its environment."""
 
     root: Path
     program: Program

@@ -1,4 +1,4 @@
-"""`etcd-backup`, the program of etcd hosts, run here with an etcd, an age and an rclone of a few lines of shell."""
+"""The `etcd-backup` script, run locally with shell fakes of etcd, age and rclone."""
 
 import hashlib
 import json

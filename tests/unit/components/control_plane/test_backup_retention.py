@@ -1,4 +1,4 @@
-"""Which backups stay: the hosts' program for it (awk) against a model in a few lines, and what must always hold."""
+"""Backup retention: the awk script is compared with a small model, and its invariants are checked."""
 
 import subprocess
 from collections.abc import Callable, Mapping, Sequence
@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kbootstrap.resources import folder
 
 PROGRAM = folder("templates") / "backup/retention.awk.j2"
-"""Nothing is filled in, so the template is the program."""
+"""The template has no variables, so it is the script itself."""
 PERIODS = ("last", "hourly", "daily", "weekly", "monthly")
 START = datetime(2024, 2, 20, tzinfo=UTC)  # a leap day and a turn of years follow
 
@@ -30,7 +30,7 @@ class Copy:
 
 
 def decide(copies: Sequence[Copy], keep: Mapping[str, int]) -> dict[str, set[str]]:
-    """Why each one stays; an empty set for what goes."""
+    """The reasons for keeping each backup; an empty set for one that is deleted."""
     options = [word for period in PERIODS for word in ("-v", f"{period}={keep.get(period, 0)}")]
     newest_first = sorted(copies, key=lambda copy: copy.made, reverse=True)
     said = subprocess.run(
@@ -55,7 +55,7 @@ def kept(copies: Sequence[Copy], keep: Mapping[str, int]) -> set[str]:
 
 
 def model(copies: Sequence[Copy], keep: Mapping[str, int]) -> set[str]:
-    """The same with the standard library's calendar."""
+    """A reference model of retention that uses the standard library's calendar."""
     good = sorted((copy for copy in copies if copy.good), key=lambda copy: copy.made, reverse=True)
     stays = {copy.name for copy in good[: keep.get("last", 0)]}
     keys: dict[str, Callable[[Copy], object]] = {
@@ -127,7 +127,7 @@ def test_to_prune_twice_is_to_prune_once(copies: list[Copy], keep: dict[str, int
 @settings(deadline=None, max_examples=60)
 @given(histories(), policies)
 def test_a_newer_one_never_brings_an_older_one_back(copies: list[Copy], keep: dict[str, int]) -> None:
-    """So who prunes with an older listing deletes nothing that a newer listing would keep."""
+    """Pruning with an older listing therefore deletes nothing that a newer listing would keep."""
     newest = Copy("demo-new", START + timedelta(days=600), 2_000)
     assert kept([*copies, newest], keep) - {"demo-new"} <= kept(copies, keep)
 
@@ -156,7 +156,7 @@ def test_damaged_ones_take_nobodys_place_and_go_in_time(keep: dict[str, int]) ->
 
 
 def test_a_clock_that_was_wrong_hides_nothing() -> None:
-    """Made after the clock was set back: older by its time, but with more in it than any other."""
+    """A backup taken after the clock was set back has an older timestamp, but the newest data."""
     future = Copy("future", START + timedelta(days=3000), 10)
     present = Copy("present", START, 20)
     assert kept([future, present], {"last": 1}) == {"future", "present"}

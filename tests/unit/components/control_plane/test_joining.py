@@ -1,4 +1,4 @@
-"""A member that comes to others: what its host is made of, and that a plan ends when it has joined."""
+"""A member that joins an existing cluster: the steps of its host, and an empty plan once it has joined."""
 
 from dataclasses import replace
 

@@ -1,4 +1,4 @@
-"""What is done before a member's etcd goes to another minor release, with an etcdctl that notes what it is asked."""
+"""Preparation of a member for another etcd minor release, with a fake etcdctl that records its calls."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -36,7 +36,7 @@ class Member:
         return text.replace(str(ETCD.current), f"{self.folder}/current").replace(str(LOCAL_BIN), str(self.folder))
 
     def goes_to(self, version: str) -> list[str]:
-        """What etcd was asked for on the way, without its questions."""
+        """The etcdctl calls that were made, without read-only queries."""
         usual = site(TOPOLOGIES["vip"], "cp1")
         *_, command = minor_release(
             replace(usual, release=replace(usual.release, versions={**usual.release.versions, "etcd": version}))

@@ -1,4 +1,4 @@
-"""The snapshot before an upgrade: its script really runs, with stand-ins for etcd's programs."""
+"""The snapshot before an upgrade: its script is run with fakes of etcd's binaries."""
 
 import os
 import signal
@@ -31,7 +31,7 @@ if [ "$(wc -l <"{count}")" -eq {turn} ]; then ( :
 
 @dataclass
 class Host:
-    """A folder in a host's place."""
+    """A directory that stands in for a host."""
 
     root: Path
 
@@ -77,7 +77,7 @@ class Host:
 
     @property
     def complete(self) -> list[str]:
-        """The snapshots that are whole, the oldest first."""
+        """The complete snapshots, oldest first."""
         found = sorted(path.name.removesuffix(".sha256") for path in self.folder.glob("*.sha256"))
         for name in found:
             subprocess.run(["sha256sum", "--check", "--quiet", f"{name}.sha256"], cwd=self.folder, check=True)

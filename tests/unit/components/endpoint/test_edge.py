@@ -1,4 +1,4 @@
-"""The applications' nginx: a real one takes the configuration, whatever names it has."""
+"""The edge proxy: a real nginx accepts the configuration, whatever hostnames it has."""
 
 import subprocess
 from dataclasses import replace

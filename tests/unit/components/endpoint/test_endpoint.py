@@ -1,4 +1,4 @@
-"""`kube-endpoint`: who gets connections, as apiservers come and go and as planned work takes them out."""
+"""`kube-endpoint`: which apiservers get connections as they fail, recover and go into maintenance."""
 
 import re
 import shutil
@@ -30,14 +30,14 @@ ENDED = [
 
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[World]:
-    """Three apiservers that are well, and an nginx that runs."""
+    """Three healthy apiservers and a running nginx."""
     with World(tmp_path) as made:
         made.start_nginx()
         yield made
 
 
 def watched(world: World) -> World:
-    """With a watcher that has asked everybody once."""
+    """A proxy whose watcher has checked every apiserver once."""
     world.start("watch", "1")
     until(lambda: {since for _, _, since in world.shown().values()} != {"-"})
     until(lambda: world.reloads() == 1)  # what nginx has started with was not known
@@ -49,7 +49,7 @@ def is_listed(world: World, wanted: str) -> None:
 
 
 def rounds(world: World, count: int) -> None:
-    """Everybody is asked so often."""
+    """Check every apiserver the given number of times."""
     asked = world.folder / "asked"
     before = len(asked.read_text().splitlines())
     until(lambda: len(asked.read_text().splitlines()) > before + count)
@@ -187,7 +187,7 @@ def test_one_whose_host_is_there_keeps_its_connections(world: World, said: str) 
 
 @pytest.fixture
 def strict(tmp_path: Path) -> Iterator[World]:
-    """Where an apiserver may not go on saying no for long."""
+    """A proxy that tolerates an unready apiserver only briefly."""
     with World(tmp_path, times={"sick": 10}) as world:
         world.start_nginx()
         yield watched(world)

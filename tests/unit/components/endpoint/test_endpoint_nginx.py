@@ -1,4 +1,4 @@
-"""`kube-endpoint` with a real nginx: a planned removal costs nobody a connection, and holds once it has returned."""
+"""`kube-endpoint` with a real nginx: a planned removal drops no connection, and is in effect once it returns."""
 
 import os
 import shutil
@@ -29,7 +29,7 @@ LISTEN = "127.18.0.100"
 
 
 def serve(address: str, stop: threading.Event) -> tuple[int, socket.socket]:
-    """Says its address to everybody who connects; then it waits for the other side to go."""
+    """A server that sends its address to each client, then waits for the client to disconnect."""
     listener = socket.create_server((address, 0))
 
     def answer(connection: socket.socket) -> None:
@@ -77,7 +77,7 @@ def connected(port: int) -> socket.socket:
 
 
 def says(port: int) -> str:
-    """Who answers a new connection."""
+    """The server that responds to a new connection."""
     with suppress(OSError), connected(port) as connection:
         return connection.recv(64).decode()
     return ""

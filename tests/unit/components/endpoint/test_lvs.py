@@ -1,4 +1,4 @@
-"""The directors' table: what keepalived does itself, and what has to be put right."""
+"""The directors' IPVS table: what keepalived handles itself, and what needs repair."""
 
 from dataclasses import replace
 
@@ -26,7 +26,7 @@ def wanted() -> VirtualServer:
 
 
 def change(*now: VirtualServer, unit: UnitStatus = RUNNING, touched: Paths = frozenset()) -> Change | None:
-    """What is due where the table is like this."""
+    """The change for this state of the table."""
     seen = Facts({VirtualServers(): now, UnitState(keepalived.UNIT): unit})
     return lvs.Table(wanted()).diff(seen, touched)
 

@@ -1,4 +1,4 @@
-"""Whether any other host is heard: the script of keepalived's, with real sockets."""
+"""keepalived's isolation check, with real sockets."""
 
 import re
 import socket
@@ -18,7 +18,7 @@ from kbootstrap.steps.file import File
 from tests.golden.sites import TOPOLOGIES, site, slowed
 
 LONGEST = 5.0
-"""The greeting (0.3 s), the patience (0.7 s), and what a busy machine needs."""
+"""The timeouts of one probe (0.3 s) and of all probes (0.7 s), plus a margin for a busy machine."""
 
 MANY = 100
 """More connections than anything here makes."""
@@ -50,7 +50,7 @@ def ask(proxies: tuple[str, ...], daemons: tuple[str, ...] = (), slow: int = 10_
 
 
 def run(script: bytes, seconds: int) -> int:
-    """The exit code of a script that looks for so long."""
+    """The exit code of the script when it checks for the given time."""
     return subprocess.run(["bash", "-s", str(seconds)], input=script, check=False, capture_output=True).returncode
 
 
@@ -121,7 +121,7 @@ def test_a_refusal_is_no_answer() -> None:
 
 
 def test_who_alone_can_have_the_vip_does_not_ask() -> None:
-    """The others find the API by the VIP: who asked them first would wait for them, and they for it."""
+    """The other hosts reach the API through the VIP, so waiting for them first would deadlock."""
     vip = TOPOLOGIES["vip"]
     first, *workers = (host for host in vip.hosts if host.name == "cp1" or not host.is_control_plane)
     more = [replace(workers[0], name=f"more{number}") for number in range(3)]
@@ -172,7 +172,7 @@ def test_no_scale_makes_the_limits_shorter() -> None:
 
 
 def test_kubelets_are_asked_too() -> None:
-    """They answer before they have found the API, as nothing else of a worker does."""
+    """They respond before they have reached the API, unlike anything else on a worker."""
     asked = _others(site(TOPOLOGIES["vip"], "cp1"))
     assert asked is not None
     assert len([address for address in asked.daemons if address.endswith(":10250")]) == len(asked.proxies)

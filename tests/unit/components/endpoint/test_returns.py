@@ -1,4 +1,4 @@
-"""What a failed run left out of a proxy's list comes back, also where its apiserver is not ready yet."""
+"""Apiservers that a failed run removed from a proxy's list are restored, even if they are not ready yet."""
 
 import subprocess
 from pathlib import Path
@@ -27,7 +27,7 @@ def test_only_what_is_out_for_planned_work_is_put_in() -> None:
 
 
 def test_one_that_is_not_ready_holds_nobody_up(tmp_path: Path) -> None:
-    """The program takes the mark away at first, and then waits."""
+    """The script removes the marker first, and then waits."""
     program = tmp_path / "kube-endpoint"
     program.write_text("#!/bin/sh\nexit 1\n")
     program.chmod(0o755)

@@ -105,7 +105,7 @@ def test_modules_that_no_daemon_needs_are_not_loaded_at_boot() -> None:
 
 
 def test_only_the_inventorys_own_parameters_are_given_back() -> None:
-    """Others' may rely on what a node needs, such as the forwarding of packets."""
+    """Other software may rely on a node's sysctls, such as packet forwarding."""
     changed = with_settings(VIP, {"host": {"sysctls": {"net.ipv4.ip_forward": "1", "vm.swappiness": "1"}}})
     (step,) = (step for step in host(site(changed, "w1")) if isinstance(step, Sysctls))
     assert step.returned == {"vm.swappiness"}

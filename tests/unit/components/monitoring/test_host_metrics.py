@@ -1,4 +1,4 @@
-"""What a host tells of kbootstrap: when certificates end, and how drills ended."""
+"""kbootstrap's own host metrics: certificate expiry and drill results."""
 
 import json
 from dataclasses import asdict

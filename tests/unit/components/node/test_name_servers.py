@@ -1,4 +1,4 @@
-"""Whom a host asks for names, by what each kind of resolver leaves on it; and what pods are told of it."""
+"""A host's name servers, for each kind of resolver, and the resolv.conf that its pods get."""
 
 from dataclasses import dataclass, field, replace
 from ipaddress import IPv4Address

@@ -1,4 +1,4 @@
-"""A node leaves a former range of pods: until then all of it stays as it is, and then nothing of the old is left."""
+"""Pod CIDR migration of a node: nothing changes until its turn, and nothing of the former CIDR remains afterward."""
 
 import json
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Other networks of a node: what another Kubernetes has left is out of the way, and Docker lets pods through."""
+"""Other networks on a node: leftovers of another Kubernetes are moved aside, and Docker does not block pods."""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""Pods leave flannel for another network: until the last one has, flannel goes on, and then nothing of it is left."""
+"""Migration to another CNI: flannel runs until the last pod has left it, and is then removed completely."""
 
 import subprocess
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What containerd is told of registries, read back as it reads it."""
+"""containerd's registry configuration, parsed as containerd parses it."""
 
 import tomllib
 from dataclasses import replace
@@ -153,7 +153,7 @@ def test_the_clusters_own_registry_is_asked_first_for_all_images(
 
 
 def test_what_helm_needs_for_the_clusters_own_registry_is_not_for_nodes() -> None:
-    """Two steps wrote the same file, each run anew."""
+    """Regression: two steps rewrote the same file on every run."""
     entries = {"198.18.0.100:5000": {"ca_file": "/ca.pem"}}
     assert steps_for(entries, "w1", **OWN, **VIP) == steps_for({}, "w1", **OWN, **VIP)
 
@@ -168,7 +168,7 @@ def test_a_mirror_at_the_clusters_own_registry_is_asked_like_it() -> None:
 
 
 class Host:
-    """A folder in place of the host's, and an `up` for it."""
+    """A directory that stands in for the host's, and an `up` for it."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.folder = folder / "certs.d"
@@ -176,7 +176,7 @@ class Host:
         monkeypatch.setattr("kbootstrap.components.node.registries.CLIENT", ())  # of the cluster's own registry
 
     def up(self, entries: dict[str, Any], changes: int | None = None) -> list[str]:
-        """The titles of what was due; it is killed after so many changes."""
+        """Run `up` and return the titles of its changes. It is killed after the given number of changes."""
         steps = [
             replace(step, owner=USER, group=GROUP) if hasattr(step, "owner") else step for step in steps_for(entries)
         ]
