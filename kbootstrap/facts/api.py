@@ -113,9 +113,9 @@ def last_json(line: str) -> object:
     return None
 
 
-def items(response: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
+def items(answer: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
     """Return the items of a list response; they may be null if the list is empty."""
-    return response.get("items") or ()
+    return answer.get("items") or ()
 
 
 def is_own(api_version: str) -> bool:
