@@ -84,7 +84,8 @@ def test_one_alone_enforces_network_policies(desk: Desk) -> None:
     assert cluster.enforces_policies
     [problem] = desk.problems(f"{text}network: {{enforces_policies: true}}\n")
     assert problem.message == (
-        "addons.network-policies: your network plugin already enforces NetworkPolicies, according to `network.enforces_policies`"
+        "addons.network-policies: your network plugin already enforces NetworkPolicies, "
+        "according to `network.enforces_policies`"
     )
 
 
@@ -159,7 +160,7 @@ def test_what_cannot_be_ones_own() -> None:
         "Deployment kube-system/metrics-server belongs to the add-on metrics-server, metrics-server.yaml.j2" in server
     )
     assert dns == "manifests.own: ConfigMap kube-system/coredns belongs to what every cluster has (coredns)"
-    assert "MiB are too much for one entry" in size
+    assert "MiB is too large for one entry" in size
 
 
 WORKLOADS = ("Deployment", "StatefulSet")

@@ -86,7 +86,7 @@ def test_the_schedule_may_be_that_of_a_crontab(desk: Desk) -> None:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 @pytest.mark.parametrize(
-    ("schedule", "why"), [("'*-*-* 25:00'", "systemd cannot parse"), ("'0 0 30 2 *'", "never comes")]
+    ("schedule", "why"), [("'*-*-* 25:00'", "systemd cannot parse"), ("'0 0 30 2 *'", "never occurs")]
 )
 def test_systemd_is_asked_where_it_is(desk: Desk, schedule: str, why: str) -> None:
     assert why in desk.problem(section(schedule=schedule, recipients=f"[{KEY}]")).message

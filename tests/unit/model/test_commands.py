@@ -55,7 +55,7 @@ def test_init_writes_nothing_that_is_wrong(run: Run, tmp_path: Path) -> None:
 def test_init_overwrites_only_by_force(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "inventory.yml"
     path.write_text("precious")
-    with pytest.raises(InvalidInput, match="exists already"):
+    with pytest.raises(InvalidInput, match="already exists"):
         run("init")
     assert path.read_text() == "precious"
     run("init", "--force")
@@ -108,7 +108,7 @@ def test_import(run: Run, tmp_path: Path) -> None:
     out = run("inventory", "import", "hosts.ini")
     assert "the variable foo is not imported" in out
     assert "is valid" in run("validate")
-    with pytest.raises(InvalidInput, match="exists already"):
+    with pytest.raises(InvalidInput, match="already exists"):
         run("inventory", "import", "hosts.ini")
     value = json.loads(run("inventory", "import", "hosts.ini", "--force", "--json"))
     assert value == {"inventory": "inventory.yml", "notes": ["the variable foo is not imported"]}

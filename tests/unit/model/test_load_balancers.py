@@ -110,7 +110,7 @@ def test_balancing_nobody_is_unwise(desk: Desk) -> None:
             "'key' is not allowed with protocol http",
         ),
         ("{protocol: tcp, node_port: 30080}", "protocol tcp needs 'port'"),
-        ("{protocol: tls, server_names: [a.example], headers: {X: y}, node_port: 30080}", "'headers' does not go"),
+        ("{protocol: tls, server_names: [a.example], headers: {X: y}, node_port: 30080}", "'headers' is not allowed"),
         ("{protocol: http, server_names: [a.example]}", "an application needs either a node_port or an ingress"),
         ("{protocol: http, server_names: [a.example], node_port: 80}", "80 is outside network.node_ports"),
         ("{protocol: http, server_names: [a.example], ingress: x}", "'x' is not an ingress controller"),
@@ -149,7 +149,7 @@ def test_everything_that_two_applications_share_is_said_at_once(desk: Desk) -> N
     )
     said = " | ".join(found)
     assert len(found) == 5, found
-    assert "x.example leads to a already" in said
+    assert "x.example is already used by a" in said
     assert "30080 is already the NodePort of a" in said
     assert "5432 is already the port of c" in said
     assert "30090 is already the NodePort of the ingress controller public" in said

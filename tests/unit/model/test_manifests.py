@@ -38,7 +38,7 @@ def test_everything_wrong_is_told_at_once(desk: Desk) -> None:
     told = "\n".join(problem.message for problem in desk.problems(text))
     assert f"manifests.one: {desk.folder}/a.yaml:5:1: 'apiVersion' is missing" in told
     assert f"manifests.one: {desk.folder}/a.yaml:6:12: 'name' must be a string" in told
-    assert f"b.yaml:1:1: ConfigMap a is in {desk.folder}/a.yaml:1 already" in told
+    assert f"b.yaml:1:1: ConfigMap a is already defined in {desk.folder}/a.yaml:1" in told
     assert "none.yaml: there is no such file" in told
     assert "empty: there are no manifests in this directory" in told
 
@@ -83,8 +83,8 @@ def test_all_ways_to_write_the_same(tmp_path: Path, content: bytes) -> None:
         (CONFIG.replace("name", "generateName"), "f.yaml:3:12 'generateName' would create another object on every run"),
         (CONFIG.replace("a}", "a, labels: {on: true}}"), "f.yaml:3:30 'on' must be a string"),
         (CONFIG.replace("a}", "a, annotations: [x]}"), "f.yaml:3:34 'annotations' is not a mapping"),
-        (f"{CONFIG}---\n{CONFIG}", "f.yaml:5:1 ConfigMap a is in f.yaml:1 already"),
-        (f"{CONFIG}---\n{IN_DEFAULT}", "f.yaml:5:1 ConfigMap a is in f.yaml:1 already"),
+        (f"{CONFIG}---\n{CONFIG}", "f.yaml:5:1 ConfigMap a is already defined in f.yaml:1"),
+        (f"{CONFIG}---\n{IN_DEFAULT}", "f.yaml:5:1 ConfigMap a is already defined in f.yaml:1"),
         (f"{CONFIG}data: !!binary '?'\n", "f.yaml:4:7 this !!binary value is not base64"),
         ('{"apiVersion": "v1", "kind": "Pod",\n\t"metadata": {"name": 7}}', "f.yaml:2:15 'name' must be a string"),
         (f"{CONFIG}- a\n", "f.yaml:4:1 YAML syntax: did not find expected key while parsing a block mapping"),
@@ -222,7 +222,7 @@ def test_one_file_may_serve_two_namespaces(desk: Desk) -> None:
     (desk.folder / "a.yaml").write_text("{apiVersion: v1, kind: Secret, metadata: {name: a}}")
     entries = "manifests: {one: {path: a.yaml, namespace: one}, two: {path: a.yaml, namespace: NAME}}\n"
     desk.load(GOOD + entries.replace("NAME", "two"))
-    assert "Secret one/a is in" in desk.problem(GOOD + entries.replace("NAME", "one")).message
+    assert "Secret one/a is already defined in" in desk.problem(GOOD + entries.replace("NAME", "one")).message
 
 
 @pytest.mark.parametrize(

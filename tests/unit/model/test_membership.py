@@ -146,7 +146,7 @@ def test_of_five_members_one_may_be_silent_when_another_comes() -> None:
     assert next_change(five, HOSTS[:6]) == Change(Act.ADD, "cp6")
     refusal = next_change(five, HOSTS[:6], all_answer=True)
     assert isinstance(refusal, Refusal)
-    assert "until 5 of 5 do" in refusal.reason
+    assert "until 5 of 5 respond" in refusal.reason
 
 
 @pytest.mark.parametrize(
@@ -167,7 +167,7 @@ def test_a_leader_hands_over_before_it_goes() -> None:
     [
         (voters(WELL), "the last etcd member"),
         (voters(WELL, SILENT, SILENT), "1 of 3 etcd members are healthy; quorum needs 2"),
-        (voters(WELL, WELL, SILENT), "without cp1 1 of 2"),
+        (voters(WELL, WELL, SILENT), "without cp1, 1 of 2"),
     ],
 )
 def test_why_a_member_must_stay(members: list[Member], said: str) -> None:

@@ -20,24 +20,24 @@ DENIES = "kube_apiserver: {extra_args: {enable-admission-plugins: 'NodeRestricti
 
 WRONG = [
     # what is written, the place, words of the message, words of the hint
-    pytest.param(HOSTS, (1, 1), "apiVersion: it is missing", "", id="no-format"),
+    pytest.param(HOSTS, (1, 1), "apiVersion: required key is missing", "", id="no-format"),
     pytest.param(GOOD.replace("v1", "v2", 1), (1, 13), "is not kbootstrap/v1", "kbootstrap/v1", id="format"),
-    pytest.param(GOOD.replace("name: demo, ", ""), (2, 1), "cluster.name: it is missing", "", id="no-name"),
+    pytest.param(GOOD.replace("name: demo, ", ""), (2, 1), "cluster.name: required key is missing", "", id="no-name"),
     pytest.param(GOOD.replace("demo", "Demo.1"), (2, 17), "not a DNS label", "'demo'", id="cluster-name"),
     pytest.param(GOOD.replace("1.36.4", "1.36"), (2, 35), "not a version", "", id="version"),
-    pytest.param(GOOD.replace("1.36.4", "1.34.0"), (2, 35), "not known", "1.35, 1.36", id="unknown-version"),
-    pytest.param(GOOD.replace("1.36.4", "[1]"), (2, 23), "text", "1.36.4", id="version-type"),
+    pytest.param(GOOD.replace("1.36.4", "1.34.0"), (2, 35), "not supported", "1.35, 1.36", id="unknown-version"),
+    pytest.param(GOOD.replace("1.36.4", "[1]"), (2, 23), "a string", "1.36.4", id="version-type"),
     pytest.param(HEAD + "hosts: {}\n", (3, 1), "at least 1", "", id="no-hosts"),
     pytest.param(HEAD + "hosts: []\n", (3, 1), "expected a mapping", "", id="hosts-type"),
-    pytest.param(HEAD, (1, 1), "hosts: it is missing", "the machines", id="hosts-missing"),
-    pytest.param(GOOD + "foo: 1\n", (9, 1), "foo: unknown key", "known here: apiVersion", id="unknown-key"),
+    pytest.param(HEAD, (1, 1), "hosts: required key is missing", "the machines", id="hosts-missing"),
+    pytest.param(GOOD + "foo: 1\n", (9, 1), "foo: unknown key", "valid keys: apiVersion", id="unknown-key"),
     pytest.param(GOOD + "kubeproxy: {}\n", (9, 1), "unknown key", "mean 'kube_proxy'", id="key-typo"),
     pytest.param(GOOD + "endpoint: {}\n", (9, 1), "unknown key", "belongs at cluster.endpoint", id="key-elsewhere"),
     pytest.param(GOOD + "heartbeat_ms: 1\n", (9, 1), "unknown key", "belongs at etcd.heartbeat_ms", id="key-below"),
     pytest.param(GOOD + "ssh: {username: x}\n", (9, 7), "unknown key", "mean 'user'", id="synonym"),
     pytest.param(GOOD + "etcd: 5\n", (9, 7), "etcd: expected a mapping", "", id="section-type"),
-    pytest.param(GOOD + "etcd: {heartbeat_ms: x}\n", (9, 22), "whole number, not 'x'", "", id="number"),
-    pytest.param(GOOD + "etcd: {heartbeat_ms: }\n", (9, 22), "whole number, not nothing", "", id="nothing"),
+    pytest.param(GOOD + "etcd: {heartbeat_ms: x}\n", (9, 22), "an integer, not 'x'", "", id="number"),
+    pytest.param(GOOD + "etcd: {heartbeat_ms: }\n", (9, 22), "an integer, not nothing", "", id="nothing"),
     pytest.param(GOOD + "etcd: {heartbeat_ms: 1}\n", (9, 22), "at least 10", "", id="too-small"),
     pytest.param(GOOD + "timeouts: {scale: inf}\n", (9, 19), "finite", "", id="nan"),
     pytest.param(GOOD + "timeouts: {connect_seconds: 0}\n", (9, 29), "more than 0", "", id="zero"),
@@ -58,9 +58,9 @@ WRONG = [
     pytest.param(GOOD.replace("w1:", f"{'w' * 64}:"), (7, 3), "at most 63", "", id="long-name"),
     pytest.param(GOOD.replace("w1:", "localhost:"), (7, 3), "every machine's own", "", id="localhost"),
     pytest.param(GOOD.replace("w2:", "w1:"), (8, 3), "duplicate key", "line 7", id="duplicate-name"),
-    pytest.param(GOOD.replace(".22", ".21"), (8, 17), "address of w1 already", "", id="duplicate-address"),
+    pytest.param(GOOD.replace(".22", ".21"), (8, 17), "already the address of w1", "", id="duplicate-address"),
     pytest.param(GOOD.replace("198.18.0.22", "'fd00::1'"), (8, 17), "IPv6", "", id="ipv6"),
-    pytest.param(GOOD.replace("198.18.0.22", "198.18.0.22/24"), (8, 17), "a range", "198.18.0.22", id="with-size"),
+    pytest.param(GOOD.replace("198.18.0.22", "198.18.0.22/24"), (8, 17), "a CIDR", "198.18.0.22", id="with-size"),
     pytest.param(GOOD.replace("198.18.0.22", "w2.example"), (8, 17), "not an IPv4", "ssh_address", id="dns-name"),
     pytest.param(GOOD.replace("198.18.0.22", "127.0.0.1"), (8, 17), "loopback", "", id="loopback"),
     pytest.param(GOOD.replace("198.18.0.22", "224.0.0.1"), (8, 17), "multicast", "", id="multicast"),
@@ -68,14 +68,16 @@ WRONG = [
     pytest.param(GOOD.replace("[worker]}\n  w2", "worker}\n  w2"), (7, 37), "a list", "[worker]", id="one-role"),
     pytest.param(GOOD.replace("[worker]}\n  w2", "[]}\n  w2"), (7, 3), "no role", "worker", id="no-role"),
     pytest.param(HEAD + "hosts: {w: {address: 198.18.0.9, roles: [worker]}}\n", (3, 1), "control-plane", "", id="cp"),
-    pytest.param(HEAD + members(2), (3, 1), "even number of etcd members", "make it 1 or 3", id="two"),
+    pytest.param(HEAD + members(2), (3, 1), "even number of etcd members", "use 1 or 3", id="two"),
     pytest.param(HEAD + members(4), (3, 1), "4 survive the loss of 1, just like 3", "cp1, cp2, cp3, cp4", id="four"),
     pytest.param(GOOD.replace(", roles: [worker]", ", roles: [etcd]"), (3, 1), "just like 1", "role etcd", id="apart"),
     # labels and taints
     pytest.param(GOOD + "groups: {all: {labels: {a b: c}}}\n", (9, 25), "not a label key", "", id="label-key"),
     pytest.param(GOOD + "groups: {all: {labels: {X_/b: c}}}\n", (9, 25), "domain", "", id="label-prefix"),
     pytest.param(GOOD + "groups: {all: {labels: {a: b c}}}\n", (9, 28), "not a label value", "", id="label-value"),
-    pytest.param(GOOD + "groups: {all: {labels: {a: }}}\n", (9, 28), "text, not nothing", "leave", id="label-null"),
+    pytest.param(
+        GOOD + "groups: {all: {labels: {a: }}}\n", (9, 28), "a string, not nothing", "remove the key", id="label-null"
+    ),
     pytest.param(
         GOOD + "groups: {all: {labels: {node-role.kubernetes.io/x: y}}}\n",
         (9, 25),
@@ -89,9 +91,9 @@ WRONG = [
     pytest.param(GOOD + "groups: {all: {taints: [a=b]}}\n", (9, 25), "not a taint", "NoSchedule", id="taint"),
     pytest.param(GOOD + "groups: {all: {taints: [{key: a}]}}\n", (9, 25), "must be a string", "", id="taint-type"),
     # groups
-    pytest.param(GOOD + "groups: {x: {hosts: [cp4]}}\n", (9, 22), "no host", "mean 'cp", id="group-host"),
-    pytest.param(GOOD + "groups: {x: {hosts: ['q*']}}\n", (9, 22), "no host", "cp1", id="group-pattern"),
-    pytest.param(GOOD + "groups: {all: {hosts: [w1]}}\n", (9, 16), "every host", "out", id="group-all"),
+    pytest.param(GOOD + "groups: {x: {hosts: [cp4]}}\n", (9, 22), "not a host", "mean 'cp", id="group-host"),
+    pytest.param(GOOD + "groups: {x: {hosts: ['q*']}}\n", (9, 22), "not a host", "cp1", id="group-pattern"),
+    pytest.param(GOOD + "groups: {all: {hosts: [w1]}}\n", (9, 16), "every host", "remove", id="group-all"),
     # ssh
     pytest.param(GOOD + "ssh: {port: 65536}\n", (9, 13), "at most 65535", "", id="port"),
     pytest.param(GOOD + "ssh: {user: ''}\n", (9, 13), "must not be empty", "", id="user"),
@@ -106,19 +108,31 @@ WRONG = [
     pytest.param(GOOD + "ssh: {sudo_password: hunter2}\n", (9, 22), "does not belong", "{env: NAME}", id="password"),
     pytest.param(GOOD + "ssh: {sudo_password: {env: A, file: B}}\n", (9, 7), "one source", "", id="sources"),
     pytest.param(GOOD + "ssh: {sudo_password: {env: NOT_SET}}\n", (9, 28), "not set", "export", id="variable"),
-    pytest.param(GOOD + "ssh: {sudo: none, sudo_password: prompt}\n", (9, 1), "needs no", "leave", id="unused"),
+    pytest.param(GOOD + "ssh: {sudo: none, sudo_password: prompt}\n", (9, 1), "does not use", "remove", id="unused"),
     # network
-    pytest.param(GOOD + "network: {pods: 10.0.0.0/8}\n", (9, 1), "overlaps", "its own", id="pods-services"),
-    pytest.param(GOOD + "network: {former_pods: [10.96.0.0/12]}\n", (9, 25), "overlaps", "migrate the pods", id="former-pods"),
-    pytest.param(GOOD + "network: {former_cni: flannel}\n", (9, 23), "already network.cni", "take it", id="former-cni"),
-    pytest.param(GOOD + "network: {services: 10.244.9.0/24}\n", (9, 21), "overlaps", "its own", id="services-pods"),
+    pytest.param(GOOD + "network: {pods: 10.0.0.0/8}\n", (9, 1), "overlaps", "do not overlap", id="pods-services"),
+    pytest.param(
+        GOOD + "network: {former_pods: [10.96.0.0/12]}\n", (9, 25), "overlaps", "migrate the pods", id="former-pods"
+    ),
+    pytest.param(
+        GOOD + "network: {former_cni: flannel}\n", (9, 23), "already network.cni", "remove it", id="former-cni"
+    ),
+    pytest.param(
+        GOOD + "network: {services: 10.244.9.0/24}\n", (9, 21), "overlaps", "do not overlap", id="services-pods"
+    ),
     pytest.param(GOOD + "network: {pods: 127.0.0.0/16}\n", (9, 17), "loopback", "10.0.0.0/8", id="pods-loopback"),
     pytest.param(GOOD + "network: {services: 10.0.0.0/29}\n", (9, 21), "between /12 and /28", "tenth", id="tiny"),
     pytest.param(GOOD + "network: {services: 11.0.0.0/8}\n", (9, 21), "between /12 and /28", "", id="vast"),
-    pytest.param(GOOD + FORMER.format("10.96.0.0/16"), (9, 29), "already network.services", "take it", id="former-now"),
-    pytest.param(GOOD + FORMER.format("10.96.8.0/24"), (9, 29), "starts at another address", "does not overlap", id="former-part"),
-    pytest.param(GOOD + FORMER.format("10.244.0.0/20"), (9, 29), "overlaps the pods", "its own", id="former-pods"),
-    pytest.param(GOOD + FORMER.format("10.97.0.0/16") + DENIES, (9, 11), "DenyService", "leave", id="denied"),
+    pytest.param(
+        GOOD + FORMER.format("10.96.0.0/16"), (9, 29), "already network.services", "remove it", id="former-now"
+    ),
+    pytest.param(
+        GOOD + FORMER.format("10.96.8.0/24"), (9, 29), "starts at another address", "does not overlap", id="former-part"
+    ),
+    pytest.param(
+        GOOD + FORMER.format("10.244.0.0/20"), (9, 29), "overlaps the pod CIDR", "do not overlap", id="former-pods"
+    ),
+    pytest.param(GOOD + FORMER.format("10.97.0.0/16") + DENIES, (9, 11), "DenyService", "remove it", id="denied"),
     pytest.param(GOOD + FORMER.format("198.18.0.0/16"), (2, 59), "former_services", "no Service", id="former-vip"),
     pytest.param(GOOD + "network: {pods: 10.244.0.0/25}\n", (9, 1), "larger than the pod CIDR", "25", id="node-range"),
     pytest.param(GOOD + "network: {pods: 10.244.0.0/22}\n", (9, 17), "4 node CIDRs", "node_prefix", id="few-ranges"),
@@ -128,14 +142,16 @@ WRONG = [
     pytest.param(GOOD + "network: {node_ports: 2380-2400}\n", (9, 23), "the port of etcd", "", id="ports-taken"),
     pytest.param(GOOD.replace("0.21", "5.2") + "network: {hosts: [198.18.0.0/24]}\n", (7, 17), "outside", "", id="o"),
     pytest.param(GOOD + "network: {hosts: [198.18.0.0/16, 10.96.1.0/24]}\n", (9, 34), "overlaps", "", id="subnet"),
-    pytest.param(GOOD.replace("0.100", "0.11"), (2, 59), "the address of cp1", "of its own", id="vip-taken"),
+    pytest.param(GOOD.replace("0.100", "0.11"), (2, 59), "the address of cp1", "a separate address", id="vip-taken"),
     pytest.param(GOOD.replace("198.18.0.100", "198.81.0.100"), (2, 59), "not in the subnet", "network.hosts", id="far"),
-    pytest.param(GOOD.replace("198.18.0.100", "10.96.0.5"), (2, 59), "is inside network.services", "", id="vip-service"),
+    pytest.param(
+        GOOD.replace("198.18.0.100", "10.96.0.5"), (2, 59), "is inside network.services", "", id="vip-service"
+    ),
     pytest.param(GOOD.replace("198.18.0.100", "255.255.255.255"), (2, 59), "reserved", "", id="vip-broadcast"),
     # proxy
-    pytest.param(GOOD + "proxy: {http: 'https://p:3128'}\n", (9, 15), "not by https", "http://p:3128", id="tls"),
-    pytest.param(GOOD + "proxy: {http: 'http://p:x'}\n", (9, 15), "no address", "", id="proxy-port"),
-    pytest.param(GOOD + "proxy: {http: 'http://u:hunter2@p'}\n", (9, 15), "does not belong", "username", id="login"),
+    pytest.param(GOOD + "proxy: {http: 'https://p:3128'}\n", (9, 15), "not https", "http://p:3128", id="tls"),
+    pytest.param(GOOD + "proxy: {http: 'http://p:x'}\n", (9, 15), "not a valid URL", "", id="proxy-port"),
+    pytest.param(GOOD + "proxy: {http: 'http://u:hunter2@p'}\n", (9, 15), "do not belong", "username", id="login"),
     pytest.param(GOOD + "proxy: {http: p, username: u}\n", (9, 1), "needs both", "", id="half-a-login"),
     pytest.param(
         GOOD + "proxy: {http: p, username: u, password: prompt}\n", (9, 41), "does not", "{env: NAME}", id="asked-proxy"
@@ -148,12 +164,14 @@ WRONG = [
     pytest.param(GOOD + "host: {journal_max_use: 5 %}\n", (9, 25), "expected format", "such as 1G", id="size"),
     pytest.param(GOOD + "host: {sysctls: {vm.x=1: 1}}\n", (9, 18), "not a kernel setting", "sysctl", id="sysctl"),
     pytest.param(GOOD + "host: {sysctls: {vm.x: yes}}\n", (9, 24), "does not accept", "write 1", id="switch"),
-    pytest.param(GOOD + "artifacts: {mirror: a/b}\n", (9, 21), "no address", "file:///PATH", id="release-mirror"),
+    pytest.param(GOOD + "artifacts: {mirror: a/b}\n", (9, 21), "not a valid URL", "file:///PATH", id="release-mirror"),
     pytest.param(GOOD + "keepalived: {interface: eth0 eth1}\n", (9, 25), "not a network interface", "", id="interface"),
     pytest.param(GOOD.replace("{vip: 198.18.0.100}", "{address: 10.0.0.256}"), (2, 63), "not an IPv4", "", id="number"),
     # settings
     pytest.param(GOOD + "etcd: {election_ms: 400}\n", (9, 21), "5 heartbeats", "at least 500", id="election"),
-    pytest.param(GOOD + "certificates: {days: 30}\n", (9, 1), "always be due for renewal", "less than 30", id="renewal"),
+    pytest.param(
+        GOOD + "certificates: {days: 30}\n", (9, 1), "always be due for renewal", "less than 30", id="renewal"
+    ),
     pytest.param(GOOD + "certificates: {days: 4000}\n", (9, 22), "outlive", "", id="lifetime"),
     pytest.param(
         GOOD + "registry: {port: 6443, users: {ci: {file: p}}}\n", (9, 18), "the port of the API", "5000", id="port"
@@ -171,7 +189,8 @@ WRONG = [
         id="credentials-for-all",
     ),
     pytest.param(
-        GOOD + "containerd: {registries: {r: {mirrors: ['ftp://m']}}}\n", (9, 41), "no address", "https", id="mirror"
+        GOOD + "containerd: {registries: {r: {mirrors: ['ftp://m']}}}\n", (9, 41), "not a valid URL", "https",
+        id="mirror",
     ),
 ]  # fmt: skip
 
@@ -257,7 +276,7 @@ def test_two_hosts_behind_one_login(desk: Desk) -> None:
     text = GOOD.replace("21, roles", "21, ssh_address: gate, roles").replace(
         "22, roles", "22, ssh_address: gate, roles"
     )
-    assert "SSH finds w1 at gate port 22 already" in desk.problem(text).message
+    assert "gate port 22 is already the SSH address of w1" in desk.problem(text).message
     desk.load(
         text.replace(
             "ssh_address: gate, roles: [worker]}\n", "ssh_address: gate, ssh: {port: 23}, roles: [worker]}\n", 1

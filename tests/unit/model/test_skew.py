@@ -108,7 +108,7 @@ def test_a_skipped_minor_is_refused_with_the_way_to_take(current: str, target: s
     reason = refusal(Version.parse(current), Version.parse(target), KNOWN)
     assert reason is not None
     assert "no minor version may be skipped" in reason
-    assert f"go {way}, one at a time" in reason
+    assert f"upgrade {way}, one at a time" in reason
 
 
 def test_two_minors_back_and_another_major_are_refused() -> None:

@@ -72,7 +72,7 @@ def test_usual_spellings(desk: Desk, key: str, text: str, value: object) -> None
         ("groups: {a: {hosts: ['w[4:1]']}}", "not a range", "w[1:4]"),
         ("groups: {a: {hosts: ['w[1:2:0]']}}", "not a range", "step"),
         ("groups: {a: {hosts: ['w[0:999][0:999]']}}", "more than 10000", "w*"),
-        ("groups: {a: {hosts: ['w[7:9]']}}", "no host", ""),
+        ("groups: {a: {hosts: ['w[7:9]']}}", "not a host", ""),
         # Text that would not stay text in a configuration file or a path.
         ('keepalived: {interface: "a\'b"}', "not a network interface", "eth0"),
         ("keepalived: {interface: 'a#$(b)'}", "not a network interface", "eth0"),

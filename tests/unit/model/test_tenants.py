@@ -67,14 +67,14 @@ def test_all_mistakes_are_named_at_once(desk: Desk) -> None:
         "tenants.shop.quota.mem: a quota cannot count 'mem'": (
             "such as cpu, memory, pods, requests.storage or count/jobs.batch"
         ),
-        "tenants.shop.access.edit.0: 'system:masters' is a group reserved by Kubernetes": "a group of your own",
+        "tenants.shop.access.edit.0: 'system:masters' is a group reserved by Kubernetes": "use a group of your own",
         "tenants.shop.access.editor: unknown key": "did you mean 'edit'?",
         "tenants.billing.namespaces.shop: this namespace already belongs to shop": "a namespace belongs to one tenant",
         "tenants.billing.namespaces.shop.quota.cpu: '-1' is not a quantity": (
             "a number with an optional unit: 8, 500m, 128Mi or 16Gi"
         ),
         "tenants.billing.namespaces.Billing_2: 'Billing_2' is not a DNS label: lower-case letters, digits and hyphens,"
-        " at most 63": "for example 'billing-2'",
+        " at most 63 characters": "for example 'billing-2'",
         "tenants.billing.quota.memory: 128m is not an integer": "write 128Mi",
         "tenants.billing.defaults: containers would request 128Mi of memory, and be limited to 64Mi": (
             "requests: {memory: 64Mi}, or less"
@@ -108,7 +108,10 @@ def test_isolation_is_not_promised_where_nothing_enforces_it(desk: Desk, network
 def test_a_namespace_is_a_tenants_or_among_ones_own_manifests(desk: Desk) -> None:
     (desk.folder / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
     text = of("shop: {namespaces: [shop]}")
-    assert "Namespace shop is in tenants.shop already" in desk.problem(f"{text}manifests: {{mine: a.yaml}}\n").message
+    assert (
+        "Namespace shop is already defined in tenants.shop"
+        in desk.problem(f"{text}manifests: {{mine: a.yaml}}\n").message
+    )
     (desk.folder / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: other}}")
     desk.load(f"{GOOD}manifests: {{tenants: a.yaml}}\n")
     taken = desk.problem(f"{text}manifests: {{tenants: a.yaml}}\n")
