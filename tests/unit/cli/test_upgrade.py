@@ -49,9 +49,9 @@ def untouched(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["upgrade", "--to", "1.37"], "--to: '1.37' is no version: expected three numbers"),
-        (["upgrade", "--to", "latest"], "--to: 'latest' is no version"),
-        (["upgrade", "--to", ""], "--to: '' is no version"),
+        (["upgrade", "--to", "1.37"], "--to: '1.37' is not a version: expected three numbers"),
+        (["upgrade", "--to", "latest"], "--to: 'latest' is not a version"),
+        (["upgrade", "--to", ""], "--to: '' is not a version"),
         (["upgrade", "--to", "1.37.1", "--back"], "specify --to or --back, not both"),
         (["upgrade", "--to", "", "--back"], "specify --to or --back, not both"),
         *(
@@ -75,7 +75,7 @@ def test_invalid_options_are_rejected(
 @pytest.mark.usefixtures("untouched")
 def test_a_refusal_as_json(inventory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["upgrade", "--to", "latest", "-i", str(inventory), "--json"]) == 3
-    assert "'latest' is no version" in json.dumps(json.loads(capsys.readouterr().out))
+    assert "'latest' is not a version" in json.dumps(json.loads(capsys.readouterr().out))
 
 
 @pytest.mark.usefixtures("untouched")
