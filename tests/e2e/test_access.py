@@ -1,6 +1,4 @@
-"""Ordinary users with sudo, another port, two jump hosts in a row, a key that only an agent can use: `up` works, and no
-password shows anywhere.
-"""
+"""`up` works with sudo, a custom SSH port, two chained jump hosts and an agent-only key, and leaks no password."""
 
 import os
 import re
@@ -32,7 +30,7 @@ LOGS = "journalctl --no-pager --output=cat; cat /var/log/*.log /var/log/kbootstr
 
 @pytest.fixture(scope="module")
 def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """The public half of a key with a passphrase; the agent beside it has been told that."""
+    """The public key of a passphrase-protected key that is loaded into an SSH agent."""
     folder = tmp_path_factory.mktemp("agent")
     key, socket, asks = folder / "key", folder / "socket", folder / "askpass"
     asks.write_text("#!/bin/sh\necho passphrase\n")
@@ -64,7 +62,7 @@ def test_a_password_in_a_process_list_would_be_seen(bed: Bed) -> None:
     assert seen
 
 
-def test_up_by_way_of_sudo_another_port_an_agent_and_two_jump_hosts(bed: Bed, agent: Path) -> None:
+def test_up_with_sudo_a_custom_port_an_agent_and_two_jump_hosts(bed: Bed, agent: Path) -> None:
     with watching(bed.spec.name, PASSWORD) as seen:
         outcome = bed.run("up", "--verbose").expect(0, "is ready")
     assert not seen
@@ -80,7 +78,7 @@ def test_up_by_way_of_sudo_another_port_an_agent_and_two_jump_hosts(bed: Bed, ag
 
 @contextmanager
 def watching(lab: str, secret: str) -> Iterator[set[str]]:
-    """The processes that show a secret meanwhile: a lab's hosts have theirs in this machine's /proc."""
+    """Collect the processes that expose a secret during the block. Lab hosts' processes are in this machine's /proc."""
     seen: set[str] = set()
     stop = threading.Event()
 

@@ -1,4 +1,4 @@
-"""What the inventory adds to a cluster: it runs, is used, and leaves nothing behind."""
+"""Add-ons and manifests are installed, work, and leave nothing behind when removed."""
 
 import pytest
 
@@ -34,7 +34,7 @@ OURS = "get namespaces,crd,secrets,deployments,apiservices --all-namespaces --ou
 
 @pytest.fixture
 def shop(shared: Bed) -> str:
-    """A kustomization, as the inventory names it."""
+    """The path of a kustomization, relative to the inventory."""
     folder = shared.folder / "shop"
     folder.mkdir()
     (folder / "shop.yaml").write_text(SHOP)
@@ -42,7 +42,7 @@ def shop(shared: Bed) -> str:
     return "shop"
 
 
-def test_what_the_inventory_adds_and_takes_out(shared: Bed, shop: str) -> None:
+def test_addons_and_manifests_are_installed_and_removed(shared: Bed, shop: str) -> None:
     before = shared.kubectl(OURS)
     try:
         shared.write({"addons": {"metrics-server": {}, "traefik": {}, "local-path": {}}, "manifests": {"shop": shop}})

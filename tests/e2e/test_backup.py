@@ -73,24 +73,24 @@ def backup_section(bed: Bed, store: ObjectStore, key: Any) -> dict[str, Any]:
 
 
 def listed(bed: Bed) -> dict[str, Any]:
-    """What `backup list` says."""
+    """The output of `backup list`."""
     found: dict[str, Any] = json.loads(bed.run("backup", "list", "--json").expect().out)
     return found
 
 
 def places(bed: Bed) -> dict[str, list[str]]:
-    """Where the good copies of each backup are."""
+    """The locations of the valid copies of each backup."""
     return {kept["id"]: sorted(kept["good"]) for kept in listed(bed)["backups"]}
 
 
 def made(bed: Bed) -> str:
-    """The ID of a backup that was made now."""
+    """Create a backup and return its ID."""
     found: str = json.loads(bed.run("backup", "run", "--json").expect().out)["cp1"]
     return found
 
 
 def require_nothing_half_made(bed: Bed, store: ObjectStore) -> None:
-    """No temporary file is left, and every backup with its ID.json is whole everywhere."""
+    """No temporary file is left, and every backup that has an ID.json is intact everywhere."""
     assert bed.ssh("cp1", f"find {FOLDER} /mnt/backup -name '.new*'") == ""
     assert bed.ssh("bare1", "find /srv -name '.new*'") == ""
     assert not list(store.folder.rglob(".new*"))
@@ -108,7 +108,7 @@ def test_a_backup_is_everywhere_and_opens_with_the_key(bed: Bed, store: ObjectSt
     require_nothing_half_made(bed, store)
 
 
-def test_nothing_secret_shows(bed: Bed) -> None:
+def test_no_secret_is_exposed(bed: Bed) -> None:
     assert bed.ssh("cp1", f"stat -c '%a %U' {RCLONE}") == "600 root"
     bed.ssh("cp1", f"sed -i s/{SECRET_KEY}/other/ {RCLONE}")
     plan = bed.run("plan").expect(2, RCLONE, "secret, not shown")
@@ -118,7 +118,7 @@ def test_nothing_secret_shows(bed: Bed) -> None:
     assert bed.ssh("cp1", f"journalctl --no-pager | grep -c {SECRET_KEY} || true") == "0"
 
 
-def test_only_as_many_as_wanted_stay_and_the_rehearsed_one(bed: Bed) -> None:
+def test_pruning_keeps_the_latest_backups_and_the_rehearsed_one(bed: Bed) -> None:
     rehearsed = made(bed)
     record = json.dumps({"id": rehearsed, "at": "2026-01-01T00:00:00Z", "by": "a test", "ok": True})
     bed.ssh("cp1", f"{PROGRAM} note {rehearsed} rehearsed", said=record)
@@ -127,7 +127,7 @@ def test_only_as_many_as_wanted_stay_and_the_rehearsed_one(bed: Bed) -> None:
 
 
 def test_generations(bed: Bed) -> None:
-    """Copies of a good one with other times: what is kept of 60 days, one a day."""
+    """Retention of 60 daily backups, simulated by backdated copies of a valid one."""
     backup = made(bed)
     now = datetime.now(UTC)
     days = [now - timedelta(days=number) for number in range(1, 61)]
@@ -148,7 +148,7 @@ def test_generations(bed: Bed) -> None:
 
 
 def _as_if_made(backup: str, other: str, when: datetime) -> str:
-    """Shell that copies a backup on its host under another name and time, and says that less is in it."""
+    """A shell command that copies a backup on its host with another name and time, and a lower revision."""
     change = f'.id = "{other}" | .made = "{when:%Y-%m-%dT%H:%M:%SZ}" | .revision = 1'
     return f"cd {FOLDER}; cp {backup}.tar.age {other}.tar.age; jq -c '{change}' {backup}.json >{other}.json"
 
@@ -198,7 +198,7 @@ def test_the_bucket_is_gone(bed: Bed, store: ObjectStore) -> None:
     require_nothing_half_made(bed, store)
 
 
-def test_no_room(bed: Bed, store: ObjectStore) -> None:
+def test_not_enough_free_space(bed: Bed, store: ObjectStore) -> None:
     before = made(bed)
     small_disk(bed, "64m")
     bed.run("backup", "run").expect(1, "MiB free, and a backup needs", "nothing was written")
@@ -210,7 +210,7 @@ def test_no_room(bed: Bed, store: ObjectStore) -> None:
 def test_the_disk_fills_while_the_snapshot_is_taken(bed: Bed, store: ObjectStore) -> None:
     before = made(bed)
     small_disk(bed, "140m")
-    # Where there was room when the run looked, somebody else takes it.
+    # Another process fills the disk after the free-space check.
     bed.ssh(
         "cp1",
         f"mv {ETCDCTL} {ETCDCTL}.real; cat >{ETCDCTL}; chmod 755 {ETCDCTL}",
@@ -247,7 +247,7 @@ def test_the_member_is_down(bed: Bed, store: ObjectStore) -> None:
     require_nothing_half_made(bed, store)
 
 
-def test_two_at_once(bed: Bed) -> None:
+def test_a_concurrent_backup_is_refused(bed: Bed) -> None:
     before, last = set(places(bed)), bed.ssh("cp1", f"cat {FOLDER}/last.json")
     bed.ssh("cp1", f"systemd-run --quiet --unit=holds-the-lock flock {FOLDER}/.lock sleep 60")
     try:
@@ -259,7 +259,7 @@ def test_two_at_once(bed: Bed) -> None:
 
 
 def test_the_clock_is_set_back(bed: Bed) -> None:
-    """Told by a backup of the future: a lab's clock is the machine's."""
+    """Simulated by a backup dated in the future, because lab hosts share this machine's clock."""
     backup = made(bed)
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     future = f"{bed.spec.name}-{tomorrow:{STAMP}}-cp1"
@@ -271,7 +271,7 @@ def test_the_clock_is_set_back(bed: Bed) -> None:
     made(bed)
 
 
-def test_a_killed_run_leaves_nothing_and_is_seen(bed: Bed, store: ObjectStore) -> None:
+def test_a_killed_run_leaves_nothing_and_is_reported(bed: Bed, store: ObjectStore) -> None:
     before = made(bed)
     bed.run("backup", "schedule", "*-*-* 03:00:00").expect(0, "03:00:00")
     bed.ssh("cp1", "systemctl start --no-block etcd-backup.service")
@@ -303,14 +303,14 @@ def _rehearsed(bed: Bed) -> dict[str, list[str]]:
     return {kept["id"]: sorted(kept["good"]) for kept in listed(bed)["backups"] if kept["rehearsed"]}
 
 
-def test_the_timer_fires_and_can_be_taken_away(bed: Bed) -> None:
+def test_the_timer_fires_and_can_be_removed(bed: Bed) -> None:
     before = set(places(bed))
     bed.run("backup", "schedule", "*:*:0/20").expect(0, "*:*:0/20")
     wait_until(lambda: len(set(places(bed)) - before) >= 1, seconds=120, what="a backup by the timer")
     assert bed.ssh("cp1", "systemctl show --value -p Result etcd-backup.service") == "success"
     bed.run("backup", "schedule", "--off").expect(0, "on demand only", "no timer")
     ended = "while systemctl is-active etcd-backup.service | grep -q activating; do sleep 0.5; done"
-    bed.on_all(ended, bed.control_planes)  # what has begun goes on
+    bed.on_all(ended, bed.control_planes)  # a backup in progress continues
     assert bed.ssh("cp1", "systemctl list-timers --all --no-legend etcd-backup.timer") == ""
     bed.run("backup", "schedule", "every full moon").expect(3, "not a calendar event")
     assert bed.plan() == {}

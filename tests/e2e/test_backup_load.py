@@ -1,4 +1,4 @@
-"""A cluster with 100 MB in etcd: what clients feel of a backup, and how long a restore takes. Prints both by phase."""
+"""A cluster with 100 MB in etcd: a backup's impact on clients, and the restore time. Prints both by phase."""
 
 import base64
 import http.client
@@ -39,23 +39,23 @@ LEAST_BYTES = 100_000_000
 THREADS = 8
 
 RATE = 10.0
-"""Writes a second of each of two probes. Five probes at twice that rate keep two processors three quarters busy: then
-writes wait for a processor, with a backup or without."""
+"""Writes per second for each of two probes. Five probes at twice that rate keep two CPUs 75% busy; writes then wait
+for a CPU, with or without a backup."""
 BACKUPS = 6
-"""Of each kind, and as many quiet times of the same length, in turns: single writes take 0.25 s here with nothing else
-going on, too."""
+"""Backups of each kind, alternating with idle periods of the same length: single writes can take 0.25 s here even when
+idle."""
 AFTER_SECONDS = 2.0
 QUIET, WHOLE = "nothing", "backup"
-"""The time before a backup, and the phase around all others."""
+"""The period before a backup, and the phase that encloses all others."""
 STALL_SECONDS = 0.2
-"""What a write may take longer than without a backup: the usual one (median), and the slowest of all."""
+"""How much a backup may add to the slowest write, both in the median run and in the worst."""
 MEMORY = Path("/dev/shm")
-"""Where the object store has its objects. It stands for one elsewhere; on this disk it would hold up etcd's writes."""
+"""The object store's directory. It simulates a remote store; on this disk it would delay etcd's writes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """A cluster that is full."""
+    """A cluster filled with data."""
 
     bed: Bed
     identity: Path
@@ -82,7 +82,7 @@ def loaded(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 def fill(bed: Bed) -> float:
-    """Writes ConfigMaps until etcd has what it should; seconds."""
+    """Fill etcd with ConfigMaps and return the seconds that took."""
     began = time.monotonic()
     path = bed.folder / "admin.kubeconfig"
     bed.run("kubeconfig", "--output", str(path)).expect()
@@ -107,7 +107,7 @@ def fill(bed: Bed) -> float:
 
 
 def _written(line: http.client.HTTPSConnection, body: str) -> bool:
-    """Whether the API has it; it ends connections now and then, and is out of the proxies when it is slow."""
+    """Whether the API stored the object. It sometimes closes connections, and the proxies drop it when it is slow."""
     try:
         line.request("POST", "/api/v1/namespaces/load/configmaps", body, {"Content-Type": "application/json"})
         answer = line.getresponse()
@@ -124,7 +124,7 @@ def database_bytes(bed: Bed) -> int:
 
 
 def watched(bed: Bed, quiet: float, work: Callable[[Sink], object]) -> Observation:
-    """What clients see for so many seconds, then while something is done, and for a moment after it."""
+    """Observe clients for `quiet` seconds, during `work`, and briefly afterwards."""
     cluster = load(bed.inventory)
     with (
         connected(cluster) as connections,
@@ -137,7 +137,7 @@ def watched(bed: Bed, quiet: float, work: Callable[[Sink], object]) -> Observati
 
 
 def slowest_write(seen: Observation, began: float, ended: float) -> float:
-    """Of the writes that were under way at some time between; in seconds. One that failed counts as all of it."""
+    """The seconds of the slowest write that overlaps the interval. A failed write counts with its full duration."""
     slowest = 0.0
     for track in seen.samples.tracks:
         if track.name in API_WRITES:
@@ -148,7 +148,7 @@ def slowest_write(seen: Observation, began: float, ended: float) -> float:
 
 
 def by_phase(seen: Observation) -> dict[str, tuple[float, float]]:
-    """Seconds, and the slowest write, of each phase; first of the time before any."""
+    """The duration and the slowest write of each phase, starting with the idle period before the first."""
     first = min(span.began for span in seen.spans)
     found = {QUIET: (first - seen.began, slowest_write(seen, seen.began, first))}
     for span in seen.spans:
@@ -190,4 +190,4 @@ def test_a_restore_is_quick(loaded: Loaded) -> None:
     bed.note(outcome.timing)
     outcome.expect(0, "restored in")
     count = len(bed.kubectl("--namespace=load get configmaps --output=name").splitlines())
-    assert count == OBJECTS + 1  # and the authority's, which every namespace has
+    assert count == OBJECTS + 1  # plus the CA's ConfigMap, which every namespace has

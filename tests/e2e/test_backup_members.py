@@ -1,4 +1,4 @@
-"""Backups of a cluster with three etcd members: who makes them, when, and whether the members have the same."""
+"""Backups with three etcd members: which host takes them, when, and whether the members' data is consistent."""
 
 import json
 import time
@@ -40,7 +40,7 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ObjectStore]:
 
 @pytest.fixture(scope="module")
 def section(identity: Path) -> dict[str, Any]:
-    """What the inventory says of backups; tests may change it."""
+    """The inventory's backup section; tests may change it."""
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
     return {"recipients": [str(key.to_public())], "keep": {**KEEP, "last": 4}}
 
@@ -56,7 +56,7 @@ def bed(beds: BedFactory, store: ObjectStore, section: dict[str, Any]) -> Bed:
 
 
 def made(bed: Bed, *hosts: str) -> dict[str, str]:
-    """Backups that were made now, by host; without hosts where the leader is."""
+    """Create backups on these hosts, or by default on the leader, and return their IDs by host."""
     limit = [word for host in hosts for word in ("--limit", host)]
     found: dict[str, str] = json.loads(bed.run("backup", "run", "--json", *limit).expect().out)
     return found
@@ -68,13 +68,13 @@ def manifest(bed: Bed, host: str, backup: str) -> dict[str, Any]:
 
 
 def hashed(bed: Bed, host: str, backup: str) -> dict[str, int]:
-    """The members' hashes that a backup notes."""
+    """The member hashes recorded in a backup."""
     found: dict[str, int] = manifest(bed, host, backup)["hashkv"]["members"]
     return found
 
 
 def copies(bed: Bed) -> dict[str, list[str]]:
-    """Where the good copies of each backup are."""
+    """The locations of the valid copies of each backup."""
     listed = json.loads(bed.run("backup", "list", "--json").expect().out)
     return {kept["id"]: sorted(kept["good"]) for kept in listed["backups"]}
 
@@ -86,7 +86,7 @@ def the_leader(bed: Bed) -> str:
 
 @contextmanager
 def wrapped(bed: Bed, host: str, script: str) -> Iterator[None]:
-    """etcdctl on a host as `script` wants it; `$real` is the real one."""
+    """Wrap etcdctl on a host with `script`, in which `$real` is the original binary."""
     text = f'#!/bin/bash\nreal={ETCDCTL}.real\n{script}\nexec $real "$@"\n'
     bed.ssh(host, f"mv {ETCDCTL} {ETCDCTL}.real; cat >{ETCDCTL}; chmod 755 {ETCDCTL}", said=text)
     try:
@@ -96,7 +96,7 @@ def wrapped(bed: Bed, host: str, script: str) -> Iterator[None]:
 
 
 def lies(endpoint: str) -> str:
-    """Shell that changes the hash which the member at an endpoint gives."""
+    """A shell snippet that falsifies the hash reported by the member at an endpoint."""
     return (
         f'if [[ "$*" == *hashkv* && $ETCDCTL_ENDPOINTS == *{endpoint}* ]]; then'
         """ $real "$@" | sed -E 's/"hash":[0-9]+/"hash":1/'; exit; fi"""
@@ -110,7 +110,7 @@ def test_the_members_are_compared(bed: Bed) -> None:
     assert len(set(members.values())) == 1
 
 
-def test_another_member_that_has_something_else_is_told(bed: Bed) -> None:
+def test_a_diverged_peer_is_reported(bed: Bed) -> None:
     host, other = bed.control_planes[:2]
     with wrapped(bed, host, lies(str(bed.spec.hosts[other].address))):
         said = bed.ssh(host, f"{PROGRAM} run 2>&1")
@@ -118,7 +118,7 @@ def test_another_member_that_has_something_else_is_told(bed: Bed) -> None:
     assert f"the keys of {other} at revision" in said
 
 
-def test_a_member_that_differs_from_most_makes_no_backup(bed: Bed) -> None:
+def test_a_member_that_differs_from_the_majority_takes_no_backup(bed: Bed) -> None:
     host = bed.control_planes[0]
     before = copies(bed)
     with wrapped(bed, host, lies(str(bed.spec.hosts[host].address))):
@@ -128,7 +128,7 @@ def test_a_member_that_differs_from_most_makes_no_backup(bed: Bed) -> None:
 
 
 def test_members_that_are_down_are_left_out(bed: Bed) -> None:
-    """Also when there is no quorum: what this host has is worth the more then."""
+    """Even without a quorum, when this host's data is all the more valuable."""
     host, *others = bed.control_planes
     for number, other in enumerate(others, 1):
         bed.ssh(other, "systemctl stop etcd")
@@ -162,7 +162,7 @@ def test_two_runs_on_one_host(bed: Bed) -> None:
         assert first.returncode == 0, out + err
 
 
-def test_a_store_that_goes_away_stops_nobody(bed: Bed, store: ObjectStore) -> None:
+def test_an_unreachable_store_does_not_prevent_local_backups(bed: Bed, store: ObjectStore) -> None:
     before = copies(bed)
     store.stop()
     try:
@@ -192,7 +192,7 @@ def test_only_the_leaders_host_uploads(bed: Bed, section: dict[str, Any]) -> Non
 
 
 def test_hosts_take_turns(bed: Bed) -> None:
-    """A time of the calendar soon, once: the second host follows the first, and the third the second."""
+    """With a one-time schedule, the hosts back up one after another."""
     made(bed)
     before = set(copies(bed))
     soon = datetime.now(UTC) + timedelta(seconds=25)
@@ -210,7 +210,7 @@ def _time(backup: str) -> datetime:
     return datetime.strptime(backup.split("-")[-2], STAMP).replace(tzinfo=UTC)
 
 
-def test_status_tells_when_one_is_overdue(bed: Bed) -> None:
+def test_status_reports_an_overdue_backup(bed: Bed) -> None:
     bed.run("backup", "schedule", "*:*:0/10").expect()
     wait_until(lambda: "last good" in bed.run("status").text, seconds=60, what="a backup")
     bed.run("status").expect(0, "last good")

@@ -1,4 +1,4 @@
-"""Certificates on real hosts: told of, all issued anew while clients ask, and a cluster back whose own have expired."""
+"""Certificates on real hosts: listing, renewal under client requests, and recovery after expiry."""
 
 import base64
 import json
@@ -16,7 +16,7 @@ from tests.e2e.probe import Probe, probing
 
 API_PORT = 6443
 BROKEN = 7
-"""What `certs check` ends with when something needs attention."""
+"""The exit code of `certs check` when something needs attention."""
 
 AUTHORITIES = tuple(f"/etc/kubernetes/pki/{name}" for name in ("ca", "etcd/ca", "front-proxy-ca"))
 LONG_AGO = datetime.now(UTC) - timedelta(days=400)
@@ -30,14 +30,14 @@ def certificates(bed: Bed, code: int = 0) -> list[dict[str, Any]]:
     return found
 
 
-def test_all_are_listed_and_good(shared: Bed) -> None:
+def test_all_certificates_are_listed_and_valid(shared: Bed) -> None:
     found = certificates(shared)
     assert {one["host"] for one in found} == set(shared.spec.hosts)
     assert min(one["days_left"] for one in found) > 360
     shared.run("certs", "check", "--days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
 
 
-def test_everything_is_issued_anew_without_a_failed_request(shared: Bed) -> None:
+def test_all_certificates_are_renewed_without_a_failed_request(shared: Bed) -> None:
     units, serials = running_units(shared), _serials(shared)
     with probing(_reader(shared)) as probe:
         renewed = shared.run("certs", "renew", "--all").expect()
@@ -50,8 +50,8 @@ def test_everything_is_issued_anew_without_a_failed_request(shared: Bed) -> None
     shared.require_converged()
 
 
-def test_a_cluster_whose_certificates_have_expired_comes_back(shared: Bed) -> None:
-    """Members of etcd refuse each other then, so none of them can be healthy before all have new ones."""
+def test_a_cluster_recovers_from_expired_certificates(shared: Bed) -> None:
+    """The etcd members reject each other, so none can be healthy until all have new certificates."""
     for host, script in _expiring(shared).items():
         shared.ssh(host, "sh -eu", said=script)
     shared.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
@@ -66,7 +66,7 @@ def test_a_cluster_whose_certificates_have_expired_comes_back(shared: Bed) -> No
 
 
 def _reader(bed: Bed) -> Probe:
-    """Reads an object as an administrator. An apiserver that is about to stop answers that, and says no to /readyz."""
+    """A probe that reads an object as an administrator. A stopping apiserver still serves that, but fails /readyz."""
     kubeconfig, credentials = (bed.folder / name for name in ("reader.conf", "reader.pem"))
     bed.run("kubeconfig", "--output", str(kubeconfig)).expect()
     has = embedded(kubeconfig.read_bytes())
@@ -76,14 +76,14 @@ def _reader(bed: Bed) -> Probe:
 
 
 def _serials(bed: Bed) -> set[str]:
-    """Of all certificates that are files of their own, but the authorities'."""
+    """The serial numbers of all certificate files, except those of the CAs."""
     own = "find /etc/kubernetes/pki /var/lib/kubelet/pki -name '*.crt' ! -name '*ca.crt'"
     said = bed.on_all(f"for f in $({own}); do openssl x509 -noout -serial -in $f; done")
     return {line for text in said.values() for line in text.splitlines()}
 
 
 def _expiring(bed: Bed) -> dict[str, str]:
-    """Shell, by host, that puts an expired certificate in the place of each that an authority has issued."""
+    """By host: a shell script that replaces each CA-issued certificate with an expired one."""
     pairs = [[bed.ssh("cp1", f"cat {path}.{kind}").encode() for kind in ("crt", "key")] for path in AUTHORITIES]
     signers = {inspect(certificate).subject: Authority(certificate, key) for certificate, key in pairs}
     scripts = dict.fromkeys(bed.spec.hosts, "")
@@ -96,7 +96,7 @@ def _expiring(bed: Bed) -> dict[str, str]:
 
 
 def _expired(signers: Mapping[str, Authority], path: str, content: bytes) -> Iterator[tuple[str, bytes]]:
-    """The files that say the same as a certificate (or a kubeconfig), long ago."""
+    """Yield the files of an equivalent but expired certificate or kubeconfig."""
     has = embedded(content)
     said = inspect(has.certificate or content)
     certificate, key = issue(signers[said.issuer], said.spec, LONG_AGO, 365)

@@ -1,4 +1,4 @@
-"""Another value in the inventory of a running cluster: made while users go on, or refused before anything changes."""
+"""Inventory changes on a running cluster are applied without downtime, or refused before anything changes."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -49,7 +49,7 @@ asked nsenter --net=$network curl --silent --show-error --max-time 3 --cacert /e
   https://{api}/livez &
 wait
 """
-"""Shell for a pod's host: the pod asks a Service by its address and by its name, and the API, until nobody wants it."""
+"""A script for a pod's host: request a Service by address and by name, and the API, while /run/asking exists."""
 
 ASK = "curl --silent --fail --cacert /etc/kubernetes/pki/ca.crt --header @-"
 ACCOUNT = "api/v1/namespaces/default/serviceaccounts/default"
@@ -57,13 +57,13 @@ ACCOUNT = "api/v1/namespaces/default/serviceaccounts/default"
 
 @pytest.fixture
 def old(shared: Bed, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    """The shared cluster as it is before; its inventory names passwords by variables."""
+    """The shared cluster before the change. Its inventory reads passwords from environment variables."""
     for name, value in shared.environment.items():
         monkeypatch.setenv(name, value)
     return load(shared.inventory)
 
 
-def test_what_a_cluster_keeps_is_refused_before_anything_changes(shared: Bed) -> None:
+def test_immutable_settings_are_refused_before_anything_changes(shared: Bed) -> None:
     before = running_units(shared)
     shared.write({"network": {"pods": "10.200.0.0/16", "services": "10.97.0.0/16", "cni": "none"}})
     for command in ("plan", "up"):
@@ -74,15 +74,15 @@ def test_what_a_cluster_keeps_is_refused_before_anything_changes(shared: Bed) ->
     shared.require_converged()
 
 
-def test_another_vip_domain_range_of_services_and_flag_while_users_go_on(shared: Bed, old: Cluster) -> None:
-    """All at once, and then the former range goes, when no Service has an address of it."""
+def test_vip_domain_service_cidr_and_flag_change_without_downtime(shared: Bed, old: Cluster) -> None:
+    """Change all at once, then remove the former CIDR when no Service has an address in it."""
     vip, was, now = old.settings.endpoint.vip, old.settings.network.services, "10.97.0.0/16"
     assert vip is not None
     first, worker = shared.control_planes[0], "w1"
     image = load_catalogue().release(old.kubernetes).image_reference("agnhost")
 
     def run_pod(name: str) -> str:
-        """Its address."""
+        """Start a pod and return its address."""
         shared.ssh(first, "kubectl apply --filename=-", said=PODS.format(name=name, node=worker, image=image))
         shared.kubectl(f"wait --for=condition=Ready pod/{name} --timeout=60s")
         return shared.kubectl(f"get pod {name} --output=jsonpath={{.status.podIP}}")
@@ -153,7 +153,7 @@ def test_another_vip_domain_range_of_services_and_flag_while_users_go_on(shared:
 
 
 def require_one_after_another(done: Outcome, hosts: list[str]) -> None:
-    """The next apiserver is changed when the one before it is ready."""
+    """Each apiserver is changed only after the previous one is ready."""
     events = [json.loads(line) for line in done.out.splitlines()]
     phase = [(event["event"], event["host"]) for event in events if event.get("phase") == "apiservers"]
     assert [entry for entry in phase if entry[0] != "ChangeMade"] == [
@@ -161,8 +161,8 @@ def require_one_after_another(done: Outcome, hosts: list[str]) -> None:
     ]
 
 
-def test_another_mode_of_the_endpoint_and_backend_of_flannel_while_users_go_on(shared: Bed, old: Cluster) -> None:
-    """From the VIP to a proxy on every node, to a load balancer that exists (a host stands for it), and back."""
+def test_endpoint_mode_and_flannel_backend_change_without_downtime(shared: Bed, old: Cluster) -> None:
+    """From the VIP to a proxy on every node, to an external load balancer (simulated by a host), and back."""
     vip, *former = map(str, old.api_vips)
     modes: tuple[dict[str, Any], ...] = (
         {"mode": "local", "vip": None, "former_vips": [vip, *former]},

@@ -1,4 +1,4 @@
-"""A chart of the inventory: whatever became of the last run, the next one gets the release in order, or out."""
+"""Helm charts: however the last run ended, the next one repairs or uninstalls the release."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from tests.e2e.bed import UP_SECONDS, Bed
 from tests.e2e.conftest import wait_until
 
 PAUSE = load_catalogue().release(load_catalogue().newest()).image_reference("pause")
-"""Every node has it."""
+"""An image that every node has."""
 FILES = {
     "Chart.yaml": "apiVersion: v2\nname: shop\nversion: 1.2.3\n",
     "values.yaml": "data: {colour: red}\npassword: hunter2\nnodes: {}\n",
@@ -46,7 +46,7 @@ def chart(shared: Bed) -> Path:
     return folder
 
 
-def test_a_killed_and_a_failed_release_are_mended_and_uninstalled(shared: Bed, chart: Path) -> None:
+def test_a_killed_and_a_failed_release_are_repaired_and_uninstalled(shared: Bed, chart: Path) -> None:
     def want(**values: object) -> None:
         shared.write({"charts": {"shop": {"chart": chart.name, "values": values}}})
 

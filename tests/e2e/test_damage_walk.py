@@ -1,5 +1,5 @@
-"""A seeded walk over damage by hand and edits of the inventory. After each step, `status` tells the truth, its advice
-leads back to a healthy cluster, and the data are still there.
+"""A seeded walk over manual damage and inventory edits. After each step, `status` is accurate, its advice restores a
+healthy cluster, and the data is intact.
 
 `make test-damage SEED=7,8 STEPS=30` takes two other walks on one cluster, of 30 steps each.
 """
@@ -20,7 +20,7 @@ from tests.e2e.test_walk import REFUSED, SEED, STEPS, change, leave_out, reorder
 SEEDS = SEED.split(",")
 SUBNET = IPv4Network("198.18.62.0/24")
 SPREAD_SECONDS = 8
-"""For damage to take effect."""
+"""Time for damage to take effect."""
 
 ROLES = (["worker"], ["etcd"], ["control-plane"], ["control-plane", "worker"], ["worker", "etcd"])
 
@@ -32,7 +32,7 @@ def change_roles(inventory: dict, choose: random.Random) -> str:
 
 
 def edit_and_revert(bed: Bed, choose: random.Random) -> str:
-    """An edit is applied or refused; so is its reversal, after which `status` has the word."""
+    """Apply an edit, which may be refused, and revert it."""
     before = bed.inventory.read_text()
     wanted = yaml.safe_load(before)
     what = choose.choice((change_roles, change_roles, change_roles, leave_out, reorder))(wanted, choose)
@@ -56,7 +56,7 @@ KINDS = {
     damage.damage_member: 2,
     edit_and_revert: 2,
 }
-"""With the weight of each."""
+"""The kinds of step, with their weights."""
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +69,7 @@ def bed(beds: BedFactory) -> Bed:
 
 @pytest.mark.parametrize("number", range(1, STEPS + 1))
 @pytest.mark.parametrize("seed", SEEDS)
-def test_status_is_true_and_its_advice_works(bed: Bed, seed: str, number: int) -> None:
+def test_status_is_accurate_and_its_advice_works(bed: Bed, seed: str, number: int) -> None:
     choose = random.Random(f"{seed}/{number}")
     [kind] = choose.choices(list(KINDS), list(KINDS.values()))
     step = kind(bed, choose)

@@ -1,4 +1,4 @@
-"""What somebody breaks on a host: `plan` names exactly that, `up` mends exactly that, and nothing else restarts."""
+"""Drift on a host: `plan` names exactly what drifted, `up` repairs only that, and nothing else restarts."""
 
 from dataclasses import dataclass
 
@@ -13,7 +13,7 @@ SWAP_BINARY = "cd /opt/kbootstrap/kube-proxy/current && cp kube-proxy other && e
 
 @dataclass(frozen=True, slots=True)
 class Drift:
-    """What is done to a host; what the titles of the changes name, all of it and nothing else; which services start."""
+    """A command that causes drift, exactly what the change titles must name, and the services that restart."""
 
     spoil: str
     named: tuple[str, ...]
@@ -54,7 +54,7 @@ ROUNDS = {
             " rm /opt/kbootstrap/kube-scheduler/current/kube-scheduler",
             ("coredns", "kube-scheduler"),
         ),
-        # The apiserver that asks this member alone steps aside meanwhile.
+        # The apiserver that uses only this member is stopped in the meantime.
         "cp2": Drift(
             "systemctl stop kube-scheduler; rm /opt/kbootstrap/etcd/current",
             ("kube-scheduler.service", "etcd"),
@@ -76,20 +76,20 @@ ROUNDS = {
 
 
 @pytest.mark.parametrize("drifts", ROUNDS.values(), ids=ROUNDS.keys())
-def test_drift_is_named_and_mended_and_nothing_else_restarts(shared: Bed, drifts: dict[str, Drift]) -> None:
+def test_drift_is_named_and_repaired_and_nothing_else_restarts(shared: Bed, drifts: dict[str, Drift]) -> None:
     before = running_units(shared)
     try:
         for host, drift in drifts.items():
             shared.ssh(host, drift.spoil)
         planned = shared.plan()
     finally:
-        mended = shared.run("up", "--verbose").expect(0, "is ready")
+        repaired = shared.run("up", "--verbose").expect(0, "is ready")
     assert planned.keys() == drifts.keys()
     for host, drift in drifts.items():
         titles = planned[host]
         assert [title for title in titles if not any(name in title for name in drift.named)] == [], host
         assert [name for name in drift.named if not any(name in title for title in titles)] == [], host
-    assert f"{sum(map(len, planned.values()))} changes in" in mended.out
+    assert f"{sum(map(len, planned.values()))} changes in" in repaired.out
     shared.require_converged()
     after = running_units(shared)
     for host, drift in drifts.items():

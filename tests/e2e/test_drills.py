@@ -1,4 +1,4 @@
-"""Drills on real hosts: each passes, each can fail and says why, and none leaves anything behind."""
+"""Drills on real hosts: each passes, each can fail with a reason, and none leaves anything behind."""
 
 import json
 import signal
@@ -89,7 +89,7 @@ def test_a_quorum_is_lost_and_restored(ground: Drilled) -> None:
 
 
 @pytest.mark.optional
-def test_what_the_kernel_cannot_do_is_refused_with_the_evidence(bed: Bed) -> None:
+def test_a_fault_that_the_kernel_does_not_support_is_refused(bed: Bed) -> None:
     outcome, [result] = drilled(bed, "network-delay")
     if result["verdict"] == "passed":
         pytest.skip("this kernel can")
@@ -101,7 +101,7 @@ def test_a_full_disk(bed: Bed) -> None:
     require_passed(bed, "disk-full")
 
 
-def test_production_needs_its_name(bed: Bed) -> None:
+def test_a_production_cluster_must_be_named(bed: Bed) -> None:
     bed.write({"drills": {"production": True}})
     try:
         bed.run("drill", "run", "keepalived-stop").expect(REFUSED, "is treated as a production cluster")
@@ -111,7 +111,7 @@ def test_production_needs_its_name(bed: Bed) -> None:
         bed.write({})
 
 
-def test_killed_in_the_middle_the_host_heals_itself_and_status_says_so(bed: Bed) -> None:
+def test_the_host_reverts_the_fault_of_a_killed_drill_and_status_reports_it(bed: Bed) -> None:
     with struck(bed, "keepalived-stop") as process:
         process.kill()
     [hurt] = [host for host, said in bed.on_all(MARK).items() if said]
@@ -129,7 +129,7 @@ def test_killed_in_the_middle_the_host_heals_itself_and_status_says_so(bed: Bed)
     assert "was interrupted; the host undid the fault at" in result["remarks"][0]
 
 
-def test_killed_while_a_host_has_no_power_it_gets_it_back(bed: Bed) -> None:
+def test_power_is_restored_after_a_drill_is_killed(bed: Bed) -> None:
     with struck(bed, "vip-holder-power-off") as process:
         wait_until(lambda: bool(off(bed)), seconds=30, what="a host is off")
         process.kill()
@@ -139,7 +139,7 @@ def test_killed_while_a_host_has_no_power_it_gets_it_back(bed: Bed) -> None:
     bed.run("status").expect(CheckFailed.exit_code, "drill run vip-holder-power-off", "cut short")
 
 
-def test_interrupted_it_heals_before_it_ends(bed: Bed) -> None:
+def test_an_interrupted_drill_reverts_its_fault(bed: Bed) -> None:
     with struck(bed, "nginx-stop") as process:
         process.send_signal(signal.SIGINT)
         out, err = process.communicate(timeout=300)
@@ -152,7 +152,7 @@ def test_interrupted_it_heals_before_it_ends(bed: Bed) -> None:
 
 @contextmanager
 def struck(bed: Bed, name: str) -> Iterator[Any]:
-    """A drill that has made its fault."""
+    """Start a drill and yield its process once the fault is injected."""
     with bed.start("drill", "run", name, "--json") as process:
         assert process.stdout
         for line in process.stdout:

@@ -1,4 +1,4 @@
-"""Every drill can fail: what it guards is broken, and the drill says so."""
+"""Every drill can fail: the mechanism that it tests is broken, and the drill reports it."""
 
 import time
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ ETCD = "/etc/systemd/system/etcd.service"
 APISERVER = "/etc/systemd/system/kube-apiserver.service"
 
 NOTICED_SECONDS = 5
-"""For the proxies and keepalived to see what has become of the others."""
+"""Time for the proxies and keepalived to detect the state of their peers."""
 
 
 @pytest.fixture(scope="module")
@@ -34,11 +34,11 @@ def bed(cluster: Drilled) -> Bed:
 
 @pytest.fixture
 def identity(cluster: Drilled) -> Path:
-    """The private key of its backups."""
+    """The private key of the cluster's backups."""
     return cluster.identity
 
 
-def test_keepalived_does_not_look_at_the_proxy(bed: Bed) -> None:
+def test_keepalived_does_not_check_the_proxy(bed: Bed) -> None:
     with endpoint(bed, KEEPALIVED, "/proxy_alive$/d;/proxy_useful$/d;/others_answer$/d"):
         require_failed(bed, "nginx-stop", says=r"requests: .* s, and 2 s are allowed")
 
@@ -57,18 +57,18 @@ def test_a_proxy_with_one_back_end(bed: Bed) -> None:
     with endpoint(bed, SERVERS, f"/^server /{{/server {own}:/!d}}"):
         first_has_the_vip(bed)
         require_failed(bed, "apiserver-kill", says=r"requests: .* s, and 1 s are allowed")
-        first_has_the_vip(bed)  # meanwhile no proxy was of use, and each host gave it up
+        first_has_the_vip(bed)  # no proxy was usable meanwhile, so each host released the VIP
         require_failed(bed, "apiserver-stop", says=r"requests: .* none may fail|requests: .* s, and 0 s are allowed")
 
 
-def test_nobody_hangs_up_on_a_host_that_is_gone(bed: Bed) -> None:
+def test_connections_to_a_dead_host_are_not_closed(bed: Bed) -> None:
     with endpoint(bed, ENDPOINT, "s/ss --kill/ss/"):
         for drill in ("control-plane-power-off", "control-plane-partition"):
             require_failed(bed, drill, says=r"a read under way: .* s, and 4 s are allowed")
 
 
 def test_status_does_not_see_how_full_the_disk_is(bed: Bed) -> None:
-    """It asks df, which says here that everything is free."""
+    """`status` uses df, which is faked here to report an empty disk."""
     blind = """#!/bin/sh
 case "$*" in
   *--output=size,*) /usr/bin/df "$@" | awk 'NR > 1 { $2 = $1 } 1' ;;
@@ -83,16 +83,16 @@ esac
         bed.on_all(f"rm -f {program}", bed.control_planes)
 
 
-def test_an_apiserver_that_asks_the_etcd_of_another_host(bed: Bed) -> None:
-    """When that one is gone, no apiserver can answer."""
+def test_an_apiserver_that_uses_the_etcd_of_another_host(bed: Bed) -> None:
+    """When that etcd member is down, no apiserver can respond."""
     [leader] = [host for host in bed.control_planes if leads(bed, host)]
     remote = f"s#--etcd-servers=[^ ]*#--etcd-servers=https://{bed.spec.hosts[leader].address}:2379#"
     with restarted(bed, f"sed -i '{remote}' {APISERVER}", APISERVER):
         require_failed(bed, "etcd-leader-kill", says=r"(reads|writes): .* s, and 2 s are allowed")
 
 
-def test_a_member_that_the_others_do_not_take_back(bed: Bed) -> None:
-    """Any follower may be the one that is wiped; who puts it right afterwards is the next drill."""
+def test_a_member_that_cannot_rejoin(bed: Bed) -> None:
+    """Any follower may be wiped; the next drill repairs it."""
     with refusing(bed, "member add"):
         require_failed(bed, "etcd-member-wipe", says="do not let this one in: refused by a test")
     assert any("etcd-member-wipe" in remark for remark in drilled(bed, "vip-handover")[1][0]["remarks"])
@@ -101,7 +101,7 @@ def test_a_member_that_the_others_do_not_take_back(bed: Bed) -> None:
 def test_no_backup_can_be_made(bed: Bed, identity: Path) -> None:
     with refusing(bed, "snapshot save"):
         _, [result] = drilled(bed, "quorum-loss-restore", options=("--identity", str(identity)))
-    bed.run("backup", "run", "--limit", "control-plane").expect(0)  # `status` tells of the host whose last one failed
+    bed.run("backup", "run", "--limit", "control-plane").expect(0)  # `status` reports a host's failed last backup
     assert result["verdict"] == "failed"
     assert "backup" in result["problems"][0]
     assert [moment for moment in result["moments"] if moment["kind"] == "fault"] == []
@@ -113,9 +113,7 @@ def test_etcd_waits_ten_seconds_for_its_leader(bed: Bed) -> None:
 
 
 def test_lost_packets_are_sent_again_only_after_seconds(bed: Bed) -> None:
-    """TCP neither acknowledges what came after them nor asks for the last ones, and etcd does not look for a leader
-    whom it hears better.
-    """
+    """Selective acknowledgments and tail loss probes are off, and etcd does not elect a better-connected leader."""
     route = "$(ip -o route | grep 'dev eth0 proto kernel' | sed 's/ rto_min.*//')"
     slow = "sysctl -qw net.ipv4.tcp_sack=0 net.ipv4.tcp_recovery=0 net.ipv4.tcp_early_retrans=0"
     quick = "sysctl -qw net.ipv4.tcp_sack=1 net.ipv4.tcp_recovery=1 net.ipv4.tcp_early_retrans=3"
@@ -123,32 +121,32 @@ def test_lost_packets_are_sent_again_only_after_seconds(bed: Bed) -> None:
     with restarted(bed, f"{slow} && ip route replace {route} rto_min 5s && {patient}", ETCD):
         try:
             require_failed(bed, "network-loss", says=r"(reads|writes): .* s, and 2 s are allowed")
-        finally:  # before etcd is restarted: its connections are as TCP is when they begin
+        finally:  # before etcd restarts: connections keep the TCP settings that they started with
             bed.on_all(f"{quick} && ip route replace {route}", bed.control_planes)
 
 
 @pytest.mark.parametrize("daemon", ["controller-manager", "scheduler"])
 def test_a_lease_of_two_minutes(bed: Bed, daemon: str) -> None:
-    """And nobody gives back the lease of a controller-manager that died."""
+    """The lease of a dead controller-manager is not released either."""
     unit = f"/etc/systemd/system/kube-{daemon}.service"
     slow = (
         "s/--leader-elect-lease-duration=12s/--leader-elect-lease-duration=120s/; /release-controller-manager-lease/d"
     )
     with restarted(bed, f"sed -i '{slow}' {unit}", unit):
         led_since = renewed(bed, daemon)
-        # The lease of one that was restarted runs for two minutes, too, and then another leads.
+        # The lease of a restarted leader also lasts two minutes before another takes over.
         wait_until(lambda: renewed(bed, daemon) != led_since, seconds=180, what=f"a kube-{daemon} leads")
         require_failed(bed, f"{daemon}-kill", says=f"another kube-{daemon} leads: did not happen")
 
 
 def renewed(bed: Bed, daemon: str) -> str:
-    """When the leader last said that it leads."""
+    """The time at which the leader last renewed its lease."""
     lease = f"kubectl -n kube-system get lease kube-{daemon} -o jsonpath='{{.spec.renewTime}}'"
     return bed.ssh("cp1", lease)
 
 
 def test_pods_tolerate_an_hour(bed: Bed) -> None:
-    """They were made while the apiservers said so."""
+    """The pods are created while the apiservers have this default toleration."""
     flag = "s/\\(default-[a-z-]*-toleration-seconds\\)=[0-9]*/\\1=3600/"
     with restarted(bed, f"sed -i '{flag}' {APISERVER}", APISERVER):
         require_failed(bed, "worker-power-off", says="its pods are ready elsewhere: did not happen")
@@ -165,7 +163,7 @@ def test_a_kubelet_that_does_not_come_back_by_itself(bed: Bed) -> None:
 
 @contextmanager
 def refusing(bed: Bed, command: str) -> Iterator[None]:
-    """All control-plane hosts with an etcdctl that refuses this command."""
+    """Make etcdctl refuse this command on all control-plane hosts."""
     program = "/usr/local/bin/etcdctl"
     wrapper = f"""#!/bin/sh
 case "$*" in *"{command}"*) echo "refused by a test" >&2; exit 1 ;; esac
@@ -180,7 +178,7 @@ exec {program}.kept "$@"
 
 
 def first_has_the_vip(bed: Bed) -> None:
-    """It has the highest priority: whoever else has it hands it over to that one."""
+    """Move the VIP to cp1, which has the highest priority and so receives any handover."""
     if vip_holders(bed) != ["cp1"]:
         drilled(bed, "vip-handover")
     assert vip_holders(bed) == ["cp1"]
@@ -188,7 +186,7 @@ def first_has_the_vip(bed: Bed) -> None:
 
 @contextmanager
 def endpoint(bed: Bed, file: str, expression: str) -> Iterator[None]:
-    """All control-plane hosts with another file of a part of the endpoint."""
+    """Temporarily edit a file of the endpoint on all control-plane hosts."""
     nginx = "systemctl reload kube-endpoint-nginx && systemctl restart kube-endpoint-watch"  # which knows the old list
     reload = "systemctl reload kube-endpoint-keepalived" if file == KEEPALIVED else nginx
     with changed(bed, bed.control_planes, file, expression, reload, lambda: time.sleep(NOTICED_SECONDS)):
@@ -198,7 +196,7 @@ def endpoint(bed: Bed, file: str, expression: str) -> Iterator[None]:
 
 @contextmanager
 def restarted(bed: Bed, change: str, unit: str) -> Iterator[None]:
-    """All control-plane hosts with another unit, restarted one after another."""
+    """Temporarily change a unit on all control-plane hosts, with a rolling restart."""
 
     def restart(before: str) -> None:
         for host in bed.control_planes:

@@ -1,4 +1,4 @@
-"""Drills where load balancers hold the VIP: each passes, each can fail, and none is begun that nobody would outlive."""
+"""Drills with the VIP on load balancers: each passes, each can fail, and none starts if failover is impossible."""
 
 import json
 from collections.abc import Iterator
@@ -54,7 +54,7 @@ def other(bed: Bed) -> str:
 
 
 @pytest.mark.parametrize("name", OF_THE_HOLDER)
-def test_who_holds_the_vip_may_go(bed: Bed, name: str) -> None:
+def test_the_vip_holder_can_fail(bed: Bed, name: str) -> None:
     before = holder(bed)
     outcome, [result] = drilled(bed, name)
     assert (result["verdict"], result["problems"]) == ("passed", []), outcome.text[-4000:]
@@ -71,11 +71,11 @@ def test_who_holds_the_vip_may_go(bed: Bed, name: str) -> None:
     "name",
     ["apiserver-stop", "apiserver-kill", "etcd-leader-kill", "control-plane-partition", "control-plane-power-off"],
 )
-def test_what_is_behind_the_load_balancers_may_go(bed: Bed, name: str) -> None:
+def test_a_backend_can_fail(bed: Bed, name: str) -> None:
     require_passed(bed, name)
 
 
-def test_what_needs_lvs_is_left_out_and_says_why(bed: Bed) -> None:
+def test_drills_that_need_lvs_are_refused_with_a_reason(bed: Bed) -> None:
     said = json.loads(bed.run("drill", "list", "--json").expect(0).out)
     impossible = {drill["name"]: drill["impossible"] for drill in said if drill["impossible"]}
     assert impossible["real-server-kill"] == "no load balancer forwards to the API by LVS"
@@ -84,8 +84,8 @@ def test_what_needs_lvs_is_left_out_and_says_why(bed: Bed) -> None:
     assert (outcome.code, result["verdict"]) == (REFUSED, "refused")
 
 
-def test_without_another_that_would_take_the_vip_nothing_is_done(bed: Bed) -> None:
-    """It runs, and everything that `status` looks at is well; but its check would keep the VIP from it."""
+def test_a_drill_is_refused_if_no_standby_would_take_the_vip(bed: Bed) -> None:
+    """The standby runs and `status` is healthy, but its health check would prevent it from taking the VIP."""
     name = other(bed)
     bed.ssh(name, f"cp -p {ALIVE} {ALIVE}.kept && sed -i '2i exit 1' {ALIVE}")
     try:
@@ -97,7 +97,7 @@ def test_without_another_that_would_take_the_vip_nothing_is_done(bed: Bed) -> No
         bed.ssh(name, f"mv {ALIVE}.kept {ALIVE}")
 
 
-def test_a_load_balancer_that_is_not_well_is_refused_before(bed: Bed) -> None:
+def test_a_drill_is_refused_if_a_load_balancer_is_unhealthy(bed: Bed) -> None:
     name = other(bed)
     bed.ssh(name, f"systemctl stop {UNIT}")
     try:
@@ -115,20 +115,20 @@ def test_keepalived_announces_itself_every_ten_seconds(bed: Bed) -> None:
             ("keepalived-stop", r"requests: .* s, and 1 s are allowed"),
             ("vip-holder-power-off", r"(reads|writes): .* s, and 2 s are allowed"),
         ):
-            # After so long an outage all clients come at once, and the next drill would find the cluster degraded.
+            # After such a long outage all clients reconnect at once; the next drill would find the cluster degraded.
             wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
             require_failed(bed, name, says=says)
 
 
-def test_keepalived_does_not_look_at_the_proxy(bed: Bed) -> None:
+def test_keepalived_does_not_check_the_proxy(bed: Bed) -> None:
     with keepalived(bed, "/proxy_alive$/d;/proxy_useful$/d"):
         require_failed(bed, "nginx-stop", says=r"requests: .* s, and 2 s are allowed")
         require_failed(bed, "edge-stop", says=r"applications by name: .* s, and 2 s are allowed")
         require_failed(bed, "partition-inbound", says=r"(reads|writes): .*, and 3 s are allowed")
 
 
-def test_one_that_is_preferred_has_the_vip_again_before_a_drill_ends(bed: Bed) -> None:
-    """The last here: the inventory stays so."""
+def test_the_preferred_host_regains_the_vip_before_a_drill_ends(bed: Bed) -> None:
+    """Must run last: the inventory change is not reverted."""
     bed.write({"load_balancer": {"preferred": "lb1"}})
     bed.run("up").expect(0)
     wait_until(lambda: holder(bed) == "lb1", seconds=60, what="lb1 has the VIP")
@@ -140,7 +140,7 @@ def test_one_that_is_preferred_has_the_vip_again_before_a_drill_ends(bed: Bed) -
 
 @contextmanager
 def keepalived(bed: Bed, expression: str) -> Iterator[None]:
-    """Both load balancers with another configuration of keepalived."""
+    """Temporarily edit the keepalived configuration on both load balancers."""
 
     def settled() -> None:
         wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")

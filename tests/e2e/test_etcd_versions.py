@@ -1,4 +1,4 @@
-"""etcd goes back by a minor release, and by another one, and keeps what it knows."""
+"""etcd is downgraded by two minor versions, one at a time, and keeps its data."""
 
 import json
 from ipaddress import IPv4Network
@@ -12,12 +12,12 @@ PATH = ("3.7.1", "3.6.18", "3.5.33")
 
 
 def running(bed: Bed) -> set[str]:
-    """The versions that the members say they are."""
+    """The versions that the members report."""
     said = bed.on_all("etcdctl endpoint status --write-out=json")
     return {json.loads(status)[0]["Status"]["version"] for status in said.values()}
 
 
-def test_etcd_goes_back_minor_by_minor(beds: BedFactory) -> None:
+def test_etcd_is_downgraded_one_minor_at_a_time(beds: BedFactory) -> None:
     first, *earlier = PATH
     bed = beds(
         standard(name=f"{PREFIX}etcd", subnet=SUBNET, control_planes=3, workers=0),

@@ -1,4 +1,4 @@
-"""The API and DNS go to another range while a real kube-proxy leads requests to them. No hosts, no pods."""
+"""The API and DNS move to another service CIDR while a real kube-proxy routes requests to them. No hosts or pods."""
 
 import ctypes
 import json
@@ -17,7 +17,7 @@ from tests.e2e.conftest import wait_until
 from tests.e2e.service_trial import NEW, OLD, trial_of
 
 HOST = "198.18.0.11"
-"""Of the first control-plane host, where the API's Service leads while it is made anew."""
+"""The first control-plane host's address, to which the API's Service routes while it is recreated."""
 
 OBJECTS = f"""\
 apiVersion: v1
@@ -43,7 +43,7 @@ spec:
   selector: {{k8s-app: kube-dns}}
   ports: [{{name: dns, port: 53, targetPort: dns, protocol: UDP}}]
 """
-"""With endpoints of the API as apiservers write them, who do not here."""
+"""Includes the API's EndpointSlice, which the apiservers normally write but do not here."""
 
 POD = """\
 apiVersion: v1
@@ -65,7 +65,7 @@ RUNNING = {
 
 @contextmanager
 def network_of_its_own() -> Iterator[None]:
-    """For this thread and what it starts: loopback, and an interface that leads nowhere."""
+    """Isolate this thread and its children in a network namespace with loopback and an unconnected interface."""
     libc, network = ctypes.CDLL(None, use_errno=True), 0x40000000  # CLONE_NEWNET
     with Path(f"/proc/self/task/{threading.get_native_id()}/ns/net").open() as before:
         assert libc.unshare(network) == 0, os.strerror(ctypes.get_errno())
@@ -81,7 +81,7 @@ def network_of_its_own() -> Iterator[None]:
 
 
 def endpoints() -> None:
-    """An API and a DNS that say ok, until the tests have ended."""
+    """Start a fake API and DNS server that respond with ok until the tests end."""
     api, dns = socket.create_server((HOST, 6443)), socket.socket(type=socket.SOCK_DGRAM)
     dns.bind((HOST, 1053))
 
@@ -112,7 +112,7 @@ def dns_at(address: str) -> None:
 
 
 def answers(api: str, dns: str) -> bool:
-    """Whether both do."""
+    """Whether both the API and DNS respond."""
     try:
         api_at(api)
         dns_at(dns)
@@ -123,7 +123,7 @@ def answers(api: str, dns: str) -> bool:
 
 @contextmanager
 def asking(ask: Callable[[str], None], address: str, failures: list[str]) -> Iterator[None]:
-    """Again and again meanwhile, each time by a new connection."""
+    """Repeat a request during the block, each time on a new connection."""
     done = threading.Event()
 
     def run() -> None:

@@ -1,4 +1,4 @@
-"""Metrics, alerts and logs: what happens on a host is told in the cluster, and by the cluster."""
+"""Metrics, alerts and logs: events on a host are collected in the cluster and trigger notifications."""
 
 import json
 from collections.abc import Iterator
@@ -51,7 +51,7 @@ UNITS = "vmagent node-exporter kbootstrap-metrics journal-upload"
 
 @pytest.fixture
 def gathering(shared: Bed) -> Iterator[Bed]:
-    """A cluster that gathers metrics and logs, and tells w1 of alerts."""
+    """A cluster that collects metrics and logs, and sends alerts to w1."""
     address = shared.spec.hosts["w1"].address
     (shared.folder / "rules.yaml").write_text(RULES)
     monitoring = {
@@ -78,7 +78,7 @@ def gathering(shared: Bed) -> Iterator[Bed]:
         shared.run("up", "--allow-data-loss").expect()
 
 
-def test_what_happens_on_a_host_is_told(gathering: Bed) -> None:
+def test_host_events_reach_logs_and_alerts(gathering: Bed) -> None:
     bed = gathering
     bed.run("status").expect(0, "monitoring: 5 of 5 pods are ready", "logs: 7 of 7 pods are ready")
     bed.run("verify").expect(0, "tests passed")
@@ -103,7 +103,7 @@ def test_what_happens_on_a_host_is_told(gathering: Bed) -> None:
 
 
 def what_it_takes(bed: Bed) -> Iterator[str]:
-    """Processors and memory of the add-ons' pods, and of what reports on the hosts."""
+    """Yield the CPU and memory usage of the add-ons' pods, and the memory usage of the agents on the hosts."""
     pods = '{pod!="", container!=""}'
     cpu = values(bed, f"sum by (namespace, pod) (rate(container_cpu_usage_seconds_total{pods}[2m]))")
     memory = values(bed, f"sum by (namespace, pod) (container_memory_working_set_bytes{pods})")
@@ -115,13 +115,13 @@ def what_it_takes(bed: Bed) -> Iterator[str]:
 
 
 def values(bed: Bed, query: str) -> dict[str, float]:
-    """What a query finds, by pod."""
+    """The results of a query, by pod."""
     path = f"/api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/query?query={quote(query)}"
     found = json.loads(bed.kubectl(f"get --raw '{path}'"))["data"]["result"]
     return {f"{one['metric']['namespace']}/{one['metric']['pod']}": float(one["value"][1]) for one in found}
 
 
-def test_nothing_is_left_of_it(shared: Bed) -> None:
+def test_removal_leaves_nothing_behind(shared: Bed) -> None:
     running = shared.on_all(f"systemctl is-active {UNITS} || true", shared.nodes)
     assert {line for said in running.values() for line in said.split()} == {"inactive"}
     namespaces = shared.kubectl("get namespaces --output=name").split()

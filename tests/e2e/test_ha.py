@@ -1,4 +1,4 @@
-"""Any one control-plane host may lose its power: the API answers again within seconds, and the host heals by itself."""
+"""Any one control-plane host can lose power: the API responds again within seconds, and the host recovers unaided."""
 
 import time
 
@@ -11,13 +11,13 @@ from tests.e2e.probe import Probe, probing
 
 LONGEST_OUTAGE = 3.0
 LONGEST_WITHOUT_ETCD = 6.0
-"""An apiserver says that its etcd member is down after 2 to 4 s; then the proxies need up to 1.3 s."""
+"""An apiserver reports its etcd member down after 2 to 4 s; then the proxies need up to 1.3 s."""
 NOTICED_SECONDS = 5.0
-"""After a power cut, until no proxy tries that host any more."""
+"""Time from a power cut until no proxy tries that host any more."""
 SLOW = 0.9
 """A request that a proxy sends to a host without power first takes a second longer (proxy_connect_timeout)."""
 WATCHED_SECONDS = 12
-"""After the fault: longer than any list of dead servers is kept (nginx: 2 s)."""
+"""Observation time after the fault: longer than any proxy remembers a dead server (nginx: 2 s)."""
 HEALED_SECONDS = 60
 PROGRAM = "/opt/kbootstrap/libexec/kube-endpoint"
 
@@ -64,7 +64,7 @@ def test_a_control_plane_host_loses_its_power(shared: Bed, probe: Probe, holds_v
 
 
 def test_an_etcd_member_is_stopped(shared: Bed, probe: Probe) -> None:
-    """Its own apiserver runs on and can serve nobody: the proxies notice, nobody is sent there, and nobody stays."""
+    """The member's apiserver runs but cannot serve: the proxies stop routing to it and close its connections."""
     kept = f"ss -Htnp state established dst {shared.spec.hosts['cp2'].address}:6443 | grep nginx || :"
     try:
         with probing(probe):
@@ -81,12 +81,10 @@ def test_an_etcd_member_is_stopped(shared: Bed, probe: Probe) -> None:
         wait_until(lambda: states(shared, "cp2") == {"in"}, seconds=HEALED_SECONDS, what="cp2 is in")
 
 
-def test_an_apiserver_is_taken_out_restarted_and_put_in_again(shared: Bed, probe: Probe) -> None:
-    """Nobody notices, not even the controller-manager on the same host, which leads: who watches the nodes must not
-    lose sight of them.
-    """
+def test_an_apiserver_is_restarted_out_of_rotation(shared: Bed, probe: Probe) -> None:
+    """No client notices, not even the leading controller-manager on the same host, which must keep watching nodes."""
     lease = shared.kubectl("-n kube-system get lease kube-controller-manager --output=jsonpath={.spec.holderIdentity}")
-    called = shared.on_all("hostname", shared.control_planes)  # a cloud has names of its own
+    called = shared.on_all("hostname", shared.control_planes)  # cloud hosts have their own hostnames
     host = next(host for host, name in called.items() if name == lease.partition("_")[0])
     address = shared.spec.hosts[host].address
     with probing(probe):
@@ -104,7 +102,7 @@ def test_an_apiserver_is_taken_out_restarted_and_put_in_again(shared: Bed, probe
     assert "Failed to watch" not in said, said
 
 
-def test_the_last_apiserver_is_not_taken_out(shared: Bed) -> None:
+def test_the_last_apiserver_stays_in_rotation(shared: Bed) -> None:
     first, second, third = (shared.spec.hosts[name].address for name in shared.control_planes)
     try:
         shared.ssh("cp1", f"{PROGRAM} out {first} 60 && {PROGRAM} out {second} 60")
@@ -118,7 +116,7 @@ def test_the_last_apiserver_is_not_taken_out(shared: Bed) -> None:
 
 
 def states(bed: Bed, host: str) -> set[str]:
-    """How the proxies of all control-plane hosts see the apiserver of a host."""
+    """The states of a host's apiserver, as seen by the proxies of all control-plane hosts."""
     address = str(bed.spec.hosts[host].address)
     shown = bed.on_all(f"{PROGRAM} show", bed.control_planes)
     rows = [line.split("\t") for text in shown.values() for line in text.splitlines()]
@@ -126,5 +124,5 @@ def states(bed: Bed, host: str) -> set[str]:
 
 
 def is_well(bed: Bed, host: str) -> bool:
-    """Its etcd member is healthy and its apiserver is ready."""
+    """Whether the host's etcd member is healthy and its apiserver is ready."""
     return bed.ssh(host, WELL.format(address=bed.spec.hosts[host].address), check=False) == "well\nok"

@@ -1,4 +1,4 @@
-"""Hosts that are not fit or not reachable: an error names the host and the remedy, and nothing is changed anywhere."""
+"""Hosts that are unreachable or fail preflight: the error names the host and the fix, and nothing is changed."""
 
 import json
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ PASSWORDS = {"W1_SUDO": "deploy", "WRONG": "not it"}
 
 @pytest.fixture(scope="module")
 def bed(beds: BedFactory) -> Bed:
-    """A control plane, and a worker whose sudo wants a password."""
+    """A control plane, and a worker whose sudo requires a password."""
     hosts = {
         "cp1": HostSpec(address=SUBNET[11], roles=(Role.CONTROL_PLANE,)),
         "w1": HostSpec(address=SUBNET[21], roles=(Role.WORKER,), login="deploy"),
@@ -36,7 +36,7 @@ def bed(beds: BedFactory) -> Bed:
 
 @contextmanager
 def unchanged(bed: Bed, *hosts: str) -> Iterator[None]:
-    """Nothing is changed on these hosts meanwhile."""
+    """Assert that nothing changes on these hosts during the block."""
     wanted = list(hosts)
     before = contents(bed, wanted)
     yield
@@ -44,7 +44,7 @@ def unchanged(bed: Bed, *hosts: str) -> Iterator[None]:
 
 
 def refused(bed: Bed, code: int, *said: str) -> Outcome:
-    """`up` ends so, without a traceback, and `preflight` sees the same."""
+    """Assert that `up` fails with this code and text, without a traceback, and that `preflight` agrees."""
     outcome = bed.run("up").expect(code, *said)
     assert "Traceback" not in outcome.text
     assert "next:" in outcome.text
@@ -84,7 +84,7 @@ def test_all_hosts_that_cannot_be_reached_are_named(bed: Bed) -> None:
         pytest.param({"sudo_password": {"env": "WRONG"}}, ["w1", "rejected the password"], id="wrong"),
     ],
 )
-def test_sudo_that_wants_a_password(bed: Bed, entry: dict[str, Any], said: list[str]) -> None:
+def test_sudo_that_requires_a_password(bed: Bed, entry: dict[str, Any], said: list[str]) -> None:
     bed.write({"hosts": {"w1": {"ssh": entry}}})
     try:
         with unchanged(bed, "cp1", "w2"):
@@ -106,7 +106,7 @@ def test_a_host_key_that_has_changed(bed: Bed) -> None:
 
 
 def _restore_host_key(bed: Bed, key: str, saved: str) -> None:
-    """Through the worker's disk, as its new key is nobody's."""
+    """Restore the key through the worker's disk, because its new key is not trusted."""
     upper = bed.lab.folder / "hosts/w2/upper"
     (upper / key[1:]).write_bytes((upper / saved[1:]).read_bytes())
     bed.lab.power_off("w2")
@@ -115,7 +115,7 @@ def _restore_host_key(bed: Bed, key: str, saved: str) -> None:
 
 
 def test_another_machine_has_the_vip(bed: Bed) -> None:
-    """A worker has taken the address meanwhile; this machine does not ask for it before `up` does."""
+    """A worker has taken the address, and this machine does not contact it before `up` does."""
     bed.ssh("w2", f"ip address add {bed.spec.vip}/32 dev eth0")
     try:
         with unchanged(bed, "cp1"):
@@ -128,7 +128,7 @@ def test_another_machine_has_the_vip(bed: Bed) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Unfit:
-    """What makes a host unfit; what is said of it, and the remedy."""
+    """A fault that fails preflight, with the expected message and hint."""
 
     host: str
     spoil: str
@@ -138,7 +138,7 @@ class Unfit:
 
 
 def taken(host: str, port: int, needed: str) -> Unfit:
-    """A port that another sshd has, as there is no other server on a bare host."""
+    """A port conflict caused by a second sshd, the only server on a bare host."""
     unit = f"squatter-{port}"
     return Unfit(
         host,
@@ -190,8 +190,8 @@ UNFIT_HOSTS = (
 )
 
 
-def test_everything_that_makes_hosts_unfit_is_named_at_once(bed: Bed) -> None:
-    """Each of it stops a run, with its remedy: findings are judged one by one."""
+def test_all_preflight_errors_are_reported_at_once(bed: Bed) -> None:
+    """Each fault blocks a run and has its own hint."""
     for unfit in UNFIT_HOSTS:
         bed.ssh(unfit.host, unfit.spoil)
     try:

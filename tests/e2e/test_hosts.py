@@ -1,4 +1,4 @@
-"""Hosts and networks as people have them: minimal, customized, and filtered. One cluster, in the order of the tests."""
+"""Realistic hosts and networks: minimal, customized, and filtered. The tests share one cluster and run in order."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -36,7 +36,7 @@ def bed(beds: BedFactory) -> Bed:
 
 @contextmanager
 def dropping(bed: Bed, hosts: list[str], match: str) -> Iterator[None]:
-    """The hosts drop these incoming packets, as a network would that filters them."""
+    """Drop matching incoming packets on the hosts, as a filtering network would."""
     rules = f"table ip filtered {{ chain input {{ type filter hook input priority -10; {match} drop; }}; }}"
     bed.on_all(f"nft '{rules}'", hosts)
     try:

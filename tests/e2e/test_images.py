@@ -1,4 +1,4 @@
-"""Images for the nodes of a running cluster: registries with an authority and credentials, mirrors, a proxy."""
+"""Image pulls on a running cluster: registries with a private CA and credentials, mirrors, and an HTTP proxy."""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -21,13 +21,13 @@ from tests.image_registry import ImageRegistry
 from tests.unit.artifacts.gateway import gateway
 
 OUTSIDE = "images.example"
-"""A registry that no host can find by itself."""
+"""A registry name that no host can resolve."""
 LOGIN = "puller:s3cret"
 
 
 @pytest.fixture(scope="module")
 def images() -> dict[str, Path]:
-    """A small one of the catalogue."""
+    """A small image from the catalog."""
     release = load_catalogue().release(load_catalogue().newest())
     found = obtain(release.images("pause"), SourceSettings(Origin.BUILD), default_cache())
     return {ref.name: artifact.path for ref, artifact in found.items()}
@@ -35,7 +35,7 @@ def images() -> dict[str, Path]:
 
 @pytest.fixture
 def registry(shared: Bed, images: dict[str, Path]) -> Iterator[ImageRegistry]:
-    """On this machine, with Harbor's paths, for who trusts its authority and has its credentials."""
+    """A registry on this machine with Harbor's paths, a private CA and credentials."""
     here = str(shared.spec.control_machine)
     authority = create_pki("registry", datetime.now(UTC), 365).kubernetes
     spec = CertificateSpec("registry", names=(OUTSIDE,), addresses=(IPv4Address(here),), server=True)
@@ -52,7 +52,7 @@ def registry(shared: Bed, images: dict[str, Path]) -> Iterator[ImageRegistry]:
 
 
 def trusted(registry: ImageRegistry) -> dict[str, Any]:
-    """What an inventory says of the registry, under its own name."""
+    """The inventory settings for the registry's CA and credentials."""
     return {"ca_file": "registry-ca.pem", "username": "puller", "password_file": "registry-password"}
 
 
@@ -72,10 +72,10 @@ def test_images_come_through_the_proxy_and_nothing_else_does(shared: Bed, regist
         shared.on_all(f"crictl pull {OUTSIDE}:443/hub/library/pause:2", shared.nodes)
         assert set(proxy.asked) == {OUTSIDE}
         assert shared.ready_nodes() == sorted(shared.nodes)
-    assert pods(shared) == containers  # containerd has started anew, its containers have not
+    assert pods(shared) == containers  # containerd has restarted, its containers have not
 
 
-def test_a_mirror_gives_images_to_who_has_its_credentials(shared: Bed, registry: ImageRegistry) -> None:
+def test_images_are_pulled_from_an_authenticated_mirror(shared: Bed, registry: ImageRegistry) -> None:
     mirrors = {OUTSIDE: {"mirrors": [f"https://{registry.host}/v2/hub"]}, registry.host: trusted(registry)}
     units = running_units(shared)
     shared.write({"containerd": {"registries": mirrors}})

@@ -1,4 +1,4 @@
-"""A member of the tenant `shop` tries to get at the tenant `bank` and at the add-ons."""
+"""A member of the tenant `shop` tries to access the tenant `bank` and the add-ons."""
 
 import json
 from urllib.parse import quote
@@ -174,7 +174,7 @@ def test_an_ingress_for_the_probes_path_does_not_stop_traefik(bed: Bed) -> None:
         bed.kubectl("-n bank delete ingress/thief service/nobody")
 
 
-def test_verify_notices_an_open_door(bed: Bed) -> None:
+def test_verify_detects_broken_isolation(bed: Bed) -> None:
     bed.kubectl("delete validatingadmissionpolicybinding kbootstrap-tenant-pods kbootstrap-hostnames-ingress.bank")
     bed.kubectl("""-n shop patch networkpolicy kbootstrap --type=merge --patch='{"spec": {"egress": [{}]}}'""")
     bed.run("verify").expect(7, "runs on the control plane", "serves bank.example.com", "reaches the tenant bank")

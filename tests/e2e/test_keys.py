@@ -45,7 +45,7 @@ def with_first_key(bed: Bed, provider: str, name: str) -> str:
 
 
 def create_secret(bed: Bed, name: str, host: str) -> str:
-    """Creates it through the apiserver of one host; returns the provider and the key that it is stored with."""
+    """Create a Secret through one host's apiserver, and return the provider and key that encrypt it."""
     bed.kubectl(f"{own_server(bed, host)} create secret generic {name} --from-literal=value={name}", host=host)
     stored = f"etcdctl get --print-value-only /registry/secrets/default/{name}"
     return bed.ssh(host, f"{stored} | head -n 1 | cut -d: -f3,5")

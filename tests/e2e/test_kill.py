@@ -1,11 +1,11 @@
-"""`kill -9` of `up` at any moment, then `up` again: it converges.
+"""`up` converges when run again after `kill -9` at any moment.
 
-A moment is so many changes into the bringing-up and up to a second more: ten of them, one in each tenth of it,
-however fast the machine is. They are others in every run, but for continuous integration, which has to answer for
-the change in hand; `E2E_SEED` repeats a run's moments.
+A moment is a number of changes into the installation plus up to a second. There are ten, one in each tenth of the
+changes, regardless of the machine's speed. They differ in every run except in CI, whose result must depend only on
+the change under test; `E2E_SEED` repeats a run's moments.
 
-Eight meet one and the same cluster: every `up` but the last goes on from what the killed one before it left, and is
-killed in turn. Two meet bare hosts, of other topologies.
+Eight apply to the same cluster: each `up` continues from the killed one before it and, except for the last, is
+killed in turn. Two apply to bare hosts with other topologies.
 """
 
 import json
@@ -32,7 +32,7 @@ NAME = f"{PREFIX}kill"
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """When to kill: after this part of all changes that bare hosts need, and so many seconds more."""
+    """When to kill: after this fraction of all changes that bare hosts need, plus a delay in seconds."""
 
     part: float
     seconds: float
@@ -42,10 +42,10 @@ class Moment:
 
 
 def moments() -> tuple[list[Moment], Mapping[str, tuple[Topology, Moment]]]:
-    """Those of the cluster that is killed again and again, in order, and those of bare hosts."""
+    """The moments for the repeatedly killed cluster, in order, and those for bare hosts."""
     chance = random.Random(SEED)
     parts = [(number + chance.random()) / MOMENTS for number in range(MOMENTS)]
-    # The nearer the end, the shorter: what is left of the run takes seconds.
+    # The delay shrinks toward the end, where the rest of the run takes only seconds.
     every = [Moment(part, chance.random() * (1 - part)) for part in parts]
     apart = chance.sample(every, 2)
     return [moment for moment in every if moment not in apart], {
@@ -81,7 +81,7 @@ def due(bed: Bed) -> int:
 
 
 def kill(bed: Bed, total: int, moment: Moment) -> None:
-    """Kill `up` when so much of all changes has been made, in this run and those before."""
+    """Kill `up` once this run and the previous ones have applied the moment's fraction of all changes."""
     before = total - due(bed)
     made = 0
     with bed.start("up", "--json") as process:

@@ -1,4 +1,4 @@
-"""The lab itself, for real: what it makes, what it leaves behind (nothing), and what a crash does to it."""
+"""The real lab: what it creates, that it leaves nothing behind, and how it recovers from a crash."""
 
 import os
 import signal
@@ -28,7 +28,7 @@ NAME = "t-lab"
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    """A lab's name, with nothing of it on the machine before and after."""
+    """A lab that does not exist on this machine before or after the test."""
     lab = Lab(NAME)
     lab.down()
     yield lab
@@ -41,7 +41,7 @@ def pair() -> LabSpec:
 
 
 def footprint() -> list[str]:
-    """Everything on this machine that carries the lab's name, without asking the lab."""
+    """Everything on this machine that has the lab's name, found without using the lab's code."""
     commands = ("ip -o link", "ip netns list", "cat /proc/self/mountinfo", "ls /run/lock /run/systemd/nspawn")
     lines = [line for command in commands for line in output(command).splitlines()]
     folders = [*Path("/var/lib/kbootstrap-lab").glob("*"), *Path("/root/.cache/kbootstrap/lab").glob("*")]
@@ -63,7 +63,7 @@ def environments() -> Iterator[tuple[str, str]]:
 
 @contextmanager
 def within(seconds: float) -> Iterator[None]:
-    """So long may it take on a machine that does nothing else; longer on one that is busy when it begins."""
+    """Limit the block to `seconds` on an idle machine, scaled up by the load at its start."""
     busy = max(1, os.getloadavg()[0] / (os.cpu_count() or 1))
     start = time.monotonic()
     yield
@@ -92,7 +92,7 @@ if [ -e pod/cpu.max ]; then echo 125000 100000 >pod/cpu.max; else echo 125000 >p
 
 
 def burnt(lab: Lab, host: str) -> float:
-    """How many processors a host uses that would use all."""
+    """The number of CPUs that a host gets when it tries to use all of them."""
     burn = "for each in $(seq $(nproc)); do timeout 2 sh -c 'while :; do :; done' & done; wait"
     return sum(map(float, ssh(lab, host, f'TIMEFORMAT="%U %S"; {{ time ({burn}); }} 2>&1').split())) / 2
 
@@ -102,7 +102,7 @@ def boot_id(lab: Lab, host: str) -> str:
 
 
 def killed_after(seconds: float, statement: str) -> None:
-    """Run a statement in a process of its own, and kill -9 that after so many seconds."""
+    """Run a statement in a separate process, and kill -9 it after `seconds`."""
     code = (
         "from kbootstrap.lab.lab import Lab\nfrom kbootstrap.lab.spec import LabSpec\n"
         f"spec = LabSpec.model_validate_json({pair().model_dump_json()!r})\n"
@@ -136,7 +136,7 @@ def test_hosts_are_bare_machines_with_what_kubernetes_needs(lab: Lab) -> None:
     assert Path("/proc/sys/net/ipv4/ip_forward").read_text() == "0\n"
 
 
-def test_overlay_mounts_work_below_containerds_folder(lab: Lab) -> None:
+def test_overlay_mounts_work_below_containerds_directory(lab: Lab) -> None:
     Lab.up(pair())
     ssh(
         lab,
@@ -233,7 +233,7 @@ def test_users_ports_and_jump_hosts(lab: Lab) -> None:
         socket.create_connection((str(SUBNET[12]), 22), timeout=1)
 
 
-def test_hosts_like_those_that_people_have(lab: Lab) -> None:
+def test_realistic_host_profiles(lab: Lab) -> None:
     hosts = {
         "cloud": HostSpec(address=SUBNET[11], like="cloud"),
         "dnsmasq": HostSpec(address=SUBNET[12], like="cloud", resolver="dnsmasq"),

@@ -1,6 +1,6 @@
-"""One cluster through its whole life: the end-to-end test of `make test`. Each test continues from the one before.
+"""The full lifecycle of one cluster: the end-to-end test of `make test`. Each test continues from the previous one.
 
-The latest release builds the cluster. An application and the data written then must outlive every step.
+The latest release builds the cluster. An application and the data written then must survive every step.
 """
 
 import json
@@ -37,18 +37,18 @@ RECOVERY_SECONDS = 180
 
 @dataclass(frozen=True, slots=True)
 class Life:
-    """The cluster, and what the tests need to remember of its beginning."""
+    """The cluster and the initial state that later tests need."""
 
     bed: Bed
     identity: Path
-    """The private key of its backups."""
+    """The private key of the cluster's backups."""
     bare: dict[str, str]
     """What `belongings` found on the hosts before the installation."""
 
 
 @pytest.fixture(scope="module")
 def life(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Life:
-    """A cluster with data, an application, a backup and a saved plan, all made by the latest release."""
+    """A cluster with data, an application, a backup and a saved plan, all created by the latest release."""
     key = pyrage.x25519.Identity.generate()
     identity = tmp_path_factory.mktemp("key") / "age.txt"
     identity.touch(0o600)
@@ -75,7 +75,7 @@ def bed(life: Life) -> Bed:
 
 
 def require_healthy(bed: Bed) -> None:
-    """`status` is healthy, the plan is empty, the Secret is readable, and the application answers at every node."""
+    """`status` is healthy, the plan is empty, the Secret is readable, and the application responds on every node."""
     bed.run("status").expect(0, "healthy")
     bed.require_converged()
     require_secret(bed)
@@ -83,7 +83,7 @@ def require_healthy(bed: Bed) -> None:
 
 
 def test_the_saved_plan_of_the_release_is_read(bed: Bed) -> None:
-    """It is refused as outdated, because the label that it would set has left the inventory."""
+    """The plan is refused as outdated, because the label that it would set is no longer in the inventory."""
     bed.run("up", "--plan", "released.plan").expect(1, "since the plan was created", "label node w1")
 
 
@@ -109,7 +109,7 @@ DRIFT = {
     "w1": ("sysctl --quiet --write net.ipv4.ip_forward=0", "kernel parameters"),
     "w2": ("rm /etc/containerd/config.toml", "/etc/containerd/config.toml"),
 }
-"""By host: a command that damages something, and what the plan must name there."""
+"""By host: a command that causes drift, and what the plan must name there."""
 
 
 def test_drift(bed: Bed) -> None:
@@ -124,7 +124,7 @@ def test_drift(bed: Bed) -> None:
 
 
 def test_power_cut(bed: Bed) -> None:
-    """The host with the VIP loses power. The API answers and takes writes, and the host recovers without `up`."""
+    """The VIP holder loses power. The API responds and accepts writes, and the host recovers without `up`."""
     [holder] = vip_holders(bed)
     others = [host for host in bed.control_planes if host != holder]
     probe = Probe(str(bed.spec.vip), 6443, bed.ssh(holder, "cat /etc/kubernetes/pki/ca.crt"))
@@ -142,7 +142,7 @@ def test_power_cut(bed: Bed) -> None:
 
 
 def test_upgrade(bed: Bed) -> None:
-    """It is killed once, and continued as `status` advises."""
+    """The upgrade is killed once, and resumed as `status` advises."""
     bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
     require_reported(bed, "was interrupted", f"`kbootstrap upgrade --to {NEWER}` resumes it")
     done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", "upgrade.html", timeout=1200)

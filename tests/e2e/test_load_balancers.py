@@ -1,4 +1,4 @@
-"""Two load balancers, each with a VIP of its own, in front of a small cluster with two applications by name."""
+"""Two load balancers, each with its own VIP, in front of a small cluster with two applications routed by hostname."""
 
 import ssl
 import subprocess
@@ -47,7 +47,7 @@ endpoints: [{{addresses: [ADDRESS]}}]
 
 LOST_POWER_SECONDS = 2.0
 HAND_OVER_SECONDS = 1.5
-"""VRRP takes 0.1 to 0.65 s; a busy machine's clients some more."""
+"""VRRP takes 0.1 to 0.65 s; clients on a busy machine take somewhat longer."""
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +69,7 @@ def bed(beds: BedFactory, outside: Authority) -> Bed:
 
 @contextmanager
 def clients(bed: Bed, outside: Authority) -> Iterator[list[Probe]]:
-    """Of the API and an application at the first VIP, and of the other application at the second."""
+    """Probe the API and one application at the first VIP, and the other application at the second."""
     api = Probe(VIP, 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     probes = [api, application(outside, "shop", VIP), application(outside, "billing", SECOND)]
     with ExitStack() as stack:
@@ -77,7 +77,7 @@ def clients(bed: Bed, outside: Authority) -> Iterator[list[Probe]]:
 
 
 def holder(bed: Bed, vip: str) -> list[str]:
-    """The load balancers that have it."""
+    """The load balancers that hold the VIP."""
     shown = bed.on_all(f"ip -4 -oneline address show to {vip}/32", ["lb1", "lb2"])
     return [name for name, said in shown.items() if said]
 
@@ -122,7 +122,7 @@ def test_a_renewed_certificate_breaks_no_request(bed: Bed, outside: Authority) -
 
 
 def refusal(probe: NamedProbe) -> str:
-    """Why TLS does not come about, if it does not."""
+    """The error of the TLS handshake, or an empty string if it succeeds."""
     try:
         probe.serial()
     except OSError as error:
@@ -130,8 +130,8 @@ def refusal(probe: NamedProbe) -> str:
     return ""
 
 
-def test_tls_goes_on_to_who_has_the_certificate(bed: Bed, outside: Authority) -> None:
-    """An apiserver behind a Service stands for an application with TLS of its own. Nobody else notices."""
+def test_tls_passthrough(bed: Bed, outside: Authority) -> None:
+    """An apiserver behind a Service simulates an application that terminates TLS. Other clients are unaffected."""
     name, backend = "kubernetes.default.svc", bed.spec.hosts["cp1"].address
     bed.ssh("cp1", "kubectl apply -f -", said=OWN_TLS.replace("ADDRESS", str(backend)))
     inner = {"protocol": "tls", "server_names": [name], "node_port": OWN_TLS_PORT}
@@ -150,7 +150,7 @@ def test_tls_goes_on_to_who_has_the_certificate(bed: Bed, outside: Authority) ->
 
 
 def test_an_upgrade_of_the_nginx_package_breaks_no_request(bed: Bed, outside: Authority, tmp_path: Path) -> None:
-    """dpkg and the package's scripts do the same when the version that comes is the one that was there."""
+    """Reinstalling the same version makes dpkg and the package's scripts do the same as an upgrade."""
     asked = "dpkg-query --show --showformat='${db:Status-Abbrev} ${Package}=${Version}\\n' '*nginx*'"
     wanted = [line.split()[1] for line in bed.ssh("lb1", asked).splitlines() if line.startswith("ii")]
     subprocess.run(["apt-get", "download", "-o", "APT::Sandbox::User=root", *wanted], cwd=tmp_path, check=True)
@@ -179,7 +179,7 @@ def test_a_load_balancer_without_power(bed: Bed, outside: Authority) -> None:
     wait_until(lambda: holder(bed, VIP) == ["lb1"], seconds=60, what="the preferred one has it again")
 
 
-def test_load_balancers_hand_over_before_they_are_booted_anew(bed: Bed, outside: Authority) -> None:
+def test_load_balancers_hand_over_before_they_reboot(bed: Bed, outside: Authority) -> None:
     with clients(bed, outside) as probes:
         since = time.monotonic()
         bed.run("reboot", "--limit", "load-balancer").expect(0)

@@ -1,4 +1,4 @@
-"""Two runs at once: the second is refused, with the name of the first; a first that was killed leaves no lock."""
+"""A concurrent run is refused and told who holds the lock; a killed run leaves no lock."""
 
 import re
 import signal
@@ -50,7 +50,7 @@ def test_a_second_run_is_refused_with_the_firsts_owner_and_age(shared: Bed) -> N
         refused = shared.run("up").expect(LOCKED, "root@", "playbook run", "unlock")
         assert re.search(r"started \d+ s ago \(run \d{8}-\d{6}-", refused.text)
         assert "Traceback" not in refused.text
-        shared.run("plan").expect(0)  # who only looks is not in the way
+        shared.run("plan").expect(0)  # read-only commands need no lock
 
 
 def test_the_lock_of_a_run_that_was_killed_is_free_at_once(shared: Bed) -> None:

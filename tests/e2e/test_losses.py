@@ -1,4 +1,4 @@
-"""Data stay until their loss is confirmed; drift in the cluster is repaired; add-ons survive a host with volumes."""
+"""Data loss needs confirmation; drift in the cluster is repaired; add-ons survive the loss of a host with volumes."""
 
 import json
 from ipaddress import IPv4Network
@@ -38,7 +38,7 @@ def test_drift_in_the_cluster_is_repaired(bed: Bed) -> None:
     assert bed.kubectl("-n kube-system get deployment coredns --output=jsonpath={.status.readyReplicas}") == "2"
 
 
-def test_a_namespace_goes_only_when_that_is_confirmed(bed: Bed) -> None:
+def test_a_namespace_is_deleted_only_when_confirmed(bed: Bed) -> None:
     bed.kubectl("-n shop create configmap by-hand")
     (bed.folder / "shop.yaml").write_text("")
     bed.run("up").expect(3, "no Kubernetes objects")
