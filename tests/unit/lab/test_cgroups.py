@@ -63,10 +63,10 @@ def test_a_process_number_that_belongs_to_somebody_else_by_now_is_left_alone() -
 
 def test_a_weight_counts_from_what_a_group_has_by_default(tmp_path: Path) -> None:
     (tmp_path / "cpu.shares").write_text("1024")
-    cgroups._weigh(tmp_path, 4)
+    cgroups._set_weight(tmp_path, 4)
     assert (tmp_path / "cpu.shares").read_text() == "4096"
     assert not (tmp_path / "cpu.weight").exists()
-    cgroups._weigh(tmp_path, 1000)
+    cgroups._set_weight(tmp_path, 1000)
     assert (tmp_path / "cpu.shares").read_text() == "262144"
 
 

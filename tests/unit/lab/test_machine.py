@@ -19,7 +19,7 @@ def sysctls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (sysctls / name).write_text("7\n")
     monkeypatch.setattr(machine, "_SYSCTLS", sysctls)
     monkeypatch.setattr(machine, "STATE", state)
-    monkeypatch.setattr(machine, "_NOTED", state / "sysctls.json")
+    monkeypatch.setattr(machine, "_SAVED_SYSCTLS", state / "sysctls.json")
     monkeypatch.setattr(machine, "_LOCK", tmp_path / "lock")
     return sysctls
 

@@ -76,8 +76,8 @@ def test_a_file_describes_hosts_with_what_is_special_about_them(tmp_path: Path) 
     ("text", "complaint"),
     [
         ("hosts: {a: {address: 198.18.1.11}}", "is not in 198.18.0.0/24"),
-        ("hosts: {a: {address: 198.18.0.1}}", "kept for this machine"),
-        ("hosts: {a: {address: 198.18.0.100}}", "kept for the VIP"),
+        ("hosts: {a: {address: 198.18.0.1}}", "reserved for this machine"),
+        ("hosts: {a: {address: 198.18.0.100}}", "reserved for the VIP"),
         ("hosts: {a: {address: 198.18.0.7}, b: {address: 198.18.0.7}}", "used twice"),
         ("hosts: {a: {address: 198.18.0.7, jump: b}}", "jump host b"),
         ("hosts: {a: {address: 198.18.0.7, jump: a}}", "jump host a"),

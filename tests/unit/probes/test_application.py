@@ -166,7 +166,7 @@ def test_what_does_not_pass_is_an_error(tmp_path: Path) -> None:
         with pytest.raises(Refused, match="503"):
             api(server, 0.1).get("/x")
         gone = api(server, 0.1)
-    with pytest.raises(Unreachable, match="does not answer"):
+    with pytest.raises(Unreachable, match="does not respond"):
         gone.get("/x")
 
 

@@ -37,7 +37,7 @@ def test_of_several_hosts_the_first_that_was_silent_counts() -> None:
 def test_a_host_that_lives_on_has_not_lost_its_power() -> None:
     signs = SignsOfLife({"w1": time.monotonic()})
     beating(lambda: signs.last.update(w1=time.monotonic()), seconds=1.5)
-    with pytest.raises(CheckFailed, match="w1 lives on"):
+    with pytest.raises(CheckFailed, match="w1 is still up"):
         signs.ended()
 
 

@@ -177,7 +177,7 @@ def test_rates(words: list[str], rates: Rates) -> None:
 
 @pytest.mark.parametrize("word", ["", "0", "-1", "vip=", "vip=x", "nan", "inf"])
 def test_rates_that_are_none(word: str) -> None:
-    with pytest.raises(InvalidInput, match="no number above 0"):
+    with pytest.raises(InvalidInput, match="is not a positive number"):
         fault_rates([word])
 
 

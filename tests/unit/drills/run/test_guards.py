@@ -27,7 +27,7 @@ NOTHING = drill(lambda _ground: fault())
 
 
 def test_users_depend_on_a_cluster_unless_its_inventory_says_otherwise() -> None:
-    with pytest.raises(Refused, match="users depend on") as caught:
+    with pytest.raises(Refused, match="is treated as a production cluster") as caught:
         require_permission(VIP, None)
     assert VIP.name in (caught.value.hint or "")
     with pytest.raises(Refused, match="names 'other'"):

@@ -197,7 +197,7 @@ def test_what_must_be_so_and_is_not_fails_it(world: World, cuts: list[tuple[floa
     result = run(drill(lambda _ground: FAULT, unbroken("open connections go on")))
     assert (result.verdict is Verdict.FAILED) == bool(cuts)
     assert [problem.partition(";")[0] for problem in result.problems] == [
-        "open connections go on: not so: 1 broke" for _ in cuts
+        "open connections go on: violated: 1 broke" for _ in cuts
     ]
     assert result.outage == result.felt
 
@@ -240,7 +240,7 @@ def test_what_was_acknowledged_after_a_backup_may_be_lost(world: World) -> None:
 def test_users_depend_on_it(world: World) -> None:
     result = run(cluster=VIP)
     assert result.verdict is Verdict.REFUSED
-    assert "users depend on" in result.problems[0]
+    assert "is treated as a production cluster" in result.problems[0]
     assert all(host.ran == [] for host in world.hosts.values())
     assert run(cluster=VIP, order=Order(allowed=VIP.name)).verdict is Verdict.PASSED
 
@@ -257,7 +257,7 @@ def test_a_degraded_cluster_is_refused(world: World) -> None:
 
 def test_a_host_that_cannot_be_reached_is_a_degraded_cluster(world: World) -> None:
     world.unreachable = {"w1": Unreachable("no route to host")}
-    assert run().problems == ("the cluster is degraded", "w1 cannot be reached: no route to host", STATUS)
+    assert run().problems == ("the cluster is degraded", "w1 is unreachable: no route to host", STATUS)
     assert not world.done("flock")
 
 
