@@ -1,4 +1,4 @@
-"""Where drills are tried: a steady cluster of hosts that know only what a test declares."""
+"""Test fixture for drills: a steady cluster of fake hosts."""
 
 import re
 import time

@@ -1,4 +1,4 @@
-"""A control-plane host without the VIP is lost: who that is, and what it may cost."""
+"""Target selection and budgets for the loss of a control-plane host without the VIP."""
 
 import re
 from dataclasses import replace

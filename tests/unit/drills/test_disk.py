@@ -1,4 +1,4 @@
-"""Whose disk may be filled."""
+"""Selection of a disk that is safe to fill."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""A wiped member joins again, wherever an earlier try has stopped. The shell is real, etcd and systemd are played."""
+"""A wiped member rejoins wherever an earlier attempt stopped. Real shell, fake etcd and systemd."""
 
 import json
 import os

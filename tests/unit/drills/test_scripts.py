@@ -1,4 +1,4 @@
-"""What drills run on hosts is sound shell, and rules that nft takes."""
+"""The scripts that drills run on hosts are valid shell and valid nftables rules."""
 
 import os
 import shutil

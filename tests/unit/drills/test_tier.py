@@ -1,4 +1,4 @@
-"""Drills where load balancers hold the VIP: whom they hurt, what they allow, and what stands in their way."""
+"""Drills with load balancers that hold the VIP: targets, budgets and prerequisites."""
 
 import re
 from collections.abc import Sequence
@@ -280,5 +280,5 @@ def test_a_vip_that_is_about_to_move_is_not_steady(
 
     monkeypatch.setattr("kbootstrap.drills.run.steady.status_through", read)
     monkeypatch.setattr("kbootstrap.drills.run.steady.degraded", lambda *_: [])
-    monkeypatch.setattr("kbootstrap.drills.run.steady._checked", lambda *_: ())
+    monkeypatch.setattr("kbootstrap.drills.run.steady._run_cluster_checks", lambda *_: ())
     assert list(look(cluster, {}).troubles) == trouble

@@ -1,4 +1,4 @@
-"""Which cgroup hierarchies a machine has, read from what the kernel tells."""
+"""Discovery and management of cgroup hierarchies."""
 
 import subprocess
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What makes a host itself on the disk, and its place in the network."""
+"""Host-specific files and network identity."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Keys, and what OpenSSH is told of them."""
+"""SSH keys and the generated OpenSSH configuration."""
 
 import subprocess
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What labs change on the machine is put back with the last of them."""
+"""Removing the last lab restores the machine's settings."""
 
 from pathlib import Path
 

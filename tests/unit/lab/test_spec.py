@@ -1,4 +1,4 @@
-"""What a lab can be, and what is refused."""
+"""Validation of lab specifications."""
 
 from ipaddress import IPv4Network
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""What is remembered of a lab outlives versions of the program."""
+"""Lab state files from older versions stay readable."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""What a virtual machine boots from, and who runs its instructions."""
+"""Boot settings and accelerator selection for virtual machines."""
 
 from dataclasses import replace
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Locks, answers and programs: what the lab waits for."""
+"""Locks, SSH checks and command timeouts."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""HTTP/1.1 answers, however the network cuts them into pieces."""
+"""Parsing of HTTP/1.1 responses, however they are fragmented."""
 
 from collections.abc import Callable
 

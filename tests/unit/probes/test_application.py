@@ -1,4 +1,4 @@
-"""The application under test: what is deployed, that it is waited for, and that it is taken away again."""
+"""Deployment, readiness and removal of the application under test."""
 
 import json
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Every way in which a server fails a request is seen, and named; and what any client mends by itself is no failure."""
+"""Classification of request failures. Transparent client retries are not failures."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""How busy hosts are before anything is done to them."""
+"""Baseline latency and rate selection before a fault."""
 
 import time
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""The prober as a process: what it sends, what it writes down, and how it ends, whatever happens to whom."""
+"""The prober process: its requests, its samples and its shutdown."""
 
 import json
 import os

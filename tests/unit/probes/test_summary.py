@@ -1,4 +1,4 @@
-"""What a run's samples mean, and what becomes of them in reports."""
+"""Summaries and reports of probe samples."""
 
 import json
 import time

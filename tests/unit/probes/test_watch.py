@@ -1,4 +1,4 @@
-"""A watch goes on where it broke, and says when it did; the server is real, and plays what goes wrong."""
+"""A watch records interruptions and resumes after them, against a real server that simulates faults."""
 
 import asyncio
 import json
@@ -107,7 +107,7 @@ def test_a_server_that_falls_silent_is_given_up() -> None:
         await _send(writer, HEAD, event(f"n{number}", number))
 
     seen, cuts, _ = watch(serve, until=2, patience=0.2)
-    assert (seen, cuts[0]) == (["n1", "n2"], "silent")
+    assert (seen, cuts[0]) == (["n1", "n2"], "timed out")
 
 
 @pytest.mark.parametrize(

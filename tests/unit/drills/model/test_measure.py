@@ -1,4 +1,4 @@
-"""How long users felt nothing but silence, and what became of their writes."""
+"""Measurement of outages, stalls and lost writes."""
 
 import math
 from dataclasses import replace

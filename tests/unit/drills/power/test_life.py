@@ -1,4 +1,4 @@
-"""When a host was really gone."""
+"""Timing of a power-off by heartbeats."""
 
 import subprocess
 import threading

@@ -1,4 +1,4 @@
-"""Power comes back whatever becomes of the process that cut it: real processes, and files in place of hosts."""
+"""Power is restored even if the drill dies. Uses real processes, and files in place of hosts."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""Results of drills as runs leave them, made by hand."""
+"""Sample drill results for tests."""
 
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""What people, CI systems and monitoring are told of drills."""
+"""Drill reports for users, CI systems and monitoring."""
 
 import json
 import re

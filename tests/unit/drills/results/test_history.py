@@ -1,4 +1,4 @@
-"""Outages over many runs, and what they allow."""
+"""Outage statistics and availability over many runs."""
 
 import json
 import math

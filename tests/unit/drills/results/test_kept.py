@@ -1,4 +1,4 @@
-"""Results on the control machine: whole, in order, found again."""
+"""Saving and loading drill results on the control machine."""
 
 from collections.abc import Sequence
 from dataclasses import fields, replace

@@ -1,4 +1,4 @@
-"""The undo on the host: the scripts run in this machine's shell, in a folder of the test's, with a played systemd."""
+"""The undo scripts, run in a local shell with a temporary directory and a fake systemd."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""What stands in the way of hurting a cluster."""
+"""Safety checks before a fault is injected."""
 
 from dataclasses import replace
 

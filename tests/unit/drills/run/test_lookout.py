@@ -1,4 +1,4 @@
-"""What hosts say when something happens, as they really say it."""
+"""Parsing of real host output into timeline events."""
 
 import re
 

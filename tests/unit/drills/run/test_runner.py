@@ -1,4 +1,4 @@
-"""A drill from one end to the other, on hosts that are played: what refuses it, what it finds, what it leaves."""
+"""Complete drill runs on fake hosts: refusals, results and cleanup."""
 
 import math
 import re

@@ -1,4 +1,4 @@
-"""What is said of a drill beside its measured outages."""
+"""Verdicts and remarks of a drill, beyond its measured outages."""
 
 from dataclasses import replace
 

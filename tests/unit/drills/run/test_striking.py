@@ -1,4 +1,4 @@
-"""Whatever happens, what was done is undone."""
+"""An injected fault is always undone."""
 
 import re
 import signal
