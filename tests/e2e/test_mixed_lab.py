@@ -296,9 +296,7 @@ def test_that_drill_when_nobody_asks_the_real_servers(bed: Bed) -> None:
 
     with changed(bed, DIRECTORS, config, "s/delay_loop .*/delay_loop 7200/", reload, settled):
         wait_for_lb1(bed)
-        require_failed(
-            bed, "real-server-kill", says="no load balancer forwards to it: did not come about", options=PROBES
-        )
+        require_failed(bed, "real-server-kill", says="no load balancer forwards to it: did not happen", options=PROBES)
 
 
 def test_an_upgrade_goes_unnoticed(bed: Bed, mixed: Mixed) -> None:

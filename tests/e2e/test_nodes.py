@@ -70,7 +70,7 @@ def test_a_control_plane_host_is_lost_and_replaced(shared: Bed) -> None:
         done = shared.run("node", "replace", lost, "--yes", "--no-verify").expect()
     shared.note(done.timing)
     require_whole(shared)
-    shared.run("node", "replace", lost, "--yes").expect(5, "it is part of the cluster")
+    shared.run("node", "replace", lost, "--yes").expect(5, "it is still part of the cluster")
 
 
 @pytest.fixture(scope="module")

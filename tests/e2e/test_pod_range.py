@@ -151,7 +151,7 @@ def kill_on_the_way(bed: Bed) -> None:
             for line in process.stdout:
                 event = json.loads(line)
                 moving += event["event"] == "PhaseStarted" and event["phase"] == "pods"
-                if moving > 1 and event["event"] == "Note" and "addresses of" in event["text"]:
+                if moving > 1 and event["event"] == "Note" and "addresses from" in event["text"]:
                     return
             raise AssertionError("ended before it could be killed")
         finally:

@@ -57,7 +57,7 @@ def test_tenants_do_not_reach_each_other(teams: Bed) -> None:
     teams.require_converged()
 
     teams.write({"tenants": TENANTS})
-    assert "remove the rules of network policies" in teams.plan()["w1"]
+    assert "remove network policy rules" in teams.plan()["w1"]
     teams.run("up").expect(0, "pods of one tenant can reach those of others")
     assert reached(teams, "billing") == [*NAMESPACES, "dns"]
     assert set(teams.on_all(RULES, teams.nodes).values()) == {"0\n0"}

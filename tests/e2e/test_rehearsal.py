@@ -102,7 +102,7 @@ def test_keys_that_the_members_of_the_cluster_did_not_have(maker: Maker) -> None
     hashed = maker.facts["hashkv"]
     broken = replace(maker, facts={**maker.facts, "hashkv": {**hashed, "hash": hashed["hash"] + 1}})
     broken.make()
-    unproven(broken, Unproven, "the restored data is not what the manifest says: hash is")
+    unproven(broken, Unproven, "the restored data does not match the manifest: hash is")
 
 
 def test_an_encryption_configuration_with_another_key(maker: Maker) -> None:
@@ -129,13 +129,13 @@ def test_keys_that_do_not_fit_together(maker: Maker) -> None:
     other = create_pki(CLUSTER, MADE, 3650)
     broken = replace(maker, pki=replace(maker.pki, etcd=replace(maker.pki.etcd, key=other.etcd.key)))
     broken.make()
-    unproven(broken, BackupDamaged, "do not fit together")
+    unproven(broken, BackupDamaged, "are inconsistent")
 
 
 def test_truncated(maker: Maker) -> None:
     file = maker.make()
     file.write_bytes(file.read_bytes()[:-1])
-    unproven(maker, BackupDamaged, "is cut off")
+    unproven(maker, BackupDamaged, "is truncated")
 
 
 def test_the_wrong_key_says_nothing_of_the_backup(maker: Maker) -> None:

@@ -60,7 +60,7 @@ CASES = {
     ),
     "deleted bridge": Case(Damage("w1", "ip link delete cni0"), ("not attached to the bridge", "default/web-"), UP),
     "no forwarding": Case(Damage("w1", "sysctl --write net.ipv4.ip_forward=0"), ("net.ipv4.ip_forward is 0",), UP),
-    "blocked API": blocked("w2", "output", "tcp dport 6443", "w2: does not reach the API", "check its network"),
+    "blocked API": blocked("w2", "output", "tcp dport 6443", "w2: cannot reach the API", "check its network"),
     "emptied credentials": Case(
         Damage("w1", ": >/etc/kubernetes/kubelet.conf; : >/etc/kubernetes/pki/ca.crt"),
         ("/etc/kubernetes/kubelet.conf", "/etc/kubernetes/pki/ca.crt"),
@@ -164,7 +164,7 @@ def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed
 def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.change({"hosts": {"w2": None}})
     try:
-        bed.run("up").expect(UNHEALTHY, "w2: is a node of the cluster, but not of the inventory", "write w2 into")
+        bed.run("up").expect(UNHEALTHY, "w2: is a node in the cluster, but not in the inventory", "write w2 into")
     finally:
         bed.write({})
     bed.run("up").expect()
@@ -174,7 +174,7 @@ def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
     bed.kubectl("cordon w2")
     try:
         bed.run("up").expect()
-        bed.run("verify", "--verbose").expect(0, "somebody has cordoned it")
+        bed.run("verify", "--verbose").expect(0, "a user has cordoned it")
     finally:
         bed.kubectl("uncordon w2")
 
@@ -182,7 +182,7 @@ def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
 def test_a_run_that_was_killed(bed: Bed) -> None:
     bed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
     bed.kill_after(["up"], "ChangeMade")
-    require_reported(bed, "was cut short")
+    require_reported(bed, "was interrupted")
     require_repaired(bed, UP)
 
 
@@ -190,7 +190,7 @@ def test_a_reboot_that_was_killed(bed: Bed) -> None:
     boot_id = "cat /proc/sys/kernel/random/boot_id"
     before = bed.on_all(boot_id, bed.nodes)
     bed.kill_after(["reboot", "--limit", "w2"], "PhaseStarted")
-    require_reported(bed, "`kbootstrap reboot` goes on with w2")
+    require_reported(bed, "`kbootstrap reboot` resumes with w2")
     bed.run("reboot").expect()
     require_reported(bed)
     assert [host for host, now in bed.on_all(boot_id, bed.nodes).items() if now != before[host]] == ["w2"]
@@ -241,7 +241,7 @@ def test_up_fails_while_the_tunnel_is_blocked(bed: Bed) -> None:
 
 def test_backups_that_are_missing_or_overdue(bed: Bed) -> None:
     bed.change({"backup": {"recipients": [str(pyrage.x25519.Identity.generate().to_public())], "schedule": "yearly"}})
-    bed.run("up").expect(0, "made the backup")
+    bed.run("up").expect(0, "created backup")
     Case(Damage("cp1", "rm -r /var/lib/kbootstrap/backups/*"), ("there is none yet",), "kbootstrap backup run").run(bed)
     bed.change({"backup": {"schedule": "*:*:0/20"}})
     bed.run("up").expect()

@@ -60,24 +60,24 @@ CASES = {
         by_hand=Damage("cp3", DEFAULT_ROUTE),
     ),
     "stopped keepalived": Case(
-        Damage(ALL, "systemctl stop kube-endpoint-keepalived"), ("answers nobody", "no host holds the VIP"), UP
+        Damage(ALL, "systemctl stop kube-endpoint-keepalived"), ("no host gets a response", "no host holds the VIP"), UP
     ),
     "blocked VRRP": blocked(ALL, "input", "ip protocol 112", "more than one host holds the VIP", "IP protocol 112"),
     "blocked apiserver": blocked(
         "cp1", "output", f"ip daddr {CP3} tcp dport 6443", "gets no connections from cp1", "open TCP port 6443"
     ),
     "proxy without apiservers": blocked(
-        "cp3", "output", f"ip daddr {SUBNET} tcp dport 6443", "cp3: keepalived is in FAULT", "recovers by itself"
+        "cp3", "output", f"ip daddr {SUBNET} tcp dport 6443", "cp3: keepalived is in FAULT", "recovers automatically"
     ),
     "apiserver left out": Case(
         Damage("cp1", f"/opt/kbootstrap/libexec/kube-endpoint out {CP3} 900"), ("gets no connections from cp1",), UP
     ),
-    "emptied admin.conf": Case(Damage(ALL, ": >/etc/kubernetes/admin.conf"), ("gave no list of the nodes",), UP),
-    "no quorum": Case(Damage("cp2 cp3", "systemctl stop etcd"), ("2 are a quorum", "it needs etcd"), UP),
-    "no leader": blocked(ALL, "input", "tcp dport 2380", "no member knows of a leader", OPEN_PEER_PORT),
+    "emptied admin.conf": Case(Damage(ALL, ": >/etc/kubernetes/admin.conf"), ("did not list the nodes",), UP),
+    "no quorum": Case(Damage("cp2 cp3", "systemctl stop etcd"), ("quorum is 2", "it needs etcd"), UP),
+    "no leader": blocked(ALL, "input", "tcp dport 2380", "no member has a leader", OPEN_PEER_PORT),
     "hung member": Case(
         Damage("cp3", "systemctl kill --signal=STOP --kill-who=main etcd"),
-        ("cp3: its etcd member does not answer",),
+        ("cp3: its etcd member does not respond",),
         "systemctl restart etcd.service",
     ),
     "obsolete CORRUPT alarm": Case(Damage("cp1", RAISE_CORRUPT.format(1)), ("all members now agree",), UP),
@@ -87,7 +87,7 @@ CASES = {
         UP,
         by_hand=Damage("cp2 cp3", "systemctl start etcd"),
     ),
-    "learner": Case(Damage("cp3", REJOIN_AS_LEARNER), ("has no vote yet",), UP),
+    "learner": Case(Damage("cp3", REJOIN_AS_LEARNER), ("is still a learner",), UP),
 }
 REPLACEMENTS = {
     "CORRUPT alarm": Case(Damage("cp3", RAISE_CORRUPT.format(OWN_ID)), ("cp3: alarm:CORRUPT",), REPLACE),
@@ -139,7 +139,7 @@ def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
     put = "head -c 1000000 /dev/urandom | etcdctl --command-timeout=60s put /filler/$n"
     size = "$(etcdctl endpoint status --write-out=fields | sed -n 's/^\"DBSize\" : //p')"
     bed.ssh("cp1", f"for n in $(seq 60); do [ {size} -gt 56000000 ] || {put}; done", timeout=300)
-    require_reported(bed, "its etcd database has", "quota_bytes")
+    require_reported(bed, "its etcd database uses", "quota_bytes")
     revision = "$(etcdctl del /filler/ --prefix --write-out=fields | sed -n 's/^\"Revision\" : //p')"
     bed.ssh("cp1", f"etcdctl --command-timeout=60s compaction --physical {revision}")
     require_reported(bed, "etcdctl defrag")

@@ -160,7 +160,7 @@ def test_exported_keys(backed: Backed, tmp_path: Path) -> None:
     """One file that only its owner can read, and the key opens; nothing secret is printed."""
     folder = tmp_path / "stick"
     outcome = backed.bed.run("backup", "export-keys", "--output", str(folder), "--identity", str(backed.identity))
-    outcome.expect(0, "opens it", "SHA-256")
+    outcome.expect(0, "decrypts it", "SHA-256")
     assert "PRIVATE KEY" not in outcome.text
     (file,) = folder.glob("*.tar.age")
     assert file.stat().st_mode & 0o777 == 0o600
@@ -193,7 +193,7 @@ def test_on_its_own_hosts(backed: Backed) -> None:
     bed = backed.bed
     write_after(bed)
     watched = newest_version(bed)
-    outcome = bed.run(*backed.restore("--no-verify")).expect(0, "revisions of etcd", "is back after")
+    outcome = bed.run(*backed.restore("--no-verify")).expect(0, "revisions of etcd", "restored in")
     bed.note(outcome.timing)
     require_as_before(bed)
     require_watches(bed, watched)
@@ -210,7 +210,7 @@ def test_killed_and_gone_on_with(backed: Backed) -> None:
             if '"aside"' in line and "PhaseFinished" in line:
                 break
         process.kill()
-    bed.run(*backed.restore("--no-verify")).expect(0, "goes on with it", "is back after")
+    bed.run(*backed.restore("--no-verify")).expect(0, "Resuming the restore", "restored in")
     require_as_before(bed)
 
 
@@ -221,7 +221,7 @@ def test_without_a_host_that_is_lost(backed: Backed) -> None:
     bed.lab.power_off(lost)
     outcome = bed.run(*backed.restore("--without", lost), timeout=900)
     bed.note(outcome.timing)
-    outcome.expect(0, f"Given up: {lost}", "is back after")
+    outcome.expect(0, f"Abandoned: {lost}", "restored in")
     require_as_before(bed, lost)
 
 
@@ -235,6 +235,6 @@ def test_after_the_loss_of_all_hosts(backed: Backed) -> None:
     backed.store.start()
     outcome = bed.run(*backed.restore("--from", "offsite"), timeout=900)
     bed.note(outcome.timing)
-    outcome.expect(0, f"{backed.backup} from offsite", "is back after")
+    outcome.expect(0, f"{backed.backup} from offsite", "restored in")
     require_as_before(bed)
     assert bed.plan() == {}

@@ -14,7 +14,7 @@ def test_a_node_becomes_an_etcd_host_as_the_refusal_says(beds: BedFactory) -> No
     bed.run("up").expect()
     etcd_only = {"hosts": {"w2": {"roles": ["etcd"]}}}
     bed.write(etcd_only)
-    bed.run("up").expect(5, "give w2 its former roles again", "`kbootstrap node remove w2`")
+    bed.run("up").expect(5, "restore the previous roles of w2", "`kbootstrap node remove w2`")
     bed.write({})
     bed.run("node", "remove", "w2", "--yes", "--no-verify").expect()
     bed.write(etcd_only)

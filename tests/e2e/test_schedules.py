@@ -95,7 +95,7 @@ def test_drills_by_themselves(ground: Drilled) -> None:
     when = ("--on-calendar", soon(bed), "--metrics", "/root/drills.prom")
     assert unit in bed.run("drill", "schedule", "--host", login, *when, *others).expect().out
     assert fired(bed, unit) == "success", bed.ssh(HOST, f"journalctl --unit {unit} --no-pager")
-    bed.run("drill", "schedule", "--host", login, "--off").expect(0, "No drills by themselves")
+    bed.run("drill", "schedule", "--host", login, "--off").expect(0, "No drills are scheduled")
     assert f'drill="{DRILL}"' in bed.ssh(HOST, "cat /root/drills.prom")
     assert DRILL in there(bed, "drill history")
     assert DRILL in there(bed, "status")

@@ -56,7 +56,9 @@ def take_over(bed: Bed) -> None:
 
 
 def test_a_saved_plan_is_refused_when_it_would_do_something_else(taken: Bed) -> None:
-    taken.run("up", "--plan", str(taken.folder / "old.plan")).expect(1, "since the plan was made", "nothing was done")
+    taken.run("up", "--plan", str(taken.folder / "old.plan")).expect(
+        1, "since the plan was created", "nothing was done"
+    )
 
 
 def test_up_takes_the_cluster_over_and_nobody_notices(taken: Bed) -> None:

@@ -66,7 +66,7 @@ def require_unnoticed(found: dict[str, Any], *more: str) -> None:
 
 def test_a_minor_upgrade_goes_unnoticed(shared: Bed, older: str) -> None:
     refused = shared.run("upgrade", "--to", skipping(older))
-    refused.expect(3, "no minor may be skipped")
+    refused.expect(3, "no minor version may be skipped")
     done = shared.run("upgrade", "--to", NEWER, *PROBES, "--report", str(shared.folder / "there.html"))
     found = report(shared, done, "there")
     done.expect(0, f"runs Kubernetes {NEWER}")

@@ -57,7 +57,7 @@ def test_a_resolver_on_loopback_never_reaches_pods(shared: Bed) -> None:
     shared.ssh("w2", f"echo nameserver 127.0.0.1 >{own}")
     try:
         shared.run("verify", "--limit", "w2").expect(BROKEN, "127.0.0.1")
-        shared.run("up").expect(0, "will resolve no names outside of the cluster")
+        shared.run("up").expect(0, "will not resolve names outside the cluster")
         assert shared.ssh("w2", f"cat {of_pods}").split() == ["nameserver", str(shared.spec.hosts["w2"].address)]
         shared.run("verify", "--limit", "w2").expect(0)
     finally:
