@@ -159,7 +159,7 @@ def test_what_cannot_be_ones_own() -> None:
     assert (
         "Deployment kube-system/metrics-server belongs to the add-on metrics-server, metrics-server.yaml.j2" in server
     )
-    assert dns == "manifests.own: ConfigMap kube-system/coredns belongs to what every cluster has (coredns)"
+    assert dns == "manifests.own: ConfigMap kube-system/coredns belongs to the core objects (coredns)"
     assert "MiB is too large for one entry" in size
 
 
@@ -230,7 +230,7 @@ def test_an_instance_changes_nothing_of_the_first() -> None:
     [
         (
             "addons: {traefik: {instances: {own: {http_port: 30108}}}}",
-            "addons.traefik.instances.own.https_port: it is missing",
+            "addons.traefik.instances.own.https_port: required key is missing",
         ),
         (
             "addons: {traefik: {instances: {own: {http_port: 30043, https_port: 30143}}}}",
