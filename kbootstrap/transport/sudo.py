@@ -72,7 +72,7 @@ _LOGIN_ERRORS: tuple[_Diagnosis, ...] = (
     (
         ("password has expired", "password is expired", "required to change your password"),
         (
-            "the password of {user} has expired: commands cannot run until it is changed",
+            "the password of {user} has expired: the login does not run commands until it is changed",
             "`ssh {user}@HOST` prompts for a new one; or on the host: passwd {user}",
         ),
     ),
