@@ -350,10 +350,8 @@ def test_hosts_without_a_role_are_named_all_at_once(import_: Import) -> None:
 def test_what_does_not_fit_together(import_: Import, tmp_path: Path) -> None:
     with pytest.raises(InvalidInput, match="cannot be imported") as caught:
         import_("[masters]\na ip=192.0.2.1\nb ip=192.0.2.1\n")
-    assert ["even number" in caught.value.problems[0].message, "of a already" in caught.value.problems[1].message] == [
-        True,
-        True,
-    ]
+    assert "even number" in caught.value.problems[0].message
+    assert "already the address of a" in caught.value.problems[1].message
     assert not (tmp_path / "new.yml").exists()
 
 

@@ -81,7 +81,9 @@ def test_all_mistakes_are_named_at_once(desk: Desk) -> None:
         ),
         "tenants.billing.defaults.limits.gpu: 'gpu' is not cpu, memory or ephemeral-storage": "did you mean 'cpu'?",
         "tenants.empty.namespaces: there must be at least 1": None,
-        "tenants.none.namespaces: required key is missing": "a list of names, or a mapping from names to per-namespace rules",
+        "tenants.none.namespaces: required key is missing": (
+            "a list of names, or a mapping from names to per-namespace rules"
+        ),
     }
 
 
