@@ -1,4 +1,4 @@
-"""Two HTTPS applications at the edge, each with a certificate of its own, and how tests ask for them."""
+"""Two HTTPS applications at the edge, each with its own certificate, and probes for them."""
 
 import http.client
 import socket
@@ -21,7 +21,7 @@ NAMES = {"shop": 30080, "billing": 30081}
 """The applications, and their NodePorts."""
 
 PROBES = tuple(f"edge.{name}" for name in sorted(NAMES))
-"""What the tool calls its probes of them, in the order of its reports."""
+"""Names of kbootstrap's probes for the applications, in report order."""
 
 APPLICATION = """\
 apiVersion: v1
@@ -65,7 +65,7 @@ kind: Service
 metadata: {name: NAME}
 spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080, nodePort: PORT}]}
 """
-"""CoreDNS' image is on every node, and answers over HTTP when it is told to."""
+"""Uses the CoreDNS image, which is on every node and can be configured to serve HTTP."""
 
 
 @dataclass(slots=True)
@@ -86,12 +86,12 @@ class NamedProbe(Probe):
         self.requests.append(Request(began, time.monotonic(), error))
 
     def connection(self) -> ssl.SSLSocket:
-        """One that is open."""
+        """Return an open TLS connection."""
         raw = socket.create_connection((self.address, self.port), timeout=self.patience)
         return self._context().wrap_socket(raw, server_hostname=self.name)
 
     def serial(self) -> str:
-        """The number of the certificate that is served."""
+        """Return the serial number of the served certificate."""
         with self.connection() as line:
             return str((line.getpeercert() or {})["serialNumber"])
 
@@ -107,18 +107,18 @@ class AtNodes(InTurn):
 
 
 def everywhere(bed: Bed) -> AtNodes:
-    """Asks all nodes for what `deploy` has deployed."""
+    """Return a probe that requests the deployed application on every node."""
     nodes = tuple(str(bed.spec.hosts[name].address) for name in bed.nodes)
     return AtNodes("", next(iter(NAMES.values())), "", interval=0.1, hosts=nodes)
 
 
 def outside_authority() -> Authority:
-    """Who issues the applications' certificates."""
+    """Return the CA that issues the applications' certificates."""
     return create_pki("outside", datetime.now(UTC), 365).kubernetes
 
 
 def in_inventory() -> dict[str, Any]:
-    """The applications, as an inventory has them; their files are beside it."""
+    """Return the applications' inventory settings; their files are next to the inventory."""
     return {
         name: {
             "server_names": [f"{name}.example.com"],
@@ -131,7 +131,7 @@ def in_inventory() -> dict[str, Any]:
 
 
 def renew(folder: Path, outside: Authority) -> None:
-    """Certificates and keys, as somebody puts them beside the inventory."""
+    """Write new certificates and keys next to the inventory, as a user would."""
     for name in NAMES:
         spec = CertificateSpec(name, names=(f"{name}.example.com",), server=True)
         certificate, key = issue(outside, spec, datetime.now(UTC), 90)
@@ -141,7 +141,7 @@ def renew(folder: Path, outside: Authority) -> None:
 
 
 def deploy(bed: Bed) -> None:
-    """Two pods and a Service for each name; they answer at every node."""
+    """Deploy two pods, and a Service for each name that is reachable on every node."""
     image = bed.kubectl("-n kube-system get deployment coredns -o jsonpath='{.spec.template.spec.containers[0].image}'")
     bed.ssh("cp1", "kubectl apply -f -", said=APPLICATION.replace("IMAGE", image) + "".join(map(service, NAMES)))
     bed.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)

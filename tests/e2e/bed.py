@@ -1,4 +1,4 @@
-"""A test bed: a lab, an inventory of it, and the command line to try on both."""
+"""Test bed: a lab, its inventory, and the CLI under test."""
 
 import json
 import os
@@ -22,22 +22,22 @@ from kbootstrap.model.addons import known_addons
 from tests.e2e.versions import SUBSTITUTES
 
 PROGRAM = Path(os.environ.get("KBOOTSTRAP", Path(sys.executable).with_name("kbootstrap")))
-"""The command line under test; `KBOOTSTRAP` names another one, such as that of an installed package."""
+"""The CLI under test. Set `KBOOTSTRAP` to test another one, such as an installed package."""
 
 UP_SECONDS = 600
-"""More than any `up` may take; also on a machine that has other work."""
+"""Timeout for `up`, long enough for a busy machine."""
 
 PATIENT = {"timeouts": {"scale": 2}, "kube_apiserver": {"shutdown_delay_seconds": 4}}
-"""Machines that run tests have other work too; who waits for something that comes is not held up by it. What is
-always waited for is as short as it can be here: every proxy has noticed after 2 s that an apiserver is going to stop.
+"""Longer timeouts, because test machines are busy; they do not slow down a successful wait. The shutdown delay always
+elapses in full, so it is kept short: every proxy detects a stopping apiserver within 2 s.
 """
 
 CHANGES = 2
-"""What `plan` ends with when there are some."""
+"""Exit code of `plan` when there are changes."""
 
 _MARK = "kbootstrap-test-begin"
 _BEGIN = f"echo {_MARK}\n"
-"""What a login's profile prints comes before it."""
+"""Prints a marker that separates a command's output from that of the login profile."""
 
 Changes = dict[str, list[str]]
 """The titles of changes, by host."""
@@ -45,7 +45,7 @@ Changes = dict[str, list[str]]
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a command ended."""
+    """The result of a command."""
 
     command: str
     code: int
@@ -55,17 +55,17 @@ class Outcome:
 
     @property
     def text(self) -> str:
-        """All that was printed."""
+        """Standard output and standard error."""
         return f"{self.out}\n{self.err}"
 
     @property
     def timing(self) -> str:
-        """How long it took, and the table of phases if it printed one."""
+        """The duration, and the table of phases if the command printed one."""
         _, head, rows = self.text.partition("PHASE ")
         return f"`{self.command}` took {self.seconds:.1f} s (exit {self.code})\n{head}{rows}".rstrip()
 
     def expect(self, code: int = 0, *said: str) -> "Outcome":
-        """Fails the test with everything printed if the command ended otherwise, or did not say so."""
+        """Fail the test, with the full output, unless the exit code matches and the output contains all strings."""
         missing = [words for words in said if words not in self.text]
         if self.code != code or missing:
             wanted = f"exit {code}" + (f" and {missing}" if missing else "")
@@ -75,9 +75,9 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Bed:
-    """A lab with an inventory; `settings` are laid over the inventory that the lab writes.
+    """A lab with an inventory; `settings` override the inventory that the lab generates.
 
-    `note` takes what is worth a line in the summary at the end, such as the table of phases of every `up`.
+    `note` adds a line to the final test summary, such as the table of phases of each `up`.
     """
 
     spec: LabSpec
@@ -104,19 +104,19 @@ class Bed:
         return [name for name, host in self.spec.hosts.items() if {"control-plane", "worker"} & set(host.roles)]
 
     def boot(self) -> None:
-        """Hosts that answer, and an inventory of them."""
+        """Start the hosts and write their inventory."""
         Lab.up(self.spec)
         self.write({})
 
     def write(self, more: Mapping[str, Any]) -> None:
-        """Write the inventory, with `more` laid over it."""
+        """Write the inventory, with the overrides in `more`."""
         wanted = yaml.safe_load(inventory(self.spec))
         for settings in (PATIENT, self.settings, more):
             wanted = _merged(wanted, settings)
         self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
 
     def change(self, more: Mapping[str, Any]) -> None:
-        """Lay `more` over the inventory as it is."""
+        """Merge `more` into the current inventory."""
         wanted = _merged(yaml.safe_load(self.inventory.read_text()), more)
         self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
 
@@ -162,7 +162,7 @@ class Bed:
         raise AssertionError(f"ended before {text!r}:\n{''.join(lines[-5:])}")
 
     def plan(self) -> Changes:
-        """What `plan` would change."""
+        """Return the changes that `plan` reports."""
         outcome = self.run("plan", "--json")
         assert outcome.code in (0, CHANGES), outcome.text
         found: Changes = {}
@@ -174,9 +174,9 @@ class Bed:
     def ssh(
         self, host: str, command: str, *, check: bool = True, timeout: float = 60, said: str = "", as_root: bool = True
     ) -> str:
-        """Standard output of a command on a host, by OpenSSH; `said` is its standard input.
+        """Run a command on a host with OpenSSH and return its standard output; `said` is its standard input.
 
-        Root runs it, whoever may log in; with `as_root=False` the login does.
+        The command runs as root, or as the login user with `as_root=False`.
         """
         login = self.spec.login(host) if as_root else "root"
         if login != "root":
@@ -197,7 +197,7 @@ class Bed:
 
     @contextmanager
     def without_power(self, host: str) -> Iterator[None]:
-        """It is on again afterwards, whatever was found, so that what comes next tells of itself."""
+        """Power off a host, and always power it on afterward so that a failure does not affect later tests."""
         self.lab.power_off(host)
         try:
             yield
@@ -206,7 +206,7 @@ class Bed:
             self.lab.wait_ssh([host])
 
     def kubectl(self, arguments: str, *, host: str | None = None) -> str:
-        """kubectl as root on a control-plane host (the first) has it."""
+        """Run kubectl as root on a control-plane host (default: the first)."""
         return self.ssh(host or self.control_planes[0], f"kubectl --request-timeout=10s {arguments}")
 
     def ready_nodes(self, *, host: str | None = None) -> list[str]:
@@ -215,19 +215,19 @@ class Bed:
         return sorted(line.split()[0] for line in lines if line.split()[1].split(",")[0] == "Ready")
 
     def require_converged(self) -> None:
-        """All nodes are Ready, and a plan finds nothing."""
+        """Assert that all nodes are Ready and the plan is empty."""
         assert self.ready_nodes() == sorted(self.nodes)
         due = self.plan()
         assert due == {}, due
 
     def on_all(self, command: str, hosts: Sequence[str] | None = None, timeout: float = 60) -> dict[str, str]:
-        """Standard output of a command on these hosts, or on every one, side by side."""
+        """Run a command on these hosts (default: all) in parallel and return the standard output of each."""
         names = list(self.spec.hosts if hosts is None else hosts)
         with ThreadPoolExecutor(max(1, len(names))) as pool:
             return dict(zip(names, pool.map(lambda host: self.ssh(host, command, timeout=timeout), names), strict=True))
 
     def _environment(self) -> dict[str, str]:
-        """A wide terminal that is none, and a journal of this bed's own."""
+        """Return an environment with wide, colorless output and a separate journal for this bed."""
         own = {"COLUMNS": "200", "NO_COLOR": "1", "XDG_STATE_HOME": str(self.folder / "state")}
         return {**os.environ, **own, **self.environment}
 
@@ -244,7 +244,7 @@ def with_substitutes(wanted: dict[str, Any]) -> dict[str, Any]:
 
 
 def _merged(base: dict[str, Any], more: Mapping[str, Any]) -> dict[str, Any]:
-    """`base` with `more` laid over it; None takes a key away."""
+    """Return `base` with `more` merged into it; None removes a key."""
     merged = dict(base)
     for key, value in more.items():
         if value is None:

@@ -1,4 +1,4 @@
-"""Labs that are gone when their tests are, one cluster that several modules share, and what to see after a failure."""
+"""Fixtures for temporary labs and a cluster that several modules share, and diagnostics after a failure."""
 
 import os
 import time
@@ -17,7 +17,7 @@ from tests.e2e.bed import CHANGES, Bed, Outcome
 from tests.e2e.observe import belongings, footprint
 
 PREFIX = "e2e-"
-"""How every lab of these tests is called."""
+"""Name prefix of every lab in these tests."""
 
 BEDS = pytest.StashKey[list[Bed]]()
 NOTES = pytest.StashKey[list[str]]()
@@ -33,17 +33,17 @@ timeout 10 kubectl get nodes,pods --all-namespaces --output=wide 2>&1 | grep -v 
 ready='{range .items[*]}{.metadata.name} {.status.conditions[-1:]}{"\\n"}{end}'
 timeout 10 kubectl get nodes --output=jsonpath="$ready" | grep -v '"status":"True"'
 journalctl --no-pager --unit=kubelet --lines=300 | grep 'kubelet\\[[0-9]*\\]: [EW]' | cut -c1-300 | tail -n 8"""
-"""Shell that shows what does not work on a host, and in the cluster from there."""
+"""Script that prints diagnostics for a host, and for the cluster as seen from it."""
 
 
 class BedFactory(Protocol):
-    """Makes a bed; `settings` are laid over its inventory, `environment` is what the command line sees."""
+    """Creates a bed; `settings` override its inventory, and `environment` is passed to the CLI."""
 
     def __call__(self, spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Bed: ...
 
 
 def ordinary_hosts(name: str, subnet: IPv4Network) -> tuple[LabSpec, dict[str, Any]]:
-    """Five hosts as people have them, no two alike, and what an inventory says of them."""
+    """Return five differently configured, realistic hosts and their inventory settings."""
     alike = standard(name=name, subnet=subnet)
     differences: dict[str, dict[str, Any]] = {
         "cp1": {"like": "cloud", "login": "admin"},
@@ -68,10 +68,10 @@ class Shared:
         self.saved_plan = bed.folder / "first.plan"
         self.first_up: Outcome | None = None
         self.found: dict[str, str] = {}
-        """What the hosts had before of what a cluster's hosts have."""
+        """The cluster-related state that the hosts had before the cluster was created."""
 
     def make(self) -> None:
-        """From bare hosts, by way of a saved plan."""
+        """Create the cluster on bare hosts, from a saved plan."""
         if self.first_up is None:
             self.bed.boot()
             self.found = belongings(self.bed)
@@ -82,14 +82,14 @@ class Shared:
             pytest.skip("the shared cluster has not come up")
 
     def bare(self) -> Bed:
-        """Its hosts without the cluster: after a reset those that there are, else new ones."""
+        """Return the bed without a cluster: the existing hosts after a reset, otherwise new ones."""
         if self.first_up is not None:
             self.remove()
         self.bed.boot()
         return self.bed
 
     def remove(self) -> None:
-        """Its hosts with it; who asks for it again gets a new one."""
+        """Delete the cluster and its hosts; the next request creates a new one."""
         self.bed.lab.down()
         self.first_up = None
 
@@ -110,7 +110,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Where the time of every `up` went."""
+    """Print the phase timings of each `up`."""
     for reports in terminalreporter.stats.values():
         for name, note in (noted for report in reports for noted in getattr(report, "user_properties", ())):
             if name == NOTE:
@@ -141,7 +141,7 @@ def _what_failed(bed: Bed) -> str:
 
 @pytest.fixture(scope="session", autouse=True)
 def _nothing_stays_behind(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Of any lab that was made."""
+    """Check that no lab leaves anything on this machine."""
     yield
     left = [line for bed in request.config.stash[BEDS] for line in footprint(bed.spec.name)]
     assert not left, "\n".join(left)
@@ -149,7 +149,7 @@ def _nothing_stays_behind(request: pytest.FixtureRequest) -> Iterator[None]:
 
 @pytest.fixture(scope="session")
 def new_bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> BedFactory:
-    """Describes a bed; no host is made yet. What was there under its name is removed."""
+    """Defines a bed without creating its hosts. Removes any existing lab of the same name."""
     known = request.config.stash[BEDS]
 
     def describe(spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Bed:
@@ -172,7 +172,7 @@ def _noting(config: pytest.Config) -> Callable[[str], None]:
 
 @pytest.fixture(scope="module")
 def beds(request: pytest.FixtureRequest, new_bed: BedFactory) -> Iterator[BedFactory]:
-    """Beds of a module's own, whose hosts have booted. The shared cluster is removed first, to free the CPUs."""
+    """Creates booted beds for one module. The shared cluster is removed first, to free the CPUs."""
     made: list[Bed] = []
     if SHARED in request.config.stash:
         request.config.stash[SHARED].remove()
@@ -203,7 +203,7 @@ def shared(shared_cluster: Shared) -> Bed:
 
 
 def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> float:
-    """How long it took until something was reached; the test fails after so many seconds.
+    """Wait for a condition and return the elapsed time; fail the test after `seconds`.
 
     Asking takes at most half of the time: hosts that are waited for run on the same processors.
     """

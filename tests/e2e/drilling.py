@@ -1,4 +1,4 @@
-"""A cluster for drills, and how tests run them."""
+"""A cluster for drills, and helpers that run them."""
 
 import json
 import re
@@ -42,7 +42,7 @@ MARK = "ls -d /var/lib/kbootstrap/drill 2>/dev/null || true"
 
 
 def drilled(bed: Bed, *names: str, options: tuple[str, ...] = ()) -> tuple[Outcome, list[dict[str, Any]]]:
-    """Runs drills; what was printed, and the results."""
+    """Run drills and return the command's outcome and their results."""
     outcome = bed.run("drill", "run", *names, "--json", *options, timeout=1200)
     last = outcome.out.strip().splitlines()[-1]
     results: list[dict[str, Any]] = json.loads(last)["results"]

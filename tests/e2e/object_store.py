@@ -1,4 +1,4 @@
-"""A real object store on this machine: versitygw, an S3 server over a folder, built from its Go module."""
+"""A real object store on this machine: versitygw, an S3 server backed by a directory, built from its Go module."""
 
 import os
 import subprocess
@@ -24,7 +24,7 @@ ACCESS_KEY, SECRET_KEY = "backup-robot", "not-a-secret-outside-of-tests"
 
 
 def program() -> Path:
-    """The server's program, built when it is asked for first."""
+    """Return the server binary, building it on first use."""
     folder = default_cache().root / "test-tools" / f"versitygw-{VERSION}"
     if not (folder / "versitygw").exists():
         folder.mkdir(parents=True, exist_ok=True)
@@ -40,7 +40,7 @@ def program() -> Path:
 
 
 def bucket_target(store: "ObjectStore", bucket: str, folder: Path) -> dict[str, Any]:
-    """A new bucket, as the inventory in `folder` has it for a target."""
+    """Create a bucket and return its backup target settings for the inventory in `folder`."""
     (store.folder / bucket).mkdir(parents=True)
     secret = folder / "s3-secret"
     secret.touch(mode=0o600)
@@ -55,7 +55,7 @@ def bucket_target(store: "ObjectStore", bucket: str, folder: Path) -> dict[str, 
 
 @dataclass(slots=True)
 class ObjectStore:
-    """A server at `address:port`; its buckets are the folders in `folder`."""
+    """A server at `address:port`; its buckets are the directories in `folder`."""
 
     folder: Path
     address: str
@@ -67,7 +67,7 @@ class ObjectStore:
         return f"http://{self.address}:{self.port}"
 
     def start(self) -> None:
-        """It answers afterwards."""
+        """Start the server and wait until it responds."""
         environment = {**os.environ, "ROOT_ACCESS_KEY": ACCESS_KEY, "ROOT_SECRET_KEY": SECRET_KEY}
         self._process = subprocess.Popen(
             [str(program()), "--port", f"{self.address}:{self.port}", "posix", str(self.folder)],
@@ -89,7 +89,7 @@ class ObjectStore:
         raise AssertionError("the object store does not answer")
 
     def stop(self) -> None:
-        """As if it had lost power."""
+        """Stop the server abruptly, as in a power loss."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()

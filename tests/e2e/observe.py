@@ -1,4 +1,4 @@
-"""What tests look at on hosts and on this machine, without asking the program under test."""
+"""Inspect the hosts and this machine independently of kbootstrap."""
 
 import os
 import subprocess
@@ -33,23 +33,23 @@ true"""
 
 
 def belongings(bed: Bed) -> dict[str, str]:
-    """What each host has of what belongs to a cluster's hosts: files, mounts, interfaces, processes."""
+    """Return each host's cluster-related files, mounts, interfaces and processes."""
     return bed.on_all(_BELONGINGS)
 
 
 def running_units(bed: Bed) -> dict[str, set[str]]:
-    """Every service that runs on each host, with the id and the time of its present start."""
+    """Return the running services of each host, with their invocation IDs and start times."""
     return {host: set(text.splitlines()) for host, text in bed.on_all(_RUNNING).items()}
 
 
 def pods(bed: Bed) -> set[str]:
-    """Every container in the cluster by its pod, with how often it was restarted."""
+    """Return every container in the cluster, with its pod and restart count."""
     columns = "custom-columns=:.metadata.name,:.status.containerStatuses[*].containerID"
     return set(bed.kubectl(f"get pods --all-namespaces --no-headers --output={columns}").splitlines())
 
 
 def contents(bed: Bed, hosts: list[str]) -> dict[str, str]:
-    """What would tell that something was changed on a host: digests of its files, its units and packages."""
+    """Return a snapshot for detecting changes on each host: digests of its files, units and packages."""
     return bed.on_all(f"bash -c {quote(_CONTENT)} || true", hosts)
 
 
@@ -60,7 +60,7 @@ def vip_holders(bed: Bed, hosts: list[str] | None = None) -> list[str]:
 
 
 def footprint(lab: str) -> list[str]:
-    """Everything on this machine that carries the name of a lab, without asking the lab."""
+    """Return everything on this machine that is named after a lab, without using the lab's code."""
     commands = ("ip -o link", "ip netns list", "cat /proc/self/mountinfo", "ls /run/lock /run/systemd/nspawn")
     lines = [line for command in commands for line in _output(command).splitlines()]
     lines += map(str, Path("/var/lib/kbootstrap-lab").glob("*"))

@@ -1,4 +1,4 @@
-"""An operations host: one of the lab on which kbootstrap itself is, with this machine's Python."""
+"""Operations host: a lab host that runs kbootstrap itself, with this machine's Python."""
 
 import subprocess
 import sys
@@ -22,13 +22,13 @@ _LEFT_OUT = (
     "go",
     "ruff",
 )
-"""What is large, and of no use there."""
+"""Large files that the host does not need."""
 
 
 def equip(bed: Bed, host: str, *more: Path) -> None:
-    """Puts the command and what it needs for the bed's inventory on a host, under the same paths as here.
+    """Copy kbootstrap and the files that the bed's inventory needs to a host, under the same paths.
 
-    Nothing that the host has is overwritten.
+    Existing files are not overwritten.
     """
     lab = bed.lab.ssh_config.parent
     wanted = [
@@ -51,14 +51,14 @@ def equip(bed: Bed, host: str, *more: Path) -> None:
 
 
 def _checkout() -> list[Path]:
-    """What an editable installation has only a link to."""
+    """Return the source directories that an editable installation only links to."""
     if [*_INSTALLATION.glob("lib/python*/site-packages/kbootstrap/cli")]:
         return []
     return [CHECKOUT / part for part in ("kbootstrap", "templates", "playbooks")]
 
 
 def _links(path: Path) -> Iterator[Path]:
-    """A path, and where its links lead."""
+    """Yield a path and each target in its symlink chain."""
     yield path
     while path.is_symlink():
         path = path.parent / path.readlink()

@@ -1,4 +1,4 @@
-"""A cluster as a platform team has it: add-ons, two tenants with an application each, and a pager on w1."""
+"""A typical platform team's cluster: add-ons, two tenants with an application each, and a pager on w1."""
 
 import json
 from dataclasses import dataclass
@@ -70,7 +70,7 @@ class Page:
 
 
 def hosts() -> tuple[LabSpec, dict[str, Any]]:
-    """The lab, and what is laid over its inventory."""
+    """Return the lab and its inventory overrides."""
     secrets = {"pager": {"env": "PAGER_URL"}, "chat": {"file": "chat.url"}, "watchdog": {"file": "watchdog.url"}}
     addons = {name: {} for name in ("local-path", "logs", "traefik", "network-policies", "tenant-views")}
     target = {"type": "local", "path": BACKUP_TARGET}
@@ -88,7 +88,7 @@ def url(receiver: str) -> str:
 
 
 def install(bed: Bed) -> None:
-    """On hosts that have booted."""
+    """Install the platform on booted hosts."""
     (bed.folder / "alertmanager.yml").write_text(ALERTMANAGER)
     (bed.folder / "key.txt").touch(0o600)
     (bed.folder / "key.txt").write_text(f"{BACKUP_KEY}\n")
@@ -114,7 +114,7 @@ def install(bed: Bed) -> None:
 
 
 def as_member(bed: Bed, tenant: str, arguments: str, manifest: object = None) -> str:
-    """All that kubectl prints for a member of a tenant."""
+    """Run kubectl as a member of a tenant and return all of its output."""
     command = f"kubectl --kubeconfig=/root/{tenant}.kubeconfig {arguments} 2>&1"
     return bed.ssh("cp1", command, check=False, said=json.dumps(manifest))
 
@@ -125,6 +125,6 @@ def pages(bed: Bed) -> list[Page]:
 
 
 def query(bed: Bed, expression: str) -> list[dict[str, Any]]:
-    """What an administrator's query of the metrics finds."""
+    """Query the metrics as an administrator."""
     path = f"/api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/query?query={quote(expression)}"
     return json.loads(bed.kubectl(f"get --raw '{path}'"))["data"]["result"]

@@ -1,4 +1,4 @@
-"""What a client sees of the API: requests on new connections, many a second, each in a thread of its own."""
+"""Probe the API as a client: many requests per second, each on a new connection and in its own thread."""
 
 import http.client
 import ssl
@@ -12,14 +12,14 @@ from itertools import pairwise
 from pathlib import Path
 
 INTERVAL = 0.05
-"""Between two requests, in seconds, where nothing else is said."""
+"""Default interval between requests, in seconds."""
 PATIENCE = 2.0
-"""Seconds that a client waits for an answer, where nothing else is said; kubectl would wait longer."""
+"""Default request timeout in seconds; kubectl would wait longer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """When a request began and ended (monotonic seconds), and what went wrong, if anything."""
+    """A request's start and end (monotonic seconds), and its error, if any."""
 
     began: float
     ended: float
@@ -33,7 +33,7 @@ class Probe:
     address: str
     port: int
     authority: str
-    """The certificate that the server's must be signed with (PEM)."""
+    """The CA certificate that verifies the server (PEM)."""
     requests: list[Request] = field(default_factory=list)
     interval: float = INTERVAL
     patience: float = PATIENCE
@@ -54,20 +54,20 @@ class Probe:
         return max(after - before for before, after in pairwise(ends))
 
     def slow(self, seconds: float, since: float) -> list[Request]:
-        """Requests that began after `since` and took longer than so many seconds."""
+        """Return the requests that started after `since` and took longer than `seconds`."""
         return [
             request for request in self.requests if request.began >= since and request.ended - request.began > seconds
         ]
 
     def summary(self, since: float) -> str:
-        """In words, for a failure's output."""
+        """Return a summary for failure messages."""
         failed = [f"{request.began - since:+.2f} s: {request.error}" for request in self.failures()]
         slowest = max(request.ended - request.began for request in self.requests)
         head = f"{len(self.requests)} requests, the slowest took {slowest:.2f} s; no answers for {self.silence():.2f} s"
         return "\n".join([f"{head}; {len(failed)} failed", *failed])
 
     def ask(self) -> None:
-        """One request on a connection of its own."""
+        """Send one request on a new connection."""
         began, error = time.monotonic(), ""
         connection = http.client.HTTPSConnection(
             self.address, self.port, timeout=self.patience, context=self._context()
@@ -106,13 +106,13 @@ class InTurn(Probe):
         self.requests.append(Request(began, time.monotonic(), error and f"{host}: {error}"))
 
     def ask_host(self, host: str) -> str:
-        """What is wrong with its answer, if anything."""
+        """Send a request to a host and return the error, if any."""
         raise NotImplementedError
 
 
 @contextmanager
 def probing(probe: Probe) -> Iterator[Probe]:
-    """Asks again and again until the block ends."""
+    """Send requests continuously until the block exits."""
     stop = threading.Event()
 
     def ask_on() -> None:

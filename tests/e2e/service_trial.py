@@ -1,4 +1,4 @@
-"""A control plane without hosts whose apiservers change, and what `up` does there to Services."""
+"""A local control plane with replaceable apiservers, for testing how `up` changes the Service CIDR."""
 
 import json
 import subprocess
@@ -45,7 +45,7 @@ class Trial:
         self.speak_to(self.cluster.api.port)
 
     def speak_to(self, port: int) -> None:
-        """Whom kubectl and the controller-manager ask from now on."""
+        """Point kubectl and the controller-manager at this port."""
         pki = self.cluster.maker.pki
         certificate, key = issue(pki.kubernetes, USER, datetime.now(UTC), 1)
         text = kubeconfig_text(
@@ -59,12 +59,12 @@ class Trial:
         self.kubeconfig = self.cluster.scratch.write(f"{port}.conf", text.encode())
 
     def ask(self, *words: str, said: str = "") -> str:
-        """What kubectl prints."""
+        """Run kubectl and return its output."""
         command = [str(self.kubectl), f"--kubeconfig={self.kubeconfig}", *words]
         return subprocess.run(command, input=said, check=True, capture_output=True, text=True).stdout
 
     def second_apiserver(self, range_: str) -> None:
-        """Starts another one, beside the first; kubectl speaks to it from then on."""
+        """Start a second apiserver and point kubectl at it."""
         running = self.cluster.scratch._running["kube-apiserver"].args
         (port,) = free_ports(1)
         same = [word for word in running[5:] if not word.startswith("--secure-port")]
@@ -73,12 +73,12 @@ class Trial:
         self.speak_to(port)
 
     def without_the_first(self) -> None:
-        """The second one is alone, with controllers that ask it."""
+        """Keep only the second apiserver, with controllers that use it."""
         self.cluster.scratch._running["kube-apiserver"].kill()
         self.controllers()
 
     def controllers(self) -> None:
-        """Starts those that look after ranges and endpoints."""
+        """Start the Service CIDR and endpoint controllers."""
         (port,) = free_ports(1)
         same = [f"--{name}={self.kubeconfig}" for name in ("kubeconfig", "authentication-kubeconfig")]
         same += [f"--authorization-kubeconfig={self.kubeconfig}", f"--bind-address={LOOPBACK}", f"--secure-port={port}"]
@@ -86,7 +86,7 @@ class Trial:
         self.cluster.scratch.start("controllers", (self.controller_manager, *same, chosen, "--leader-elect=false"))
 
     def proxy(self, node: str, mode: str) -> None:
-        """Starts a kube-proxy in one of its modes, which leaves alone what is this machine's."""
+        """Start kube-proxy in this mode, without affecting this machine's network."""
         config = {
             "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
             "kind": "KubeProxyConfiguration",
@@ -110,7 +110,7 @@ class Trial:
         return found
 
     def up(self, network: dict[str, object]) -> str:
-        """Runs what is due on the first control-plane host, and returns it."""
+        """Run and return the pending changes for the first control-plane host."""
         wanted = sites.cluster(sites.TOPOLOGIES["vip"].hosts, {"network": network})
         facts = Facts({KnownServiceRanges(): self.known()})
         assert list(left_behind(wanted, facts)) == []
@@ -143,7 +143,7 @@ class Trial:
 
 @contextmanager
 def trial_of(folder: Path) -> Iterator[Trial]:
-    """One with an apiserver of the old range."""
+    """Start a control plane whose apiserver uses the old Service CIDR."""
     release = load_catalogue().release(Version.parse(KUBERNETES))
     wanted = [release.ref(name) for name in ("kubectl", "kube-controller-manager", "kube-proxy")]
     found = obtain(wanted, SourceSettings(), default_cache())

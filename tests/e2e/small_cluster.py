@@ -1,4 +1,4 @@
-"""An etcd and an apiserver of the real binaries on this machine's loopback, and real backups of them. Needs no root."""
+"""Real etcd and kube-apiserver on this machine's loopback, and real backups of them. Does not need root."""
 
 import http.client
 import json
@@ -27,7 +27,7 @@ KUBERNETES = "1.36.4"
 
 
 def programs() -> tuple[Programs, str]:
-    """The real ones, and etcd's version."""
+    """Return the real binaries and the etcd version."""
     release = load_catalogue().release(Version.parse(KUBERNETES))
     names = {"etcd": "etcd", "etcdctl": "etcdctl", "etcdutl": "etcdutl", "apiserver": "kube-apiserver"}
     wanted: dict[str, ArtifactRef] = {field: release.ref(name) for field, name in names.items()}
@@ -47,7 +47,7 @@ class SmallCluster:
     api: Api
 
     def post(self, path: str, body: dict[str, Any]) -> None:
-        """Makes an object."""
+        """Create an object."""
         line = http.client.HTTPSConnection(LOOPBACK, self.api.port, context=self.api.tls)
         line.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
         answer = line.getresponse()
@@ -58,7 +58,7 @@ class SmallCluster:
         self.post("/api/v1/namespaces/default/secrets", {"metadata": {"name": name}, "stringData": {"password": name}})
 
     def backup(self) -> Maker:
-        """What makes real backups of the present state."""
+        """Return a Maker for real backups of the current state."""
         snapshot = self.scratch.folder / "snapshot.db"
         snapshot.unlink(missing_ok=True)
         self.member.ask(self.scratch, "snapshot", "save", str(snapshot))
@@ -90,7 +90,7 @@ class _WithWebhooks(Scratch):
 
 @contextmanager
 def small_cluster(folder: Path) -> Iterator[SmallCluster]:
-    """One that runs; backups go to `folder`."""
+    """Start a local control plane; backups go to `folder`."""
     tools, etcd = programs()
     pki = create_pki(CLUSTER, datetime.now(UTC), 3650)
     keys = {file.path: file.content for file in pki_files(pki)}

@@ -1,4 +1,4 @@
-"""Load balancers with a kernel of their own, virtual machines, forward connections to a cluster of containers (LVS)."""
+"""LVS: load balancers in virtual machines, with their own kernels, forward connections to a cluster of containers."""
 
 import http.client
 import re
@@ -30,11 +30,11 @@ VIP = str(SUBNET[100])
 DIRECTORS = ["lb1", "lb2"]
 
 ADVERT_SECONDS = 0.4
-"""Between VRRP's announcements: a holder that is silent for three is gone, and emulated ones stall."""
+"""VRRP advertisement interval: a holder that misses three is considered down, and emulated hosts stall."""
 PROBE_SECONDS = 0.25
-"""Between two requests of a client: at twenty a second for each name they take all that emulated directors have."""
+"""Interval between a client's requests: 20 per second for each name would saturate the emulated directors."""
 EDGE_SECONDS = 1.0
-"""Between two requests of a client to an application: each costs an emulated director's one processor 20 to 40 ms."""
+"""Interval between requests to an application: each takes 20 to 40 ms of an emulated director's only CPU."""
 PROBES = ("--probe-rate", "2")
 """Applications then take a tenth of its time. At five a second, a machine that emulates slowly has no time left beside
 keepalived and logins, and no application gets an answer."""
@@ -67,7 +67,7 @@ KEEP_SECONDS = 60.0
 
 @dataclass(slots=True)
 class OpenConnection:
-    """One of the API that stays open."""
+    """A long-lived connection to the API."""
 
     line: http.client.HTTPSConnection
     first: object
@@ -76,7 +76,7 @@ class OpenConnection:
     turn: threading.Lock = field(default_factory=threading.Lock)
 
     def ask(self) -> int:
-        """The status of another answer, or -1 when the connection is not the same any more."""
+        """Send another request and return its status, or -1 if the connection was replaced."""
         with self.turn:
             self.line.request("GET", "/readyz")
             answer = self.line.getresponse()
@@ -116,7 +116,7 @@ def mixed(beds: BedFactory) -> Mixed:
 
 @pytest.fixture(scope="module", params=["nat", "dr"])
 def bed(request: pytest.FixtureRequest, mixed: Mixed) -> Bed:
-    """The same cluster with one method after the other."""
+    """The same cluster, with each forwarding method in turn."""
     configure(mixed.bed, {"method": request.param})
     mixed.bed.run("up", timeout=UP_SECONDS).expect(0, "is ready")
     deploy(mixed.bed)
@@ -158,7 +158,7 @@ def open_connection(bed: Bed) -> Iterator[OpenConnection]:
 
 
 def slowly(probe: NamedProbe) -> NamedProbe:
-    """The same with as few requests as emulated directors can serve, and time to answer them."""
+    """Return the probe with a request rate and timeout that suit emulated directors."""
     probe.interval, probe.patience = EDGE_SECONDS, PATIENCE
     return probe
 
@@ -175,7 +175,7 @@ def holder(bed: Bed) -> list[str]:
 
 
 def wait_for_lb1(bed: Bed) -> None:
-    """It is preferred: it takes the VIP when it has been well for 45 seconds."""
+    """Wait until lb1 holds the VIP: it is preferred, and takes over after 45 healthy seconds."""
     wait_until(lambda: holder(bed) == ["lb1"], seconds=180, what="lb1 has the VIP")
     wait_until(lambda: len(servers(bed, "lb2")) == 3, seconds=60, what="the other's table is full")
 
@@ -281,14 +281,14 @@ def test_a_real_server_without_power(bed: Bed) -> None:
 
 
 def test_the_drill_of_a_real_server(bed: Bed) -> None:
-    """Those of the VIP are not run here: emulated load balancers are slower than their budgets."""
+    """The VIP drills do not run here: emulated load balancers are too slow for their budgets."""
     wait_for_lb1(bed)
     wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
     require_passed(bed, "real-server-kill", options=PROBES)
 
 
 def test_that_drill_when_nobody_asks_the_real_servers(bed: Bed) -> None:
-    """keepalived looks at them every two hours."""
+    """keepalived checks the real servers only every two hours."""
     config, reload = "/etc/kbootstrap/keepalived.conf", "systemctl reload kube-endpoint-keepalived"
 
     def settled() -> None:
@@ -300,7 +300,7 @@ def test_that_drill_when_nobody_asks_the_real_servers(bed: Bed) -> None:
 
 
 def test_an_upgrade_goes_unnoticed(bed: Bed, mixed: Mixed) -> None:
-    """There with the first method, and back with the second."""
+    """Upgrades with the first forwarding method, and rolls back with the second."""
     wait_for_lb1(bed)
     there = version(bed) == mixed.older
     way = ("--to", NEWER) if there else ("--back",)

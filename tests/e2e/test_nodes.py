@@ -1,4 +1,4 @@
-"""Hosts are lost for good and replaced, added, and taken out; nobody who asks through the VIP notices."""
+"""Hosts are lost and replaced, added, and removed, without downtime for clients of the VIP."""
 
 import json
 import time
@@ -20,13 +20,13 @@ from tests.e2e.probe import Probe, probing
 
 SUBNET = IPv4Network("198.18.60.0/24")
 GONE_SECONDS = 5
-"""After a power cut: every proxy knows then, and the VIP has moved."""
+"""Time after a power loss by which every proxy has detected it and the VIP has moved."""
 MOMENTS = (20, 50, 50)
-"""Changes into each try at which it is killed: among those of etcd, of the control plane, and of the node."""
+"""Number of changes after which each attempt is killed: during the etcd, control plane and node phases."""
 
 
 def voters(bed: Bed, host: str) -> list[str]:
-    """The members by etcd's own list, all of which must have started and vote."""
+    """Return the members that etcd lists; all must be started, voting members."""
     rows = [line.split(", ") for line in bed.ssh(host, "etcdctl member list").splitlines()]
     assert {(state, learner) for _, state, _, _, _, learner in rows} == {("started", "false")}, rows
     return sorted(name for _, _, name, *_ in rows)
@@ -34,7 +34,7 @@ def voters(bed: Bed, host: str) -> list[str]:
 
 @contextmanager
 def unnoticed(bed: Bed, but: str = "") -> Iterator[None]:
-    """No request through the VIP fails meanwhile. `but` is a host that cannot be asked for the API's authority."""
+    """Assert that no request through the VIP fails in the block. The CA certificate is not read from host `but`."""
     host = next(name for name in bed.control_planes if name != but)
     probe = Probe(str(bed.spec.vip), 6443, bed.ssh(host, "cat /etc/kubernetes/pki/ca.crt"), interval=0.1)
     with probing(probe):
@@ -45,7 +45,7 @@ def unnoticed(bed: Bed, but: str = "") -> Iterator[None]:
 
 
 def lose(bed: Bed, host: str) -> None:
-    """Its power is cut for good, and a bare machine stands in its place."""
+    """Power off a host permanently and replace it with a bare machine."""
     bed.lab.power_off(host)
     time.sleep(GONE_SECONDS)
     bed.lab.reinstall(host)
@@ -53,7 +53,7 @@ def lose(bed: Bed, host: str) -> None:
 
 
 def require_whole(bed: Bed) -> None:
-    """All hosts of the inventory serve, and `up` finds nothing to do."""
+    """Assert that all hosts in the inventory are serving and `up` has nothing to do."""
     assert voters(bed, bed.control_planes[0]) == sorted(bed.control_planes)
     assert len(vip_holders(bed)) == 1
     bed.run("up").expect(0, "Nothing to change")
@@ -82,7 +82,7 @@ def own(beds: BedFactory) -> Bed:
 
 
 def grown(bed: Bed, control_planes: int, workers: int) -> Bed:
-    """The same with more hosts, which are bare."""
+    """Return the bed with additional bare hosts."""
     spec = standard(name=bed.spec.name, subnet=SUBNET, control_planes=control_planes, workers=workers)
     Lab.up(spec)
     larger = replace(bed, spec=spec)
@@ -91,7 +91,7 @@ def grown(bed: Bed, control_planes: int, workers: int) -> Bed:
 
 
 def left(bed: Bed, *names: str) -> Bed:
-    """The same without hosts, which the command has taken out of the inventory."""
+    """Return the bed without the hosts that the command removed from the inventory."""
     hosts = {name: host for name, host in bed.spec.hosts.items() if name not in names}
     assert not [name for name in names if f"{name}:" in bed.inventory.read_text()]
     return replace(bed, spec=bed.spec.model_copy(update={"hosts": hosts}))
@@ -122,8 +122,8 @@ def move(bed: Bed, host: str) -> None:
     require_whole(bed)
 
 
-def test_a_replacement_that_is_killed_is_gone_on_with(own: Bed) -> None:
-    """The first control-plane host: what concerns the whole cluster is done from there."""
+def test_a_killed_replacement_resumes(own: Bed) -> None:
+    """Replaces the first control-plane host, which runs the cluster-wide steps."""
     lose(own, "cp1")
     for changes in MOMENTS:
         kill(own, ("node", "replace", "cp1", "--yes", "--json"), changes)
@@ -132,7 +132,7 @@ def test_a_replacement_that_is_killed_is_gone_on_with(own: Bed) -> None:
 
 
 def kill(bed: Bed, command: Sequence[str], changes: int) -> None:
-    """Kills a command after so many changes, of this run."""
+    """Kill a command after it has made this many changes."""
     made = 0
     with bed.start(*command) as process:
         assert process.stdout
@@ -154,7 +154,7 @@ def test_hosts_are_added_removed_and_given_up(own: Bed) -> None:
     require_whole(five)
 
     with unnoticed(five):
-        five.run("node", "remove", "w2", "--yes", "--no-verify").expect(0, "no longer has w2")
+        five.run("node", "remove", "w2", "--yes", "--no-verify").expect(0, "Removed w2 from")
     rest = left(five, "w2")
     require_whole(rest)
     assert five.ssh("w2", "ls -d /etc/kubernetes /opt/kbootstrap 2>/dev/null || :") == ""

@@ -1,4 +1,4 @@
-"""A cluster from bundles, by a machine that has only Debian and these files: no Python, no name server, no way out."""
+"""Air-gapped installation from bundles, on a plain Debian machine without Python, DNS or internet access."""
 
 import subprocess
 from collections.abc import Iterator
@@ -47,7 +47,7 @@ http: {addr: "127.0.0.1:5999"}
 
 @pytest.fixture(scope="module")
 def bed(beds: BedFactory) -> Bed:
-    """Hosts without the cluster, and beside them the administrator's, of another release, with the keys to them."""
+    """Bare hosts, and an admin host that runs another OS release and has their SSH keys."""
     subnet, others = IPv4Network("198.18.57.0/24"), [f"{ADMIN}=trixie"]
     bed = beds(standard(name=f"{PREFIX}offline", subnet=subnet, workers=1, bare=1, release=others))
     wanted = yaml.safe_load(bed.inventory.read_text())

@@ -1,4 +1,4 @@
-"""Pods leave flannel for a network that the cluster's owner has installed, while an application answers."""
+"""Pods migrate from flannel to a user-installed CNI while an application keeps serving."""
 
 import json
 import time
@@ -13,11 +13,11 @@ from tests.e2e.probe import probing
 SUBNET = IPv4Network("198.18.51.0/24")
 PODS = IPv4Network("10.250.0.0/16")
 OWN = "/etc/cni/net.d/20-own.conflist"
-"""After flannel's by name, so that no pod uses it before `up` says so."""
+"""Sorts after flannel's configuration, so no pod uses it until `up` switches over."""
 
 
 def install(bed: Bed) -> None:
-    """A network of plain routes, as an owner's DaemonSet would make it."""
+    """Install a routed pod network, as a user's DaemonSet would."""
     parts = dict(zip(bed.nodes, PODS.subnets(new_prefix=24), strict=False))
     for name, part in parts.items():
         plugin = {
@@ -37,7 +37,7 @@ def install(bed: Bed) -> None:
 
 
 def addresses(bed: Bed) -> list[IPv4Address]:
-    """Of all pods that do not use their host's."""
+    """Return the addresses of all pods that do not use the host network."""
     found = json.loads(bed.kubectl("get pods --all-namespaces --output=json"))["items"]
     return [IPv4Address(pod["status"]["podIP"]) for pod in found if not pod["spec"].get("hostNetwork")]
 

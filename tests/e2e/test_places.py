@@ -1,4 +1,4 @@
-"""A cluster from the projects' own release files and published images, where a proxy is the only way out."""
+"""A cluster from upstream release files and images, with an HTTP proxy as the only internet access."""
 
 import json
 import os
@@ -67,7 +67,7 @@ def bed(there: tuple[Bed, Outside]) -> Bed:
 
 
 def trusting(outside: Outside, cache: Path) -> dict[str, str]:
-    """The environment of a machine that knows one CA."""
+    """Return the environment of a machine that trusts only one CA."""
     return {
         "SSL_CERT_FILE": str(outside.files.authority),
         "SSL_CERT_DIR": str(outside.files.folder / "none"),
@@ -122,7 +122,7 @@ def test_a_second_up_changes_nothing(bed: Bed) -> None:
     assert (running_units(bed), pods(bed)) == (units, containers)
 
 
-def test_the_cluster_is_well(bed: Bed) -> None:
+def test_the_cluster_is_healthy(bed: Bed) -> None:
     bed.run("verify").expect()
 
 

@@ -1,4 +1,4 @@
-"""Another range of pods for a running cluster: nodes move one after another, and users notice nothing."""
+"""Changing the pod CIDR of a running cluster: nodes migrate one at a time, without downtime."""
 
 import json
 import socket
@@ -77,7 +77,7 @@ pods."""
 
 
 class Names(InTurn):
-    """Questions for the address of a Service."""
+    """DNS queries for the address of a Service."""
 
     def ask_host(self, host: str) -> str:
         labels = b"".join(bytes([len(label)]) + label.encode() for label in ASKED.split("."))
@@ -89,13 +89,13 @@ class Names(InTurn):
 
 
 def ranges(bed: Bed) -> dict[str, IPv4Network]:
-    """Each node's part."""
+    """Return each node's pod CIDR."""
     nodes = json.loads(bed.kubectl("get nodes --output=json"))["items"]
     return {node["metadata"]["name"]: IPv4Network(node["spec"]["podCIDR"]) for node in nodes}
 
 
 def strangers(bed: Bed) -> list[str]:
-    """Pods with addresses that are not their node's."""
+    """Return the pods whose addresses are outside their node's pod CIDR."""
     parts, pods = ranges(bed), json.loads(bed.kubectl("get pods --all-namespaces --output=json"))["items"]
     return [
         f"{pod['metadata']['name']} on {pod['spec'].get('nodeName')}: {pod['status'].get('podIP')}"
@@ -134,7 +134,7 @@ def test_nodes_move_while_applications_go_on(beds: BedFactory) -> None:
     assert "theirs" in {taint["key"] for taint in node["spec"]["taints"]}
     assert not probe.failures(), probe.summary(began)
     assert bed.plan() == {}
-    assert "take `network.former_pods` out" in bed.run("plan").expect(0).text
+    assert "remove `network.former_pods` from" in bed.run("plan").expect(0).text
     bed.run("verify").expect()
 
     bed.write({"network": {"pods": str(NEW)}})
@@ -143,7 +143,7 @@ def test_nodes_move_while_applications_go_on(beds: BedFactory) -> None:
 
 
 def kill_on_the_way(bed: Bed) -> None:
-    """`up`, killed while the second node moves."""
+    """Run `up` and kill it while the second node migrates."""
     with bed.start("up", "--json") as process:
         assert process.stdout
         try:

@@ -1,4 +1,4 @@
-"""Network policies hold beside flannel: teams do not reach each other's pods, and do again without the add-on."""
+"""Network policies work with flannel: teams cannot reach each other's pods until the add-on is removed."""
 
 from collections.abc import Iterator
 
@@ -18,7 +18,7 @@ HOLDS_SECONDS = 30
 
 @pytest.fixture
 def teams(shared: Bed) -> Iterator[Bed]:
-    """A pod that answers and can ask, in each of the namespaces."""
+    """A pod in each namespace that serves and can send requests."""
     shared.write({"addons": {"network-policies": {}}, "tenants": TENANTS})
     try:
         assert "can reach those of others" not in shared.run("up").expect().text

@@ -34,7 +34,7 @@ def registry(bed: Bed) -> str:
 
 
 def crane(bed: Bed, *arguments: str | Path, password: str = PASSWORD) -> str:
-    """A client outside the cluster, which trusts its authority."""
+    """Run crane as an external client that trusts the cluster's CA."""
     authority, home = bed.folder / "ca.crt", bed.folder / "docker"
     if not authority.exists():
         authority.write_text(bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
@@ -53,7 +53,7 @@ def push(bed: Bed, name: str) -> None:
 
 
 def pull(bed: Bed, image: str) -> None:
-    """A worker gets an image that it does not have."""
+    """Pull an image on a worker that does not have it."""
     said = bed.ssh("w1", f"crictl rmi {image} >&2; crictl pull {image} 2>&1 || true", timeout=120)
     assert "up to date" in said, said
 

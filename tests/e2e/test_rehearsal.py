@@ -1,4 +1,4 @@
-"""Rehearsals with the real etcd and kube-apiserver, on this machine alone: proven, or told why not."""
+"""Local rehearsals with the real etcd and kube-apiserver: a backup is proven, or the error explains why not."""
 
 import json
 from collections.abc import Iterator
@@ -45,7 +45,7 @@ def rehearsed(maker: Maker) -> Rehearsal:
 
 
 def noted(maker: Maker) -> dict[str, object]:
-    """What lies beside the backup."""
+    """Return the rehearsal record stored next to the backup."""
     value: dict[str, object] = json.loads((maker.folder / f"{BACKUP}.rehearsed.json").read_text())
     return value
 
@@ -85,7 +85,7 @@ def test_a_database_that_was_altered_before_it_was_encrypted(maker: Maker) -> No
     unproven(broken, BackupUnusable, "snapshot")
 
 
-def test_a_database_that_is_none(maker: Maker) -> None:
+def test_an_invalid_database(maker: Maker) -> None:
     broken = replace(maker, database=b"no database" * 1000)
     broken.make()
     unproven(broken, BackupDamaged, "etcd cannot read the snapshot")
@@ -125,7 +125,7 @@ def test_edited_keys_and_ca_bundles_are_proven(maker: Maker) -> None:
     assert rehearsed(edited).objects["secrets"] == SECRETS
 
 
-def test_keys_that_do_not_fit_together(maker: Maker) -> None:
+def test_inconsistent_keys(maker: Maker) -> None:
     other = create_pki(CLUSTER, MADE, 3650)
     broken = replace(maker, pki=replace(maker.pki, etcd=replace(maker.pki.etcd, key=other.etcd.key)))
     broken.make()

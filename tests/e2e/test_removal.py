@@ -1,4 +1,4 @@
-"""What the inventory no longer has, the hosts and the cluster no longer have; what is not kbootstrap's stays."""
+"""Settings removed from the inventory are removed from the hosts and the cluster; unmanaged ones are kept."""
 
 from collections.abc import Iterator
 
@@ -27,13 +27,13 @@ metadata: {name: old, namespace: kube-system, labels: {app.kubernetes.io/managed
 
 
 def state(bed: Bed) -> dict[str, str]:
-    """What the additions of this test could change."""
+    """Return the state that this test's settings could change."""
     return {**bed.on_all(_ON_HOST, list(HOSTS)), "nodes": bed.kubectl(_OF_NODES)}
 
 
 @pytest.fixture
 def theirs(shared: Bed) -> Iterator[None]:
-    """Somebody's own label, taint and registry."""
+    """A label, a taint and a registry that kbootstrap does not manage."""
     shared.ssh("w1", f"mkdir {THEIRS}; echo 'server = \"https://theirs.example\"' >{THEIRS}/hosts.toml")
     shared.kubectl("label node w1 theirs=x")
     shared.kubectl("taint node w1 theirs=x:PreferNoSchedule")

@@ -164,7 +164,7 @@ def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed
 def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.change({"hosts": {"w2": None}})
     try:
-        bed.run("up").expect(UNHEALTHY, "w2: is a node in the cluster, but not in the inventory", "write w2 into")
+        bed.run("up").expect(UNHEALTHY, "w2: is a node in the cluster, but not in the inventory", "add w2 back to")
     finally:
         bed.write({})
     bed.run("up").expect()

@@ -1,4 +1,4 @@
-"""`reset` takes everything off. What is left are bare hosts again, on which test_places.py can make a cluster."""
+"""`reset` removes everything and leaves bare hosts, on which test_places.py can create a cluster."""
 
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import Shared

@@ -1,4 +1,4 @@
-"""Restores on real hosts: nothing that was acknowledged before the backup is lost, wherever the hosts are."""
+"""Restores on real hosts keep every write acknowledged before the backup, on the same hosts or on new ones."""
 
 import base64
 import json
@@ -20,7 +20,7 @@ from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
 
 KEYS = 300
-"""Acknowledged before the backup."""
+"""Number of objects written before the backup."""
 SUBNET = IPv4Network("198.18.76.0/24")
 PASSWORD = "correct horse"
 IMAGE = load_catalogue().release(Version(1, 36, 4)).image_reference("pause")
@@ -28,7 +28,7 @@ IMAGE = load_catalogue().release(Version(1, 36, 4)).image_reference("pause")
 
 @dataclass(frozen=True, slots=True)
 class Backed:
-    """A cluster with a backup, also in an object store; the key is only here."""
+    """A cluster with a backup that is also in an object store; the private key is only on this machine."""
 
     bed: Bed
     store: ObjectStore
@@ -36,7 +36,7 @@ class Backed:
     backup: str
 
     def restore(self, *options: str) -> list[str]:
-        """The words of the command."""
+        """Return the arguments of the restore command."""
         return ["restore", self.backup, "--identity", str(self.identity), "--yes", *options]
 
 
@@ -60,7 +60,7 @@ def backed(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 def write_before(bed: Bed) -> None:
-    """Objects that the API has acknowledged, a Secret and an application among them."""
+    """Create the objects that the backup must contain, including a Secret and an application."""
     items = [
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"key-{number}"}, "data": {"n": str(number)}}
         for number in range(KEYS)
@@ -75,13 +75,13 @@ def write_before(bed: Bed) -> None:
 
 
 def write_after(bed: Bed) -> None:
-    """What a restore takes back."""
+    """Make changes that a restore must revert."""
     bed.kubectl("--namespace=shop create configmap after --from-literal=a=b")
     bed.kubectl("--namespace=shop delete secret/db configmap/key-0 --ignore-not-found")
 
 
 def require_as_before(bed: Bed, without: str = "") -> None:
-    """Every key is there and nothing that came later, the Secret can be read, the application runs, members agree."""
+    """Assert that the data is as it was at the backup, the application runs, and the etcd members agree."""
     names = set(bed.kubectl("--namespace=shop get configmaps --output=name").split())
     assert {f"configmap/key-{number}" for number in range(KEYS)} <= names
     assert "configmap/after" not in names
@@ -101,7 +101,7 @@ def require_as_before(bed: Bed, without: str = "") -> None:
 
 
 def require_secret(bed: Bed) -> None:
-    """It can be read, and etcd has it encrypted."""
+    """Assert that the Secret is readable, and encrypted in etcd."""
     password = bed.kubectl("--namespace=shop get secret db --output=jsonpath='{.data.password}'")
     assert base64.b64decode(password).decode() == PASSWORD
     stored = bed.ssh(bed.control_planes[0], "etcdctl get /registry/secrets/shop/db --print-value-only | head -c 20")
@@ -109,12 +109,12 @@ def require_secret(bed: Bed) -> None:
 
 
 def newest_version(bed: Bed) -> str:
-    """What an informer that has listed everything would watch on from."""
+    """Return the resourceVersion from which an informer would watch after a full list."""
     return bed.kubectl("get --raw '/api/v1/namespaces/shop/configmaps?limit=1' | jq -r .metadata.resourceVersion")
 
 
 def require_watches(bed: Bed, since: str) -> None:
-    """Who watched before the restore is told to list again, and who watches now sees what happens."""
+    """Assert that a watch from before the restore has expired, and that a new watch receives events."""
     path = "/api/v1/namespaces/shop/configmaps?watch=1&timeoutSeconds=8&resourceVersion"
     old = bed.ssh(bed.control_planes[0], f"kubectl get --raw '{path}={since}' 2>&1", check=False)
     assert "too old resource version" in old or "Expired" in old, old
@@ -135,7 +135,7 @@ def test_a_rehearsal_proves_it(backed: Backed) -> None:
 
 
 def test_a_rehearsal_on_a_host(backed: Backed) -> None:
-    """From the object store; nothing is left there."""
+    """Uses the backup in the object store, and leaves nothing on the host."""
     bed = backed.bed
     words = ("--identity", str(backed.identity), "--from", "offsite", "--on", "w1")
     bed.note(bed.run("backup", "rehearse", *words).expect(0, "proven").timing)
@@ -157,7 +157,7 @@ def test_a_rehearsal_on_a_host(backed: Backed) -> None:
 
 
 def test_exported_keys(backed: Backed, tmp_path: Path) -> None:
-    """One file that only its owner can read, and the key opens; nothing secret is printed."""
+    """The export is one owner-only file that the age key decrypts; no secret is printed."""
     folder = tmp_path / "stick"
     outcome = backed.bed.run("backup", "export-keys", "--output", str(folder), "--identity", str(backed.identity))
     outcome.expect(0, "decrypts it", "SHA-256")
@@ -176,7 +176,7 @@ def test_exported_keys(backed: Backed, tmp_path: Path) -> None:
     assert list(folder.glob("*-runbook.md"))
 
 
-def test_a_host_that_is_away_stops_it_before_anything_is_touched(backed: Backed) -> None:
+def test_an_unreachable_host_aborts_before_any_change(backed: Backed) -> None:
     bed = backed.bed
     away = next(host for host in bed.control_planes if not backed.backup.endswith(host))  # has no copy of it
     others = [host for host in bed.control_planes if host != away]
@@ -201,7 +201,7 @@ def test_on_its_own_hosts(backed: Backed) -> None:
     assert all(kept.values())
 
 
-def test_killed_and_gone_on_with(backed: Backed) -> None:
+def test_a_killed_restore_resumes(backed: Backed) -> None:
     bed = backed.bed
     write_after(bed)
     with bed.start(*backed.restore("--no-verify", "--json")) as process:
@@ -226,7 +226,7 @@ def test_without_a_host_that_is_lost(backed: Backed) -> None:
 
 
 def test_after_the_loss_of_all_hosts(backed: Backed) -> None:
-    """New hosts; of the old ones there is only what lies in the object store, and the key."""
+    """Restores onto new hosts, using only the object store and the key."""
     bed, settings = backed.bed, backed.bed.inventory.read_text()
     backed.store.stop()
     bed.lab.down()

@@ -1,4 +1,4 @@
-"""An application gets more pods while many people use it, and fewer afterwards."""
+"""An application scales up under load, and scales down afterward."""
 
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
@@ -7,7 +7,7 @@ from tests.e2e.test_policies import AGNHOST
 HTTP_PORT = 30008
 LEAST, MOST = 2, 5
 SCALED_SECONDS = 240
-"""Figures come every 15 s, the controller looks as often, and adds a few pods at a time."""
+"""Metrics are scraped every 15 s; the controller checks as often, and adds a few pods at a time."""
 SHOP = f"""\
 apiVersion: apps/v1
 kind: Deployment
@@ -73,5 +73,5 @@ def test_load_brings_pods_and_its_end_takes_them_away(shared: Bed) -> None:
 
 
 def pods(bed: Bed) -> int:
-    """Those that serve."""
+    """Return the number of serving pods."""
     return int(bed.kubectl("get deployment shop --output=jsonpath={.status.readyReplicas}") or 0)

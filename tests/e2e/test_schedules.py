@@ -1,4 +1,4 @@
-"""Rehearsals and drills by themselves, from an operations host: its systemd fires, and the results are there."""
+"""Scheduled rehearsals and drills: systemd timers on an operations host run them, and the results are recorded."""
 
 import json
 from pathlib import Path
@@ -19,7 +19,7 @@ from tests.e2e.operations import COMMAND, equip
 from tests.e2e.small_cluster import KUBERNETES
 
 HOST = "w2"
-"""Not one of the cluster's: a drill would hurt the machine that has to undo it."""
+"""A host outside the cluster: otherwise a drill could disrupt the machine that must revert its fault."""
 DRILL = "scheduler-kill"
 REHEARSED = ("etcd", "etcdctl", "etcdutl", "kube-apiserver")
 SECONDS = 300
@@ -42,30 +42,30 @@ def artifacts() -> list[Path]:
 
 
 def there(bed: Bed, line: str, *, check: bool = True) -> str:
-    """What the command says on the operations host."""
+    """Run a command on the operations host and return its output."""
     return bed.ssh(HOST, f"{COMMAND} {line} --inventory {bed.inventory}", check=check, timeout=SECONDS)
 
 
 def soon(bed: Bed) -> str:
-    """When a timer is to fire: once, in the next minute. A second run would hide how the first one ended."""
+    """Return a schedule that fires once, within the next minute. A second run would hide the first one's result."""
     return bed.ssh(HOST, "date --date='+30 seconds' +'*-*-* *:%M:59'").strip()
 
 
 def result(bed: Bed, unit: str) -> str:
-    """How the service's last run ended; empty as long as it has not run."""
+    """Return the result of the service's last run; empty if it has not run yet."""
     shown = bed.ssh(HOST, f"systemctl show --property=Result,ExecMainExitTimestampMonotonic --value {unit}.service")
     how, ended = shown.splitlines()
     return how if ended != "0" else ""
 
 
 def fired(bed: Bed, unit: str) -> str:
-    """How it ended, when systemd has started it by itself."""
+    """Wait for the timer to run the service, and return the result."""
     took = wait_until(lambda: bool(result(bed, unit)), seconds=SECONDS, what=f"{unit} has run")
     bed.note(f"{unit} had run after {took:.0f} s: {result(bed, unit)}")
     return result(bed, unit)
 
 
-def test_a_rehearsal_by_itself(ground: Drilled) -> None:
+def test_a_scheduled_rehearsal(ground: Drilled) -> None:
     bed, unit = ground.bed, f"kbootstrap-rehearse-{ground.bed.spec.name}"
     bed.run("backup", "run").expect()
     order = f"backup rehearse --identity {ground.identity} --on cp1 --schedule"
@@ -77,8 +77,8 @@ def test_a_rehearsal_by_itself(ground: Drilled) -> None:
     assert [backup["rehearsed"]["ok"] for backup in listed["backups"]] == [True], listed
 
 
-def test_a_rehearsal_that_fails_is_told_of(ground: Drilled, tmp_path: Path) -> None:
-    """With a key that opens nothing."""
+def test_a_failed_rehearsal_is_reported(ground: Drilled, tmp_path: Path) -> None:
+    """Uses an invalid key."""
     bed, unit = ground.bed, f"kbootstrap-rehearse-{ground.bed.spec.name}"
     bed.ssh(HOST, "mkdir -p /root/keys && cat >/root/keys/none.txt && chmod 600 /root/keys/none.txt", said="nothing\n")
     order = "backup rehearse --identity /root/keys/none.txt --on cp1 --schedule"
@@ -88,7 +88,7 @@ def test_a_rehearsal_that_fails_is_told_of(ground: Drilled, tmp_path: Path) -> N
     assert "failed" in bed.ssh(HOST, "journalctl --no-pager --priority=err --output=cat")
 
 
-def test_drills_by_themselves(ground: Drilled) -> None:
+def test_scheduled_drills(ground: Drilled) -> None:
     bed, unit = ground.bed, f"kbootstrap-drill-{ground.bed.spec.name}"
     others = [word for drill in DRILLS if drill.name != DRILL for word in ("--without", drill.name)]
     login = f"root@{bed.spec.hosts[HOST].address}"

@@ -1,4 +1,4 @@
-"""Services go to another range and leave the former one, as the API of real apiservers takes it. No hosts, no pods."""
+"""Services migrate to a new Service CIDR, tested against real apiservers without hosts or pods."""
 
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Network
@@ -67,7 +67,7 @@ def test_a_larger_range_that_begins_with_the_same_address_moves_no_service(trial
     assert [one.range for one in trial.known().ranges if not one.leaving] == [larger]
 
 
-def test_who_thinks_better_of_it_goes_back(trial: Trial) -> None:
+def test_the_migration_can_be_rolled_back(trial: Trial) -> None:
     trial.controllers()
     trial.up({"services": NEW, "former_services": [OLD]})
     trial.up({"services": OLD, "former_services": [NEW]})

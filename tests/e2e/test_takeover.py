@@ -1,4 +1,4 @@
-"""What the first release has made is there for this one: a running cluster, its backups, saved plans and history."""
+"""This version takes over from the first release: a running cluster, its backups, saved plans and history."""
 
 from dataclasses import replace
 from ipaddress import IPv4Network
@@ -29,7 +29,7 @@ def identity(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def taken(beds: BedFactory, identity: Path) -> Bed:
-    """A cluster that the released version has made and backed up, with a plan that it has saved."""
+    """A cluster that the first release created and backed up, with a plan that it saved."""
     bed = beds(standard(name=f"{PREFIX}old", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=3, workers=1))
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
     settings = {"backup": {"recipients": [str(key.to_public())]}}

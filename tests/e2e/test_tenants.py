@@ -1,4 +1,4 @@
-"""Two teams share a cluster: neither gets at the other or past its limits, and applications outlive their tenant."""
+"""Two tenants share a cluster: neither can access the other or exceed its limits; applications outlive their tenant."""
 
 import json
 

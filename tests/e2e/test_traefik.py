@@ -1,4 +1,4 @@
-"""The ingress controller: an application answers by its name, with its certificate, while Traefik's pods move."""
+"""The ingress controller serves an application by hostname, with its certificate, while Traefik's pods move."""
 
 from collections.abc import Iterator
 
@@ -40,7 +40,7 @@ def with_traefik(shared: Bed) -> Iterator[Bed]:
 
 @pytest.fixture
 def shop(with_traefik: Bed) -> Iterator[NamedProbe]:
-    """Whoever asks for an application by its name."""
+    """A probe that requests an application by its hostname."""
     bed, outside = with_traefik, outside_authority()
     renew(bed.folder, outside)
     pair = {f"tls.{suffix}": (bed.folder / f"shop.{suffix}").read_text() for suffix in ("crt", "key")}
@@ -81,7 +81,7 @@ def test_its_pods_move_and_no_request_is_lost(with_traefik: Bed, shop: NamedProb
 
 
 def test_an_upgrade_and_the_way_back_go_unnoticed_through_it(shared: Bed, older: str) -> None:  # noqa: F811
-    """With the add-ons that serve applications all the time. Clients ask for one by its name, too."""
+    """Runs with the add-ons that applications depend on continuously, and also probes an Ingress."""
     addons = {"traefik": {}, "metrics-server": {}, "local-path": {}, "network-policies": {}}
     shared.write({"addons": addons})
     try:

@@ -1,4 +1,4 @@
-"""Traefik with the add-on's own flags and rights: when it is ready, whom it leads where, and how it ends."""
+"""Traefik with the add-on's flags and RBAC permissions: readiness, routing and shutdown."""
 
 import json
 import ssl
@@ -65,7 +65,7 @@ SLOW_SECONDS = 3
 
 
 class Pod(BaseHTTPRequestHandler):
-    """Behind the Service. Says which headers it got."""
+    """A backend of the Service that returns the request headers it received."""
 
     def do_GET(self) -> None:
         sleep(SLOW_SECONDS if self.path == "/a/slow" else 0)
@@ -76,18 +76,18 @@ class Pod(BaseHTTPRequestHandler):
         self.wfile.write(said)
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nobody reads it."""
+        """Suppress logging."""
 
 
 @dataclass(frozen=True)
 class Traefik:
-    """One that runs, and its ports by the names of its entry points."""
+    """A running Traefik, and its ports by entry point name."""
 
     process: subprocess.Popen[bytes]
     ports: dict[str, int]
 
     def ask(self, path: str, host: str = SHOP, port: str = "web") -> tuple[int, dict[str, str]]:
-        """The status, and the headers that the application got; 0 without an answer."""
+        """Return the status (0 without a response) and the headers that the application received."""
         connection = HTTPConnection("127.0.0.1", self.ports[port], timeout=30)
         try:
             connection.request("GET", path, headers={"Host": host, "X-Forwarded-Proto": "https"})
@@ -97,7 +97,7 @@ class Traefik:
             return 0, {}
 
     def startup(self, namespace: str = "kube-system") -> int:
-        """What the startup probe hears."""
+        """Return the status that the startup probe gets."""
         return self.ask("/ping", f"traefik.{namespace}", "startup")[0]
 
 
@@ -187,7 +187,7 @@ def installed(apiserver: Apiserver, tmp_path_factory: pytest.TempPathFactory) ->
 
 
 def _unpack(folder: Path) -> None:
-    """The program, out of the image in the cache."""
+    """Extract the binary from the cached image."""
     with tarfile.open(program("traefik")) as image:
         image.extractall(folder / "image", filter="data")
     [layer] = (folder / "image").glob("*/layer.tar")
@@ -196,7 +196,7 @@ def _unpack(folder: Path) -> None:
 
 
 def test_it_is_ready_when_it_knows_the_ingresses(installed: Installed) -> None:
-    """Its own /ping says so before, also for hours."""
+    """Traefik's own /ping reports ready earlier, possibly by hours."""
     with installed.running("nowhere") as one:
         sleep(1)
         assert one.startup() == 404
@@ -224,7 +224,7 @@ def test_another_pod_gets_what_one_does_not_accept(installed: Installed) -> None
 
 
 def test_a_pod_that_ends_answers_everybody(installed: Installed) -> None:
-    """Who came before, and who comes until kube-proxies know."""
+    """Covers existing clients, and new ones that arrive before kube-proxy is updated."""
     with installed.running() as one, ThreadPoolExecutor() as pool:
         until(lambda: one.startup() == 200)
         slow = pool.submit(one.ask, "/a/slow")

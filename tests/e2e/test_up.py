@@ -1,4 +1,4 @@
-"""From bare hosts to a cluster by a saved plan, and then nothing more to do."""
+"""A saved plan creates a cluster on bare hosts, and a second run changes nothing."""
 
 import base64
 import json
@@ -16,7 +16,7 @@ cat /etc/kubernetes/pki/*.key /etc/kubernetes/pki/etcd/*.key
 sed -n 's/.*"secret": "\\(.*\\)".*/\\1/p' /etc/kubernetes/encryption.yaml"""
 
 TELLING_PART = slice(40, 80)
-"""Characters of a line of a PEM key that are no other key's: what is before them tells only the algorithm."""
+"""The part of a PEM key line that is unique to the key; earlier characters only identify the algorithm."""
 
 
 def test_a_plan_of_bare_hosts_has_changes_and_the_saved_one_is_carried_out(shared: Bed, shared_cluster: Shared) -> None:
@@ -47,7 +47,7 @@ def test_a_second_up_changes_and_restarts_nothing(shared: Bed) -> None:
 
 
 def test_a_plan_and_the_journals_show_no_keys(shared: Bed, shared_cluster: Shared) -> None:
-    """Of the plan that made the cluster, and of one that would put back what is secret."""
+    """Checks the plan that created the cluster, and a plan that would restore secret files."""
     assert shared_cluster.bare_plan
     secrets = {line for host in shared.control_planes for line in shared.ssh(host, SECRETS).splitlines()}
     lines = {line for line in secrets if "-----" not in line}
@@ -88,7 +88,7 @@ def test_a_saved_plan_is_refused_when_a_host_has_changed_since(shared: Bed) -> N
 
 
 @pytest.mark.parametrize("content", ["", "{}", '{"kind": "other"}', "\x00\x01"])
-def test_what_is_no_saved_plan_is_refused(shared: Bed, content: str) -> None:
+def test_an_invalid_plan_file_is_refused(shared: Bed, content: str) -> None:
     broken = shared.folder / "broken.plan"
     broken.write_text(content)
     assert "Traceback" not in shared.run("up", "--plan", str(broken)).expect(3, "not a saved plan").text

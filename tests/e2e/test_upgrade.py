@@ -1,4 +1,4 @@
-"""To another version and back: nobody notices, whatever comes between."""
+"""Upgrade and rollback cause no downtime, even when they are interrupted."""
 
 import json
 import time
@@ -18,7 +18,7 @@ from tests.e2e.probe import Probe, probing
 from tests.e2e.versions import DEFAULT, NEWER
 
 PROBES = ("--probe-rate", "15")
-"""75 requests a second in all: hosts that share two cores have work enough with the upgrade itself."""
+"""75 requests per second in total: the hosts share two cores, and the upgrade itself keeps them busy."""
 
 PROBED = ("api-new", "api-kept", "write-new", "write-kept", "application")
 
@@ -44,12 +44,12 @@ spec:
 
 @pytest.fixture
 def older(shared: Bed) -> str:
-    """The version that the shared cluster was made with."""
+    """The version that the shared cluster was created with."""
     return DEFAULT
 
 
 def report(bed: Bed, outcome: Outcome, name: str) -> dict[str, Any]:
-    """What clients saw; noted for the summary at the end."""
+    """Read the probe report and add its counts to the test summary."""
     found: dict[str, Any] = json.loads((bed.folder / f"{name}.json").read_text())
     counts = ", ".join(f"{probe['name']} {probe['failed']} of {probe['requests']}" for probe in found["probes"])
     bed.note(f"{outcome.timing}\nfailed: {counts}")
@@ -57,7 +57,7 @@ def report(bed: Bed, outcome: Outcome, name: str) -> dict[str, Any]:
 
 
 def require_unnoticed(found: dict[str, Any], *more: str) -> None:
-    """No request failed, no acknowledged write is lost, the application stayed within its budget; `more` probes."""
+    """Assert no failed request, lost write or violated disruption budget; `more` names additional probes."""
     assert found["unnoticed"], json.dumps({key: found[key] for key in ("problems", "remarks")}, indent=2)
     assert [probe["name"] for probe in found["probes"]] == [*PROBED, *more]
     assert sum(probe["requests"] for probe in found["probes"]) > 1000 * len(PROBED) / 5
@@ -81,10 +81,10 @@ def test_a_minor_upgrade_goes_unnoticed(shared: Bed, older: str) -> None:
     older_inventory(shared, NEWER)
 
 
-def test_the_way_back_is_blocked_killed_and_broken(shared: Bed, older: str, stubborn: None) -> None:
-    """A budget that lets nothing go, a kill in between, an apiserver that does not start: each time it goes on.
+def test_rollback_resumes_after_being_blocked_killed_and_broken(shared: Bed, older: str, stubborn: None) -> None:
+    """A rollback resumes after a blocking PodDisruptionBudget, a kill, and an apiserver that does not start.
 
-    At last without draining, and with proxies that know one apiserver: the probes see that.
+    The last run does not drain, and the proxies have only one apiserver: the probes must detect the downtime.
     """
     blocked = shared.run("upgrade", "--back", "--no-probes", "--no-verify")
     blocked.expect(5, "PodDisruptionBudget default/stubborn", "w1", "nothing was changed")
@@ -123,8 +123,8 @@ def test_the_way_back_is_blocked_killed_and_broken(shared: Bed, older: str, stub
     shared.require_converged()
 
 
-def test_hosts_boot_anew_behind_the_gates(shared: Bed) -> None:
-    """Also the one that holds the VIP."""
+def test_rolling_reboot_causes_no_downtime(shared: Bed) -> None:
+    """Includes the host that holds the VIP."""
     [holder] = vip_holders(shared)
     booted = shared.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
     probe = Probe(str(shared.spec.vip), 6443, shared.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
@@ -140,7 +140,7 @@ def test_hosts_boot_anew_behind_the_gates(shared: Bed) -> None:
 
 @pytest.fixture
 def stubborn(shared: Bed, shared_cluster: Shared) -> Iterator[None]:
-    """A pod on w1 that its budget does not let go."""
+    """A pod on w1 whose PodDisruptionBudget allows no eviction."""
     shared.ssh("cp1", "kubectl apply -f -", said=BUDGET)
     shared.kubectl("wait --for=condition=Ready pod -l app=stubborn --timeout=60s")
     older_inventory(shared, NEWER)
@@ -151,12 +151,12 @@ def stubborn(shared: Bed, shared_cluster: Shared) -> Iterator[None]:
 
 
 def older_inventory(bed: Bed, version: str, more: dict[str, Any] | None = None) -> None:
-    """The inventory with this version, and a short patience for drains."""
+    """Write the inventory with this version and a short drain timeout."""
     bed.write({"cluster": {"kubernetes": version}, "upgrades": {"drain_seconds": 30}, **(more or {})})
 
 
 def killed_on_worker_two(bed: Bed) -> None:
-    """`upgrade --back`, killed as soon as w1 is done and w2 is worked on."""
+    """Run `upgrade --back` and kill it once w1 is done and w2 is in progress."""
     with bed.start("upgrade", "--back", "--no-probes", "--no-verify", "--json") as process:
         assert process.stdout
         for line in process.stdout:
@@ -169,7 +169,7 @@ def killed_on_worker_two(bed: Bed) -> None:
 
 @contextmanager
 def one_apiserver(bed: Bed, host: str) -> Iterator[None]:
-    """Meanwhile all connections go to this host's apiserver, whatever becomes of it; `status` sees nothing of that."""
+    """Send all connections to this host's apiserver, regardless of its health; `status` does not detect this."""
     signal = f"systemctl kill --signal={{}} {UNIT}".format
     alone = f"sed -i '/{bed.spec.hosts[host].address}:/!d' {LIST} && nginx -c {CONFIG} -s reload"
     bed.on_all(f"{signal('STOP')} && {alone}", bed.control_planes)
@@ -180,20 +180,20 @@ def one_apiserver(bed: Bed, host: str) -> Iterator[None]:
 
 
 def skipping(version: str) -> str:
-    """A version two minors above."""
+    """Return a version that is two minor versions newer."""
     minor = int(version.split(".")[1]) + 2
     known = load_catalogue().releases
     return str(known[f"1.{minor}"].newest) if f"1.{minor}" in known else f"1.{minor}.0"
 
 
 def versions(bed: Bed) -> set[str]:
-    """Of all kubelets and apiservers."""
+    """Return the versions of all kubelets and apiservers."""
     kubelets = bed.kubectl("get nodes --output=jsonpath='{.items[*].status.nodeInfo.kubeletVersion}'").split()
     return {version.removeprefix("v") for version in kubelets} | apiservers(bed, *bed.control_planes)
 
 
 def apiservers(bed: Bed, *hosts: str) -> set[str]:
-    """The versions that these hosts' apiservers say they are."""
+    """Return the versions that these hosts' apiservers report."""
     said = (
         bed.kubectl(f"--server=https://{bed.spec.hosts[host].address}:6443 get --raw=/version", host="cp2")
         for host in hosts
@@ -202,5 +202,5 @@ def apiservers(bed: Bed, *hosts: str) -> set[str]:
 
 
 def cordoned(bed: Bed) -> list[str]:
-    """The nodes that take no pods."""
+    """Return the unschedulable nodes."""
     return bed.kubectl("get nodes --output=jsonpath='{.items[?(@.spec.unschedulable==true)].metadata.name}'").split()

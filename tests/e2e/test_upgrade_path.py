@@ -1,4 +1,4 @@
-"""The whole way through the versions, minor by minor and one patch.
+"""Upgrade through all versions: one minor version at a time, and one patch version.
 
 Each version is minutes of building the first time.
 """
@@ -19,7 +19,7 @@ BUILD_SECONDS = 1800
 
 
 OTHERS = {"etcd": "3.6.15", "containerd": "2.3.6"}
-"""Earlier ones than belong to any version of `PATH`: the first upgrade brings them along."""
+"""Older versions than any release in `PATH` uses, so the first upgrade also upgrades them."""
 
 
 def test_minor_by_minor_and_back(beds: BedFactory) -> None:
@@ -39,7 +39,7 @@ def test_minor_by_minor_and_back(beds: BedFactory) -> None:
 
 
 def unnoticed(bed: Bed, version: str, *way: str) -> None:
-    """An upgrade to `version` that no client feels, and after which nothing is left to do."""
+    """Upgrade to `version`; assert that there is no downtime and nothing is left to change."""
     name = "-".join((version, *way)).replace("--", "")
     done = bed.run("upgrade", *way, *PROBES, "--report", str(bed.folder / f"{name}.html"))
     require_unnoticed(report(bed, done, name))

@@ -1,4 +1,4 @@
-"""An upgrade behind two load balancers: nobody notices, at the API or at an application's name."""
+"""An upgrade behind two load balancers causes no downtime for the API or applications."""
 
 from ipaddress import IPv4Network
 
@@ -23,7 +23,7 @@ def test_an_upgrade_behind_load_balancers_goes_unnoticed(beds: BedFactory) -> No
     deploy(bed)
     clients = [application(outside, name, VIP) for name in ("shop", "billing")]
     for client in clients:
-        # Seven hosts share the machine's processors, and the tool's own clients ask, too.
+        # Seven hosts share the machine's CPUs, and kbootstrap's own probes also send requests.
         client.interval, client.patience = 0.5, 10.0
     with probing(clients[0]), probing(clients[1]):
         done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", str(bed.folder / "there.html"))

@@ -1,4 +1,4 @@
-"""`verify` passes on a cluster that is well, and names what is broken in one that is not."""
+"""`verify` passes on a healthy cluster and reports what is broken in an unhealthy one."""
 
 import json
 from xml.etree import ElementTree
@@ -9,7 +9,7 @@ from tests.e2e.observe import pods, vip_holders
 BROKEN = 7
 
 
-def test_a_cluster_that_is_well_passes_and_is_as_before(shared: Bed) -> None:
+def test_a_healthy_cluster_passes_and_is_unchanged(shared: Bed) -> None:
     before = pods(shared), shared.kubectl("get namespaces --output=name")
     junit = shared.folder / "verify.xml"
     report = shared.run("verify", "--json", "--junit", str(junit)).expect()
@@ -26,12 +26,12 @@ SPOILT = {
     "cp3": ("systemctl stop kube-scheduler", "systemctl start kube-scheduler"),
     "w1": ("sysctl -qw net.ipv4.ip_forward=0", "sysctl -qw net.ipv4.ip_forward=1"),
 }
-"""By host: what breaks something there, and what mends it."""
+"""By host: a command that breaks something, and a command that repairs it."""
 SAID = {"cp2": "/etc/kubernetes/pki/ca.key", "cp3": "kube-scheduler", "w1": "net.ipv4.ip_forward"}
 
 
 def test_all_that_is_broken_is_named_with_its_host(shared: Bed) -> None:
-    """A key that anybody can read, a service that is stopped, a kernel parameter, and two holders of the VIP."""
+    """A world-readable key, a stopped service, a wrong kernel parameter, and two VIP holders."""
     other = next(host for host in shared.control_planes if host not in vip_holders(shared))
     held = f"ip address {{}} {shared.spec.vip}/32 dev eth0"
     try:
@@ -51,7 +51,7 @@ def test_all_that_is_broken_is_named_with_its_host(shared: Bed) -> None:
 
 
 def test_a_resolver_on_loopback_never_reaches_pods(shared: Bed) -> None:
-    """Nobody knows whom it asks: pods are told of the host itself, and the user is told what to do."""
+    """Its upstreams are unknown, so pods get the host's address and the user gets a warning with a fix."""
     own, of_pods = "/etc/resolv.conf", "/etc/kubernetes/resolv.conf"
     before = shared.ssh("w2", f"cat {own}")
     shared.ssh("w2", f"echo nameserver 127.0.0.1 >{own}")

@@ -1,4 +1,4 @@
-"""Topologies beside the usual one, and what tells that a cluster has one."""
+"""Non-default topologies, and checks that a cluster has one."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -49,5 +49,5 @@ def _healthy_members(bed: Bed) -> list[str]:
 
 
 def _proxy_mode(bed: Bed) -> str:
-    """As kube-proxy itself says."""
+    """Return the mode that kube-proxy reports."""
     return bed.ssh(bed.control_planes[0], "curl --silent http://127.0.0.1:10249/proxyMode")
