@@ -147,7 +147,7 @@ def _history(console: Output) -> None:
     )  # fmt: skip
     failed = PastRun(
         "20261121-041500-cd34", "2026-11-21T04:15:00+00:00", "timer@operations", "drill run control-plane-power-off",
-        "failed", 2, 301.7, "cp2: node-ready was not reached within 120 s:\nkubelet.service is stopped",
+        "failed", 2, 301.7, "cp2: node-ready did not pass within 120 s:\nkubelet.service is stopped",
     )  # fmt: skip
     history.show(long((up, failed, replace(up, outcome="cut short"))), console)
 

@@ -53,8 +53,8 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
         )
         created, *deleted = _volume_warnings(ready)
         assert created == (
-            "Claim shop/db got the volume second after the backup: its data stay at /srv/second on w1,"
-            " but nothing uses or deletes them."
+            "Claim shop/db got the volume second after the backup: its data remains at /srv/second on w1,"
+            " but nothing uses or deletes it."
         )
         assert [line.partition(" after")[0] for line in deleted] == [
             "Claim shop/cache lost the volume deleted",
