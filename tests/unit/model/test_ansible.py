@@ -195,7 +195,7 @@ READ_BY_ANSIBLE = {
     "a version that nobody has": (
         MASTER + "[all:vars]\nkube_version=v1.9.3\n",
         {"cluster": {"kubernetes": "1.37.1"}},
-        "Kubernetes v1.9.3 cannot be installed: 1.37.1 instead",
+        "Kubernetes v1.9.3 cannot be installed: using 1.37.1",
     ),
     "an encrypted user": (
         "masters:\n  hosts:\n    m:\n      ansible_host: 192.0.2.1\n"
