@@ -324,7 +324,7 @@ def test_reconnects_to_a_host_that_takes_its_time(server: Server) -> None:
     assert connection.run("true").ok
     connection.close()
     server.stop()
-    with pytest.raises(Unreachable, match="refuses"):
+    with pytest.raises(Unreachable, match="refused the connection"):
         connection.reconnect(timeout=1)
 
 
