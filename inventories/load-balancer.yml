@@ -1,6 +1,6 @@
-# Three control-plane hosts and two workers behind a load balancer that exists already.
-# It survives the loss of any one host, as long as the load balancer is there.
-# Check it with: kbootstrap validate -i FILE. Everything that can be said here: docs/inventory.md
+# Three control-plane hosts and two workers behind an existing load balancer.
+# It survives the loss of any one host, as long as the load balancer is up.
+# Check it with: kbootstrap validate -i FILE. All settings: docs/inventory.md
 
 apiVersion: kbootstrap/v1
 
@@ -10,15 +10,15 @@ cluster:
   endpoint:
     address: 198.18.0.200    # a load balancer in front of port 6443 of all control-plane hosts
 
-# How to log in. A group or a host can say otherwise.
+# SSH settings. A group or a host can override them.
 ssh:
-  user: root                    # another user than root needs sudo
+  user: root                    # a user other than root needs sudo
   # identity_file: ~/.ssh/id_ed25519
   # port: 22
   # jump: [admin@bastion.example.com]
-  # sudo: password            # nopasswd if nothing is said; the password comes from
-  # sudo_password: prompt     # a question, {env: NAME} or {file: PATH}
-  # host_keys: accept-new     # strict if nothing is said
+  # sudo: password            # default: nopasswd; the password comes from
+  # sudo_password: prompt     # a prompt, {env: NAME} or {file: PATH}
+  # host_keys: accept-new     # default: strict
 
 hosts:
   cp1: {address: 198.18.0.11, roles: [control-plane]}
@@ -30,6 +30,6 @@ hosts:
 # groups:
 #   gpu: {hosts: [w1], labels: {example.com/gpu: "true"}, taints: ["example.com/gpu=true:NoSchedule"]}
 
-# What differs from the defaults, section by section, for example:
+# Settings that differ from the defaults, section by section, for example:
 # network: {pods: 10.244.0.0/16, services: 10.96.0.0/16}
 # containerd: {registries: {docker.io: {mirrors: ["https://mirror.example.com"]}}}

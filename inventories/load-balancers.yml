@@ -1,6 +1,6 @@
 # Two hosts that hold a virtual IP in front of three control-plane hosts and two workers.
 # It survives the loss of any one host.
-# Check it with: kbootstrap validate -i FILE. Everything that can be said here: docs/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: docs/inventory.md
 
 apiVersion: kbootstrap/v1
 
@@ -9,17 +9,17 @@ cluster:
   kubernetes: 1.36.4
   endpoint:
     mode: external
-    vip: 198.18.0.100        # a free address in the subnet of the load-balancer hosts, one of which holds it
+    vip: 198.18.0.100        # an unused address in the subnet of the load-balancer hosts, one of which holds it
 
-# How to log in. A group or a host can say otherwise.
+# SSH settings. A group or a host can override them.
 ssh:
-  user: root                    # another user than root needs sudo
+  user: root                    # a user other than root needs sudo
   # identity_file: ~/.ssh/id_ed25519
   # port: 22
   # jump: [admin@bastion.example.com]
-  # sudo: password            # nopasswd if nothing is said; the password comes from
-  # sudo_password: prompt     # a question, {env: NAME} or {file: PATH}
-  # host_keys: accept-new     # strict if nothing is said
+  # sudo: password            # default: nopasswd; the password comes from
+  # sudo_password: prompt     # a prompt, {env: NAME} or {file: PATH}
+  # host_keys: accept-new     # default: strict
 
 hosts:
   cp1: {address: 198.18.0.11, roles: [control-plane]}
@@ -33,10 +33,10 @@ hosts:
 # groups:
 #   gpu: {hosts: [w1], labels: {example.com/gpu: "true"}, taints: ["example.com/gpu=true:NoSchedule"]}
 
-# What differs from the defaults, section by section, for example:
+# Settings that differ from the defaults, section by section, for example:
 # network: {pods: 10.244.0.0/16, services: 10.96.0.0/16}
 # containerd: {registries: {docker.io: {mirrors: ["https://mirror.example.com"]}}}
 
-# What clients outside reach at the load balancers (docs/load-balancers.md), for example:
+# Applications that the load balancers expose (docs/load-balancers.md), for example:
 # applications:
 #   shop: {server_names: [shop.example.com], certificate: shop.crt, key: shop.key, node_port: 30080}

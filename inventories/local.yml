@@ -1,23 +1,23 @@
 # Three control-plane hosts and two workers; a proxy on every host instead of a virtual IP.
-# It survives the loss of any one host; clients outside need an address of their own that they can rely on.
-# Check it with: kbootstrap validate -i FILE. Everything that can be said here: docs/inventory.md
+# It survives the loss of any one host; external clients need a reliable address of their own.
+# Check it with: kbootstrap validate -i FILE. All settings: docs/inventory.md
 
 apiVersion: kbootstrap/v1
 
 cluster:
   name: demo
   kubernetes: 1.36.4
-  # endpoint: {vip: 198.18.0.100}   # none: every host reaches the API through a proxy of its own
+  # endpoint: {vip: 198.18.0.100}   # none: every host reaches the API through a local proxy
 
-# How to log in. A group or a host can say otherwise.
+# SSH settings. A group or a host can override them.
 ssh:
-  user: root                    # another user than root needs sudo
+  user: root                    # a user other than root needs sudo
   # identity_file: ~/.ssh/id_ed25519
   # port: 22
   # jump: [admin@bastion.example.com]
-  # sudo: password            # nopasswd if nothing is said; the password comes from
-  # sudo_password: prompt     # a question, {env: NAME} or {file: PATH}
-  # host_keys: accept-new     # strict if nothing is said
+  # sudo: password            # default: nopasswd; the password comes from
+  # sudo_password: prompt     # a prompt, {env: NAME} or {file: PATH}
+  # host_keys: accept-new     # default: strict
 
 hosts:
   cp1: {address: 198.18.0.11, roles: [control-plane]}
@@ -29,6 +29,6 @@ hosts:
 # groups:
 #   gpu: {hosts: [w1], labels: {example.com/gpu: "true"}, taints: ["example.com/gpu=true:NoSchedule"]}
 
-# What differs from the defaults, section by section, for example:
+# Settings that differ from the defaults, section by section, for example:
 # network: {pods: 10.244.0.0/16, services: 10.96.0.0/16}
 # containerd: {registries: {docker.io: {mirrors: ["https://mirror.example.com"]}}}
