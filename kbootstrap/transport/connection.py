@@ -159,9 +159,3 @@ class Connection(Protocol):
     def close(self) -> None:
         """Close the connection. Safe to call twice."""
         ...
-
-
-class Connector(Protocol):
-    """A function that opens a connection; the runner calls it once per host."""
-
-    def __call__(self, host: str) -> Connection: ...

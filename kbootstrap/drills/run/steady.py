@@ -18,7 +18,6 @@ CHECKED = ("etcd-in-step", "nodes-ready", "dns-ready")
 """The cluster-wide checks. The rest of the steady state is what `status` reads from each host."""
 
 LOOK_PAUSE = 0.5
-CALM_PAUSE = 0.5
 
 GENTLE = 1
 """The number of hosts queried in parallel while probes run. A query takes about 0.2 s of CPU per host, so querying all

@@ -1,6 +1,6 @@
 """The result type of preflight checks."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
@@ -29,6 +29,3 @@ class Finding:
 
 HostCheck = Callable[[Cluster, Host, Facts], Iterator[Finding]]
 """A check of one host's facts."""
-
-ClusterCheck = Callable[[Cluster, Mapping[str, Facts]], Iterator[Finding]]
-"""A check that compares the facts of several hosts."""

@@ -18,7 +18,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.workflows.archives.faults import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest
 from kbootstrap.workflows.restore.record import RECORD_FACTS, Record, under_way
-from kbootstrap.workflows.restore.steps import BUMP_REVISION, STAGE
+from kbootstrap.workflows.restore.steps import STAGE
 
 SPARE_BYTES = 256 * 2**20
 """Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""
@@ -109,8 +109,3 @@ def loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster, now: d
             why_unknown="etcd was recreated or restored since the backup: everything written to it is replaced",
         )
     return Loss(age, running=True, revisions=max(0, newest.revision - manifest.revision))
-
-
-def restored_revision(manifest: Manifest) -> int:
-    """The revision from which the restored etcd continues."""
-    return manifest.revision + BUMP_REVISION
