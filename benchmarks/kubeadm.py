@@ -25,7 +25,7 @@ from kbootstrap.components.node.images import IMPORT
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.settings import Endpoint
+from kbootstrap.model.sections.settings import Endpoint
 from kbootstrap.workflows.hosts.access import opened
 from kbootstrap.workflows.planning.supplies import Supplies, release_of
 

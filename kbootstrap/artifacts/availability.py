@@ -18,7 +18,7 @@ from kbootstrap.artifacts.registry import require_manifest
 from kbootstrap.artifacts.release import ReleaseSource, downloads
 from kbootstrap.artifacts.source import Job, SourceSettings
 from kbootstrap.artifacts.transfer import LARGEST_TEXT
-from kbootstrap.model.images import ImageName
+from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.versions import Version
 
 _CONCURRENCY = 8

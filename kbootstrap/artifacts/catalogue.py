@@ -12,7 +12,7 @@ from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.recipes import Project, Recipe, Release
 from kbootstrap.artifacts.releases import CatalogueEntry, ReleaseSet
 from kbootstrap.errors import ArtifactError
-from kbootstrap.model.settings import Companion
+from kbootstrap.model.sections.settings import Companion
 from kbootstrap.model.versions import Version
 
 

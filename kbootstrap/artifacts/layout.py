@@ -11,7 +11,7 @@ from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.pull import image_ref, pull
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.errors import ArtifactError
-from kbootstrap.model.images import ImageName
+from kbootstrap.model.objects.images import ImageName
 
 LOCK_SECONDS = 1800
 """Timeout for waiting on another process that is pulling the same image."""

@@ -12,7 +12,7 @@ from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.source import Job, Provided, SourceSettings
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Progress, Sink
-from kbootstrap.model.images import ImageName
+from kbootstrap.model.objects.images import ImageName
 
 _DOING = "pulling it"
 _HINT = "crane uses the credentials from `docker login` and `podman login`"

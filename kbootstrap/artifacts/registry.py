@@ -6,7 +6,7 @@ from urllib.parse import urlencode
 
 from kbootstrap.artifacts.failures import Failure
 from kbootstrap.artifacts.web import Web
-from kbootstrap.model.images import DOCKER, ImageName
+from kbootstrap.model.objects.images import DOCKER, ImageName
 
 MANIFEST_TYPES = ",".join(
     f"application/{kind}"

@@ -9,8 +9,8 @@ from kbootstrap.checks import endpoints, glance
 from kbootstrap.checks.check import Check
 from kbootstrap.checks.vip import vip_condition
 from kbootstrap.facts.curl import CURL
-from kbootstrap.model.addons import PART_OF, chosen
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import PART_OF, chosen
 
 KUBECTL = "/usr/local/bin/kubectl"
 CA = "/etc/kubernetes/pki/ca.crt"

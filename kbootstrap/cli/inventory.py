@@ -16,7 +16,7 @@ from kbootstrap.cli.output import Output
 from kbootstrap.cli.words import counted
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Event, Note
-from kbootstrap.model.topologies import TOPOLOGIES, Choices, Topology, inventory_text
+from kbootstrap.model.reference.topologies import TOPOLOGIES, Choices, Topology, inventory_text
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
@@ -114,8 +114,8 @@ def schema(
     markdown: Annotated[bool, typer.Option("--markdown", help="Print Markdown tables instead.")] = False,
 ) -> None:
     """Print the inventory's JSON Schema, for editors."""
-    from kbootstrap.model.reference import reference  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.schema import inventory_schema  # noqa: PLC0415
+    from kbootstrap.model.reference.markdown import reference  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.reference.schema import inventory_schema  # noqa: PLC0415
 
     typer.echo(reference() if markdown else json.dumps(inventory_schema(), indent=2), nl=not markdown)
 
@@ -178,7 +178,7 @@ def import_(
 
 
 def _topology(name: str) -> Topology:
-    from kbootstrap.model.mistakes import did_you_mean  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.validation.schema_errors import did_you_mean  # noqa: PLC0415 - heavy; not for --help
 
     if name in TOPOLOGIES:
         return TOPOLOGIES[name]
@@ -190,8 +190,8 @@ def _topology(name: str) -> Topology:
 def _read_text(text: str, path: Path) -> "Cluster":
     """Parse inventory text that has not been written yet. Raises InvalidInput."""
     from kbootstrap.events import ignore  # noqa: PLC0415
-    from kbootstrap.model.document import parse_document  # noqa: PLC0415
     from kbootstrap.model.load import interpret  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415
 
     known = tuple(load_catalogue().releases)
     return interpret(parse_document(text, path), environ=os.environ, known=known, local=False, emit=ignore)

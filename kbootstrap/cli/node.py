@@ -171,9 +171,9 @@ def _inventory_without(inventory: Path, names: tuple[str, ...]) -> str | None:
 
     Raises InvalidInput if the remaining inventory is invalid.
     """
-    from kbootstrap.model.document import parse_document  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.edit_hosts import without_hosts  # noqa: PLC0415
     from kbootstrap.model.load import interpret  # noqa: PLC0415
+    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.yaml.edit_hosts import without_hosts  # noqa: PLC0415
 
     try:
         text = without_hosts(inventory, names)
@@ -192,7 +192,7 @@ def _inventory_without(inventory: Path, names: tuple[str, ...]) -> str | None:
 
 def _write(inventory: Path, text: str | None, names: tuple[str, ...], screen: _Screen) -> None:
     """Write the text to the inventory. A failure is only a warning, since the cluster is already changed."""
-    from kbootstrap.model.edit_hosts import write_hosts  # noqa: PLC0415
+    from kbootstrap.model.yaml.edit_hosts import write_hosts  # noqa: PLC0415
 
     gone = ", ".join(names)
     try:

@@ -70,8 +70,8 @@ def load(inventory: Path, *, asks: bool = False, local: bool = True) -> "Cluster
 def interpreted(inventory: Path, *, local: bool, emit: Sink) -> "Cluster":
     """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here."""
     from kbootstrap.artifacts.catalogue import load_catalogue  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.document import parse_document, read_document  # noqa: PLC0415
     from kbootstrap.model.load import interpret  # noqa: PLC0415
+    from kbootstrap.model.yaml.document import parse_document, read_document  # noqa: PLC0415
 
     if inventory == STANDARD:
         document = parse_document(standard_input(), Path(name_of(inventory)))
@@ -93,7 +93,7 @@ def require_file(inventory: Path, hint: str | None = None) -> None:
 
 def standard_input(at_most: int | None = None) -> str:
     """Read the inventory from standard input. Raises InvalidInput."""
-    from kbootstrap.model.document import MAX_BYTES  # noqa: PLC0415
+    from kbootstrap.model.yaml.document import MAX_BYTES  # noqa: PLC0415
 
     at_most = at_most or MAX_BYTES
     raw = sys.stdin.buffer.read(at_most + 1)
@@ -109,7 +109,7 @@ def in_batches(cluster: "Cluster", text: str | None) -> "Cluster":
     """Return the cluster with the worker batch sizes from `--batch`. Raises InvalidInput."""
     from pydantic import TypeAdapter  # noqa: PLC0415
 
-    from kbootstrap.model.settings import Batches  # noqa: PLC0415
+    from kbootstrap.model.sections.settings import Batches  # noqa: PLC0415
 
     if text is None:
         return cluster

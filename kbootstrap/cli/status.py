@@ -20,7 +20,7 @@ from kbootstrap.cli.output import Output
 from kbootstrap.cli.words import age, counted
 from kbootstrap.errors import CheckFailed
 from kbootstrap.grouping import named
-from kbootstrap.model.addons import is_service
+from kbootstrap.model.sections.addons import is_service
 
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult

@@ -150,7 +150,7 @@ def _order(to: str | None, back: bool) -> "Order":
 
 def _write_version(inventory: Path, target: "Version", console: Output, *, json_: bool) -> None:
     """Write the version to the inventory. A failure is only a warning, since the cluster is already upgraded."""
-    from kbootstrap.model.edit import set_version  # noqa: PLC0415
+    from kbootstrap.model.yaml.edit import set_version  # noqa: PLC0415
 
     try:
         changed = set_version(inventory, target)
@@ -196,7 +196,7 @@ def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
 
 def _skew_table(rollout: "Rollout", *, wide: bool = False) -> Table:
     """Build a table of the versions installed after each stage."""
-    from kbootstrap.model.skew import APISERVER, PARTS  # noqa: PLC0415
+    from kbootstrap.model.policy.skew import APISERVER, PARTS  # noqa: PLC0415
 
     # On a narrow terminal, the components that lag the API servers most are dropped last.
     parts = (Column(part, drop=0 if part == APISERVER else len(PARTS) - number) for number, part in enumerate(PARTS))

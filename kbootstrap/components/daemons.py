@@ -18,8 +18,8 @@ from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet,
 from kbootstrap.components.registry import registry
 from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.health import Health
-from kbootstrap.model.addons import enforce_policies
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import enforce_policies
 from kbootstrap.pki import paths
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import yaml
 
-from kbootstrap.model.manifests import resolved
+from kbootstrap.model.objects.manifests import resolved
 
 HEADER = "# Written by kbootstrap; changes here are overwritten.\n"
 

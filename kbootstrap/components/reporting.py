@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from kbootstrap.components.certificates import certificate, nearest_api
 from kbootstrap.components.site import Site
-from kbootstrap.model.addons import replicas, settings_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import replicas, settings_of
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.certificate import Certificate

@@ -10,9 +10,9 @@ from kbootstrap.artifacts.layout import PublishedImage
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.manifests import Object
-from kbootstrap.model.membership import NOBODY_LEAVING, Leaving
-from kbootstrap.model.passwords import StoredPassword
+from kbootstrap.model.objects.manifests import Object
+from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving
+from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.model.way_out import WayOut
 from kbootstrap.pki.authority import Pki
 from kbootstrap.steps.step import Step

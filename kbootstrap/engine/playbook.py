@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 from pydantic import Field, model_validator
 
 from kbootstrap.engine.generic import GenericStep
-from kbootstrap.model.settings import Batches, Section
+from kbootstrap.model.sections.settings import Batches, Section
 
 Slug = Annotated[str, Field(pattern=r"^[a-z0-9]+(-[a-z0-9]+)*$")]
 

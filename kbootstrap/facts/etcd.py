@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Single, scaled
-from kbootstrap.model.membership import quorum
+from kbootstrap.model.policy.membership import quorum
 
 ANSWER_SECONDS = 2
 HASH_SECONDS = 40

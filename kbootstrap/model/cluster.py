@@ -9,10 +9,10 @@ from ipaddress import IPv4Address, IPv4Network
 from itertools import islice
 from pathlib import Path
 
-from kbootstrap.model import addons
-from kbootstrap.model.applications import Application, IngressController
-from kbootstrap.model.load_balancer import Lvs, router_id
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections import addons
+from kbootstrap.model.sections.applications import Application, IngressController
+from kbootstrap.model.sections.load_balancer import Lvs, router_id
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
 
 TRIED_WORKERS = 30

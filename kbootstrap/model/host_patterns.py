@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
 from string import ascii_lowercase
 
-from kbootstrap.model.fields import Refused
+from kbootstrap.model.values.fields import Refused
 
 MAX_NAMES = 10_000
 """The maximum number of names that a pattern may expand to."""

@@ -6,7 +6,9 @@ from typing import Annotated, Literal, Self
 from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, model_validator
 
 from kbootstrap.model.cluster import HostKeys, Role, Sudo, Taint
-from kbootstrap.model.fields import (
+from kbootstrap.model.host_patterns import host_pattern
+from kbootstrap.model.sections.settings import Endpoint, Tuning
+from kbootstrap.model.values.fields import (
     Address,
     DnsLabel,
     DnsName,
@@ -22,10 +24,8 @@ from kbootstrap.model.fields import (
     label_value,
     listed,
 )
-from kbootstrap.model.host_patterns import host_pattern
-from kbootstrap.model.passwords import PasswordEntry
-from kbootstrap.model.section import Section
-from kbootstrap.model.settings import Endpoint, Tuning
+from kbootstrap.model.values.passwords import PasswordEntry
+from kbootstrap.model.values.section import Section
 
 _EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 # Labels in Kubernetes' reserved domains that a kubelet may set on its own node (NodeRestriction admission).

@@ -12,15 +12,15 @@ from pydantic import ValidationError
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.consistency import findings
-from kbootstrap.model.document import Document, Location, read_document
-from kbootstrap.model.finding import Finding
 from kbootstrap.model.inventory import Inventory
-from kbootstrap.model.local_checks import local_findings, repository_findings
-from kbootstrap.model.mistakes import explain
 from kbootstrap.model.resolve import Surroundings, resolve, route_jumps
-from kbootstrap.model.text_checks import text_findings
+from kbootstrap.model.validation.consistency import findings
+from kbootstrap.model.validation.finding import Finding
+from kbootstrap.model.validation.local_checks import local_findings, repository_findings
+from kbootstrap.model.validation.schema_errors import explain
+from kbootstrap.model.validation.text_checks import text_findings
 from kbootstrap.model.versions import API_VERSION
+from kbootstrap.model.yaml.document import Document, Location, read_document
 
 _BY_NAME = ("hosts", "groups", "applications", "ingress_controllers", "manifests", "charts", "tenants")
 _PLACEHOLDERS = {"apiVersion": API_VERSION, "cluster": {"name": "unknown", "kubernetes": "0.0.0"}}

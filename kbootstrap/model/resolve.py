@@ -10,10 +10,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.model.addons import located
-from kbootstrap.model.applications import Application
-from kbootstrap.model.backup import Target
-from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import (
     Cluster,
     Host,
@@ -26,10 +22,14 @@ from kbootstrap.model.cluster import (
 )
 from kbootstrap.model.host_patterns import members
 from kbootstrap.model.inventory import HostDefaults, HostEntry, Inventory, SshEntry
-from kbootstrap.model.manifest_sources import ManifestSource
-from kbootstrap.model.passwords import PasswordEntry, SecretSource
-from kbootstrap.model.proxy import Proxy
-from kbootstrap.model.settings import Settings, Tuning
+from kbootstrap.model.sections.addons import located
+from kbootstrap.model.sections.applications import Application
+from kbootstrap.model.sections.backup import Target
+from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.sections.manifest_sources import ManifestSource
+from kbootstrap.model.sections.proxy import Proxy
+from kbootstrap.model.sections.settings import Settings, Tuning
+from kbootstrap.model.values.passwords import PasswordEntry, SecretSource
 
 ALL = "all"
 """The group that every host is in."""

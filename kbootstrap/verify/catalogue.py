@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from kbootstrap.model.addons import chosen, ingress_controllers, issuers, storage_classes
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import chosen, ingress_controllers, issuers, storage_classes
 from kbootstrap.verify.layout import is_director
 
 _HOST_SUITES: dict[str, Callable[[Cluster, Host], bool]] = {

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 
-from kbootstrap.model.addons import enforce_policies
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.load_balancer import Lvs
+from kbootstrap.model.sections.addons import enforce_policies
+from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.pki import paths
 
 ETCD_PKI = paths.ETCD_CA_CERTIFICATE.parent

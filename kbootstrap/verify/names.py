@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from shlex import quote
 
 from kbootstrap.facts.dns import dns_query
-from kbootstrap.model.settings import Timeouts
+from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.queries import ANSWER_SECONDS
 
 TRIED = 5

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from kbootstrap.facts.curl import CURL
-from kbootstrap.model.settings import Timeouts
+from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.everywhere import Everywhere
 
 REQUEST_SECONDS = 3

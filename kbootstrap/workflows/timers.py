@@ -9,8 +9,8 @@ from pathlib import Path, PurePosixPath
 from typing import Protocol
 
 from kbootstrap.errors import CommandFailed, InvalidInput
-from kbootstrap.model.calendar import calendar
-from kbootstrap.model.fields import Refused
+from kbootstrap.model.values.calendar import calendar
+from kbootstrap.model.values.fields import Refused
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.connection import Connection
 

@@ -18,7 +18,7 @@ import yaml
 from kbootstrap.lab.inventory import inventory
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import LabSpec
-from kbootstrap.model.addons import known_addons
+from kbootstrap.model.sections.addons import known_addons
 from tests.e2e.versions import SUBSTITUTES
 
 PROGRAM = Path(os.environ.get("KBOOTSTRAP", Path(sys.executable).with_name("kbootstrap")))

@@ -8,7 +8,7 @@ from typing import NamedTuple
 import pytest
 import yaml
 
-from kbootstrap.model.addons import Addons
+from kbootstrap.model.sections.addons import Addons
 from tests.golden.sites import TOPOLOGIES
 from tests.unit.contracts.cached import program
 from tests.unit.model.test_addons import objects

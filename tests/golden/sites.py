@@ -18,9 +18,9 @@ from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.identity import HostIdentity, Identity, Interface
-from kbootstrap.model.addons import chosen, images, known_addons, programs
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.addons import chosen, images, known_addons, programs
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
 from kbootstrap.model.way_out import way_out
 from kbootstrap.pki.authority import Pki

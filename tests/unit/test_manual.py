@@ -13,10 +13,10 @@ from typer.main import get_command
 
 from kbootstrap.cli.main import build_app
 from kbootstrap.events import ignore
-from kbootstrap.model.document import parse_document
 from kbootstrap.model.load import interpret
-from kbootstrap.model.schema import inventory_schema
+from kbootstrap.model.reference.schema import inventory_schema
 from kbootstrap.model.versions import API_VERSION
+from kbootstrap.model.yaml.document import parse_document
 from tests.unit.model.test_schema import faults
 
 ROOT = Path(__file__).parents[2]

@@ -1,6 +1,6 @@
 """End-to-end tests install the substitute versions, and fetch the same ones beforehand."""
 
-from kbootstrap.model.settings import Artifacts
+from kbootstrap.model.sections.settings import Artifacts
 from tests.e2e.bed import with_substitutes
 from tests.e2e.versions import SUBSTITUTES
 from tests.run_suites import fetch_commands

@@ -19,9 +19,9 @@ from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.components.site import Site
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.facts.api import is_own
-from kbootstrap.model.addons import chosen
-from kbootstrap.model.manifests import Known, Object, ObjectKey, Reading
-from kbootstrap.model.tenants import ENTRY as TENANTS
+from kbootstrap.model.objects.manifests import Known, Object, ObjectKey, Reading
+from kbootstrap.model.sections.addons import chosen
+from kbootstrap.model.sections.tenants import ENTRY as TENANTS
 from kbootstrap.steps.step import Step
 
 MOST_BYTES = 2**20

@@ -6,9 +6,9 @@ import yaml
 
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.components.site import Site
-from kbootstrap.model.addons import FOLDER, INGRESS_PORTS, Chosen, chosen, replicas
-from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import FOLDER, INGRESS_PORTS, Chosen, chosen, replicas
+from kbootstrap.model.sections.charts import Chart
 from kbootstrap.render.renderer import render_in, template_names
 from kbootstrap.resources import folder
 

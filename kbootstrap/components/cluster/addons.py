@@ -14,8 +14,8 @@ from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.components.site import Site
 from kbootstrap.facts.objects import object_path
-from kbootstrap.model.addons import enforce_policies
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import enforce_policies
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.step import Step
 

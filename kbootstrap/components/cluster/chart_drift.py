@@ -18,7 +18,7 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.api_requests import Resources
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.releases import ReleaseKey, Revision, StoredRevisions, content_of
-from kbootstrap.model.manifests import Object, ObjectKey, rendered_objects
+from kbootstrap.model.objects.manifests import Object, ObjectKey, rendered_objects
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 
 MANAGER = "helm"

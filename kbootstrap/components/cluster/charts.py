@@ -34,8 +34,8 @@ from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.fact import Fact, Facts, scaled
 from kbootstrap.facts.releases import CONTENT, DEPLOYED, OWNER, ReleaseKey, Revision, known_releases, newest
 from kbootstrap.grouping import grouped
-from kbootstrap.model.chart_files import Archive
-from kbootstrap.model.manifests import DEFAULT_NAMESPACE, Object, ObjectKey, in_namespace
+from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey, in_namespace
+from kbootstrap.model.validation.chart_files import Archive
 from kbootstrap.steps.step import Change, Inquiring, Paths, Step, fingerprint, quote
 
 FOLDER = PurePosixPath("/run/kbootstrap/helm")

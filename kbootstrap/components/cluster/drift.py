@@ -12,7 +12,7 @@ from kbootstrap.components.cluster.changes import SECRET, difference, update_los
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.ownership import is_intact, without_foreign_fields
 from kbootstrap.facts.api_requests import Response
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
 
 _REFUSED = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY)

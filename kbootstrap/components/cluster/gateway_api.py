@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from kbootstrap.components.site import Site
 from kbootstrap.errors import Problem
-from kbootstrap.model.addons import serve_gateways
+from kbootstrap.model.sections.addons import serve_gateways
 from kbootstrap.model.versions import Version
 
 _CRD = "gateways.gateway.networking.k8s.io"

@@ -35,7 +35,7 @@ from kbootstrap.facts.api import answers, ask, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, Single, scaled
 from kbootstrap.facts.packed import pack, unpack
 from kbootstrap.grouping import grouped
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 
 OWNER = "kbootstrap.io/objects-of"

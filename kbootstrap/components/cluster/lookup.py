@@ -9,7 +9,7 @@ from urllib.parse import quote
 from kbootstrap.facts.api import items
 from kbootstrap.facts.api_requests import Request, Resources, Response, dry_run
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.model.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
+from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
 
 T = TypeVar("T")
 

@@ -18,7 +18,7 @@ from kbootstrap.components.objects import yaml_file
 from kbootstrap.facts.api import answers, ask, collection, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, scaled
 from kbootstrap.facts.paths import PathState
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 

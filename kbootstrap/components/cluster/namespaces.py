@@ -14,8 +14,8 @@ from kbootstrap.components.cluster.manifests import apply_objects
 from kbootstrap.components.site import Site
 from kbootstrap.facts.api_requests import Request
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.model.addons import chosen
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
+from kbootstrap.model.sections.addons import chosen
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 
 

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from kbootstrap.model.manifests import Object
+from kbootstrap.model.objects.manifests import Object
 
 Fields = Mapping[str, Any]
 """A set of fields in the format FieldsV1: `f:NAME` is a key of a mapping, `k:KEYS` and `v:VALUE` an item of a list."""

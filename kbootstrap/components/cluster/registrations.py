@@ -15,7 +15,7 @@ from kbootstrap.components.cluster.node_labels import REGISTRATION_SECONDS, Clus
 from kbootstrap.components.site import Site
 from kbootstrap.facts.api import answers, ask, items
 from kbootstrap.facts.fact import Fact, Facts, Single
-from kbootstrap.model.ranges import free_parts
+from kbootstrap.model.values.cidrs import free_parts
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 KEPT = "kbootstrap.io/node"

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
 
 _WORKLOADS = {("apps", kind) for kind in ("Deployment", "DaemonSet", "StatefulSet")}

@@ -6,10 +6,10 @@ from typing import Any
 
 from kbootstrap.components.cluster.inventory_objects import OWNER
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT
-from kbootstrap.model.addons import known_addons, node_ports
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.manifests import Object
-from kbootstrap.model.tenants import LABEL
+from kbootstrap.model.objects.manifests import Object
+from kbootstrap.model.sections.addons import known_addons, node_ports
+from kbootstrap.model.sections.tenants import LABEL
 
 _WRITES = ("CREATE", "UPDATE")
 

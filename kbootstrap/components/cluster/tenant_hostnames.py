@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterator, Mapping
 
 from kbootstrap.components.cluster.inventory_objects import KEPT
 from kbootstrap.components.cluster.tenant_admission import binding, forbid, policy, rule
-from kbootstrap.model.addons import chosen, serve_gateways
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.manifests import Object
-from kbootstrap.model.tenants import LABEL
+from kbootstrap.model.objects.manifests import Object
+from kbootstrap.model.sections.addons import chosen, serve_gateways
+from kbootstrap.model.sections.tenants import LABEL
 
 _GATEWAY, _CERT_MANAGER = "gateway.networking.k8s.io", "cert-manager.io"
 _ROUTES = ("HTTPRoute", "GRPCRoute", "TLSRoute")

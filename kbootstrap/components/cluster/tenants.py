@@ -6,11 +6,11 @@ from typing import Any
 from kbootstrap.components.cluster.inventory_objects import KEPT
 from kbootstrap.components.cluster.tenant_admission import admission_policies
 from kbootstrap.components.cluster.tenant_hostnames import hostname_policies
-from kbootstrap.model.addons import INGRESS_PORTS, PART_OF, chosen, ingress_controllers
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.manifests import Object
-from kbootstrap.model.tenants import LABEL as TENANT
-from kbootstrap.model.tenants import Rules
+from kbootstrap.model.objects.manifests import Object
+from kbootstrap.model.sections.addons import INGRESS_PORTS, PART_OF, chosen, ingress_controllers
+from kbootstrap.model.sections.tenants import LABEL as TENANT
+from kbootstrap.model.sections.tenants import Rules
 
 NAME = "kbootstrap"
 """The name of kbootstrap's objects in a tenant's namespace."""

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER
 from kbootstrap.components.cluster.manifests import applied, define_objects, patiently
 from kbootstrap.facts.fact import scaled
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
 
 WEBHOOK_SECONDS = 300
 """Timeout for an operator to pull its image and start, before scaling."""

@@ -13,7 +13,7 @@ from kbootstrap.components.host.system import CONFIG_FOLDER, IMAGES
 from kbootstrap.components.service import CONFINED, unit_path, unit_word
 from kbootstrap.components.site import Site
 from kbootstrap.facts.pki import RELOAD_FLAG
-from kbootstrap.model.backup import Backup, Target
+from kbootstrap.model.sections.backup import Backup, Target
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
 from kbootstrap.render.renderer import render

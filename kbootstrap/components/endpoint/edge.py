@@ -13,8 +13,8 @@ from kbootstrap.components.host.packages import NGINX_USER, has_edge
 from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.facts.certificates import APPLICATIONS_FOLDER
-from kbootstrap.model.applications import HTTP_PORT, HTTPS_PORT, Application
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File

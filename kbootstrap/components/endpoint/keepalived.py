@@ -19,7 +19,7 @@ from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.identity import Identity
 from kbootstrap.facts.vrrp import VirtualAddress, VrrpStates
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.load_balancer import Lvs
+from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command

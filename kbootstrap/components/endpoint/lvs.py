@@ -17,7 +17,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.ipvs import RealServer, VirtualServer, VirtualServers
 from kbootstrap.facts.units import UnitState
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.load_balancer import Lvs
+from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, File

@@ -3,9 +3,9 @@
 from pathlib import PurePosixPath
 
 from kbootstrap.components.site import Site
-from kbootstrap.model.addons import known_addons
-from kbootstrap.model.addons import packages as of_addons
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import known_addons
+from kbootstrap.model.sections.addons import packages as of_addons
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.package import INSTALLED, Packages, switch_off

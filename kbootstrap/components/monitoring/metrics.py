@@ -18,7 +18,7 @@ from kbootstrap.components.reporting import CERTIFICATE, KEY, address, gatherers
 from kbootstrap.components.service import CONFINED, NETWORKING, Service, flags, unit_path, unit_word
 from kbootstrap.components.site import Site
 from kbootstrap.facts.runs import HOST_JOURNAL
-from kbootstrap.model.addons import settings_of
+from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import Directory, File

@@ -3,8 +3,8 @@
 from kbootstrap.components.monitoring import logs, metrics
 from kbootstrap.components.reporting import CERTIFICATE, KEY, identity
 from kbootstrap.components.site import Site
-from kbootstrap.model.addons import settings_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.steps.file import Absent
 from kbootstrap.steps.step import Step
 

@@ -9,7 +9,7 @@ from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.components.binaries import CONTAINERD
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts, Single, scaled
-from kbootstrap.model.addons import images as of_addons
+from kbootstrap.model.sections.addons import images as of_addons
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 CTR = f"{CONTAINERD.program('ctr')} --namespace k8s.io"

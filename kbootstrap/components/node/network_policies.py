@@ -9,7 +9,7 @@ from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.node.other_networks import without_chains
 from kbootstrap.components.service import HTTP2_PING, NETWORKING, NODE_OOM_SCORE, Service, flags, unit_path
 from kbootstrap.components.site import Site
-from kbootstrap.model.addons import enforce_policies
+from kbootstrap.model.sections.addons import enforce_policies
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step

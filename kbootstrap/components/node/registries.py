@@ -12,7 +12,7 @@ from kbootstrap.components.host.packages import has_proxy
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts, Single
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.registries import EVERY, Registry, split_login
+from kbootstrap.model.sections.registries import EVERY, Registry, split_login
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render

@@ -11,8 +11,8 @@ from kbootstrap.drills.model.ground import Ground
 from kbootstrap.drills.model.measure import reached
 from kbootstrap.facts.api import answers, ask, items, last_json
 from kbootstrap.facts.curl import CURL
-from kbootstrap.model.addons import known_addons, settings_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import known_addons, settings_of
 
 HOST_SILENT, ETCD_UNAVAILABLE = "HostSilent", "EtcdUnavailable"
 

@@ -15,8 +15,8 @@ from kbootstrap.model.ansible.reading import Reading
 from kbootstrap.model.ansible.settings import Versions
 from kbootstrap.model.ansible.source import Source
 from kbootstrap.model.ansible.variables import Notes
-from kbootstrap.model.document import parse_document
 from kbootstrap.model.load import interpret
+from kbootstrap.model.yaml.document import parse_document
 
 _LONGEST_LINE = 10_000
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.ansible.program import VAULT
-from kbootstrap.model.document import of_syntax, other_blank, read_text, with_excerpt
-from kbootstrap.model.nodes import Malformed, parse
+from kbootstrap.model.yaml.document import of_syntax, other_blank, read_text, with_excerpt
+from kbootstrap.model.yaml.nodes import Malformed, parse
 
 VARIABLE_FOLDERS = ("group_vars", "host_vars")
 """The directories next to an inventory that hold group and host variables."""

@@ -13,7 +13,7 @@ from kbootstrap.model.ansible.listing import Listing, is_listing, parse_listing
 from kbootstrap.model.ansible.program import Ansible, AnsibleFailed
 from kbootstrap.model.ansible.refusals import VARIABLE_FOLDERS, explain, is_folder, refuse_other_blanks, variable_files
 from kbootstrap.model.ansible.variables import Notes
-from kbootstrap.model.document import is_secret, read_text
+from kbootstrap.model.yaml.document import is_secret, read_text
 from kbootstrap.private import private_folder
 
 MAX_BYTES = 64 * 2**20

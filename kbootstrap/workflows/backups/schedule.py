@@ -5,7 +5,7 @@ from pathlib import Path
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.edit import set_schedule
+from kbootstrap.model.yaml.edit import set_schedule
 from kbootstrap.steps.step import quote
 from kbootstrap.workflows.backups.hosts import etcd_hosts
 from kbootstrap.workflows.timers import event

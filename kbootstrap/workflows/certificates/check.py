@@ -17,7 +17,7 @@ from kbootstrap.components.node import flannel, kube_proxy, kubelet, network_pol
 from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.certificates import APPLICATIONS_FOLDER, CertificateFile, CertificateFiles
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.served_certificate import SOON
+from kbootstrap.model.validation.served_certificate import SOON
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.certificate import CertificateFacts, days_left, inspect_all, is_due, issued_by, purpose

@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from kbootstrap.errors import InvalidInput, KbootstrapError
-from kbootstrap.model.edit import replace_text
+from kbootstrap.model.yaml.edit import replace_text
 
 MODE = 0o600
 LOCK_SECONDS = 10

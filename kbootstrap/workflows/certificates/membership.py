@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.mistakes import did_you_mean
+from kbootstrap.model.validation.schema_errors import did_you_mean
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.membership import NOBODY_LEAVING
+from kbootstrap.model.policy.membership import NOBODY_LEAVING
 from kbootstrap.model.versions import Version
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.alarms import require_clearable_alarms

@@ -11,7 +11,7 @@ from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import Leaving
+from kbootstrap.model.policy.membership import Leaving
 from kbootstrap.workflows.converge.newcomers import IN_USE
 from kbootstrap.workflows.hosts.etcd import (
     HAS_DATA,

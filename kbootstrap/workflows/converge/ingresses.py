@@ -7,9 +7,9 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.ingresses import Ingresses
 from kbootstrap.grouping import grouped
-from kbootstrap.model.addons import ingress_controllers, settings_of
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.manifests import Object
+from kbootstrap.model.objects.manifests import Object
+from kbootstrap.model.sections.addons import ingress_controllers, settings_of
 
 ADDON = "traefik"
 _CLASS = "kubernetes.io/ingress.class"

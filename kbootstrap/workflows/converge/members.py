@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import Member
+from kbootstrap.model.policy.membership import Member
 
 
 def strangers(cluster: Cluster, there: Collection[Member]) -> list[Problem]:

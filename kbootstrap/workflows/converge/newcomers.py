@@ -10,7 +10,7 @@ from kbootstrap.facts.guard import Guard
 from kbootstrap.facts.pki import ClusterRemains
 from kbootstrap.facts.units import STAMPS
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import Condition, Member, Refusal, all_must_answer, next_change
+from kbootstrap.model.policy.membership import Condition, Member, Refusal, all_must_answer, next_change
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.workflows.converge.members import strangers, way_back

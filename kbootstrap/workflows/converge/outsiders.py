@@ -10,7 +10,7 @@ from kbootstrap.facts.etcd import ListedMember
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.nodes import KubeNodes
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.membership import Member, quorum
+from kbootstrap.model.policy.membership import Member, quorum
 from kbootstrap.workflows.converge.members import way_back, way_out, way_out_of_role
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, STATUS, member_list, members
 

@@ -10,7 +10,7 @@ from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import SELECTORS, unknown
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.document import Document, read_document
+from kbootstrap.model.yaml.document import Document, read_document
 from kbootstrap.resources import folder
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.hosts.leaders import LEADERS

@@ -10,8 +10,8 @@ from kbootstrap.engine.plan import Task
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.versions import VersionsInUse
-from kbootstrap.model import skew
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.policy import skew
 from kbootstrap.model.versions import Version
 
 VERSIONS = VersionsInUse(str(OPT), skew.PARTS)

@@ -13,7 +13,7 @@ from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.flags import UnitFlags
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.settings import Network
+from kbootstrap.model.sections.settings import Network
 from kbootstrap.workflows.converge.outsiders import NODES
 from kbootstrap.workflows.converge.pod_ranges import range_problems
 from kbootstrap.workflows.converge.services import APISERVER, RANGE, SERVICES, left_behind, ranges_of

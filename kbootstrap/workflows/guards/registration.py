@@ -11,7 +11,7 @@ from kbootstrap.components.cluster.registrations import replaced, successor
 from kbootstrap.components.node.new_range import leave_network
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.fact import read
-from kbootstrap.model.ranges import free_parts
+from kbootstrap.model.values.cidrs import free_parts
 from kbootstrap.transport.connection import COMMAND_TIMEOUT
 from kbootstrap.workflows.guards.scene import Scene
 

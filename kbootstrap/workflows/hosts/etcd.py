@@ -12,7 +12,7 @@ from kbootstrap.facts.etcd import EtcdHash, EtcdMembers, ListedMember
 from kbootstrap.facts.fact import Fact, Facts, read
 from kbootstrap.facts.guard import Guard
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.membership import Act, Change, Condition, Member, Refusal, next_change
+from kbootstrap.model.policy.membership import Act, Change, Condition, Member, Refusal, next_change
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 

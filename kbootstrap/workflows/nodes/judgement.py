@@ -11,7 +11,7 @@ from kbootstrap.facts.pki import ClusterRemains
 from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
 from kbootstrap.facts.volumes import LocalVolume, LocalVolumes
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.membership import Condition, Member, Refusal, departures
+from kbootstrap.model.policy.membership import Condition, Member, Refusal, departures
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.alarms import NO_TRUSTED_MEMBER, corrupt_members, diverged, has_corrupt_alarm
 from kbootstrap.workflows.converge.members import strangers

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster, Role
-from kbootstrap.model.edit_hosts import text_without_hosts
+from kbootstrap.model.yaml.edit_hosts import text_without_hosts
 
 
 def remaining(cluster: Cluster, without: Collection[str]) -> Cluster:

@@ -10,8 +10,8 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import at_scale, read, scaled
 from kbootstrap.facts.guard import Guard
 from kbootstrap.facts.volumes import LocalVolume
-from kbootstrap.model.addons import chosen
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import chosen
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.phases import phase
 

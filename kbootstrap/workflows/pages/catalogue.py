@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.addons import Addon, Page, known_addons, settings_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.mistakes import did_you_mean
+from kbootstrap.model.sections.addons import Addon, Page, known_addons, settings_of
+from kbootstrap.model.validation.schema_errors import did_you_mean
 
 
 @dataclass(frozen=True, slots=True)

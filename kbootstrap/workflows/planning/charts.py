@@ -21,12 +21,12 @@ from kbootstrap.facts.releases import (
     known_releases,
     newest,
 )
-from kbootstrap.model.addons import chosen
-from kbootstrap.model.chart_files import Archive, inline_values_text, read_archive, values_text
-from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.images import ImageName, images_in
-from kbootstrap.model.manifests import ObjectKey, rendered_objects
+from kbootstrap.model.objects.images import ImageName, images_in
+from kbootstrap.model.objects.manifests import ObjectKey, rendered_objects
+from kbootstrap.model.sections.addons import chosen
+from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.validation.chart_files import Archive, inline_values_text, read_archive, values_text
 from kbootstrap.private import private_folder
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection

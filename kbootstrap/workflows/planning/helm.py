@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from kbootstrap.errors import CommandFailed
-from kbootstrap.model.charts import OCI, Chart
-from kbootstrap.model.registries import Registry
+from kbootstrap.model.sections.charts import OCI, Chart
+from kbootstrap.model.sections.registries import Registry
 from kbootstrap.workflows.planning.program import output_of
 
 _SPEAKS_HTTP = "server gave HTTP response to HTTPS client"

@@ -6,8 +6,8 @@ from pathlib import Path
 from kbootstrap.artifacts.cache import Cache
 from kbootstrap.errors import ArtifactError, CommandFailed, InvalidInput, Problem
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.document import read_text
-from kbootstrap.model.manifests import MAX_BYTES, Known, Object, Reading, is_kustomization
+from kbootstrap.model.objects.manifests import MAX_BYTES, Known, Object, Reading, is_kustomization
+from kbootstrap.model.yaml.document import read_text
 from kbootstrap.workflows.planning.program import output_of
 from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
 from kbootstrap.workflows.planning.supplies import cluster_way_out

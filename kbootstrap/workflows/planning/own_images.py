@@ -7,8 +7,8 @@ from pathlib import Path
 from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.layout import PublishedImage, fetch, published
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.images import ImageName, images_in
-from kbootstrap.model.manifests import Object
+from kbootstrap.model.objects.images import ImageName, images_in
+from kbootstrap.model.objects.manifests import Object
 from kbootstrap.workflows.planning.charts import Planning
 from kbootstrap.workflows.planning.supplies import source_settings
 

@@ -5,8 +5,8 @@ from urllib.parse import urlsplit
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.cache import Cache
 from kbootstrap.errors import CommandFailed
-from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.charts import Chart
 from kbootstrap.workflows.planning.helm import Helm
 
 LOCK_SECONDS = 300

@@ -9,8 +9,8 @@ from kbootstrap.artifacts.transfer import Patience, fetch
 from kbootstrap.artifacts.web import Web, login_for
 from kbootstrap.errors import ArtifactError
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.manifest_sources import ManifestSource
-from kbootstrap.model.manifests import MAX_BYTES
+from kbootstrap.model.objects.manifests import MAX_BYTES
+from kbootstrap.model.sections.manifest_sources import ManifestSource
 from kbootstrap.workflows.planning.supplies import source_settings
 
 _CHECK_URL = "check the URL and the inventory's `proxy`, or download the file yourself and name it under `path`"

@@ -2,7 +2,7 @@
 
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.settings import Upgrades
+from kbootstrap.model.sections.settings import Upgrades
 
 
 def in_batches(playbook: Playbook, upgrades: Upgrades) -> Playbook:

@@ -20,10 +20,10 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read
 from kbootstrap.facts.identity import HostIdentity, Identity
 from kbootstrap.facts.packages import InstalledPackages, SourcesAnswer
-from kbootstrap.model.addons import files as files_of_addons
-from kbootstrap.model.addons import images, programs, secrets
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.passwords import StoredPassword
+from kbootstrap.model.sections.addons import files as files_of_addons
+from kbootstrap.model.sections.addons import images, programs, secrets
+from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.model.way_out import WayOut, way_out
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all

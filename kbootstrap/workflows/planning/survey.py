@@ -24,8 +24,8 @@ from kbootstrap.facts.pki import pki_facts
 from kbootstrap.facts.releases import RELEASES, known_releases
 from kbootstrap.facts.resolver import Resolver
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.manifests import Object
-from kbootstrap.model.membership import NOBODY_LEAVING, Leaving
+from kbootstrap.model.objects.manifests import Object
+from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.pki.authority import Pki
 from kbootstrap.steps.fault import Fault, with_repairs
 from kbootstrap.steps.step import Step

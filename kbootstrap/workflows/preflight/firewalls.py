@@ -15,8 +15,8 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.services import RunningServices
 from kbootstrap.facts.ufw import Packet, Ufw
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.load_balancer import Lvs
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.load_balancer import Lvs
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.residents import VISITED
 

@@ -17,9 +17,9 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.guard import Guard
 from kbootstrap.facts.ports import PODS, Listener, Listeners
 from kbootstrap.facts.services import RunningServices, StartedAtBoot
-from kbootstrap.model.addons import enforce_policies, settings_of
-from kbootstrap.model.applications import HTTP_PORT, HTTPS_PORT
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import enforce_policies, settings_of
+from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT
 from kbootstrap.workflows.preflight.finding import Finding
 
 OTHER_DISTRIBUTIONS = (

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.events import Note, Sink
-from kbootstrap.model.addons import open_controllers
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import open_controllers
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.issue import issue

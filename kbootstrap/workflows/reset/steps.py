@@ -28,8 +28,8 @@ from kbootstrap.components.service import UNITS
 from kbootstrap.facts.guard import Guard
 from kbootstrap.facts.swap import SERVICES as SWAP_SERVICES
 from kbootstrap.facts.sysctls import SYSCTL_FILE
-from kbootstrap.model.addons import settings_of
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
 from kbootstrap.steps.apt import PATIENTLY
 from kbootstrap.steps.block import Block

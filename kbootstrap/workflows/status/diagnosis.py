@@ -8,8 +8,8 @@ from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.facts.proxies import RECOVERING
 from kbootstrap.facts.releases import DEPLOYED
-from kbootstrap.model.addons import PART_OF, is_service
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.addons import PART_OF, is_service
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.certificates.check import remedy
 from kbootstrap.workflows.converge.members import way_out, way_out_of_role
 from kbootstrap.workflows.history import CUT_SHORT

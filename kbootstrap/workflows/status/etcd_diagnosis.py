@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.facts.etcd import AlarmKind
-from kbootstrap.model.membership import quorum
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.policy.membership import quorum
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.status import Status
 from kbootstrap.workflows.status.trouble import Trouble
 

@@ -10,7 +10,7 @@ from kbootstrap.components.node import kube_proxy
 from kbootstrap.facts.dns import NOERROR
 from kbootstrap.facts.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.etcd_diagnosis import replacement
 from kbootstrap.workflows.status.runtime import HostRuntime
 from kbootstrap.workflows.status.status import Status, said

@@ -12,7 +12,7 @@ from kbootstrap.errors import KbootstrapError, Locked, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.hosts.answers import LOG_IN_BY_HAND, Unread, ask_through

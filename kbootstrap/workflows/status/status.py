@@ -26,9 +26,9 @@ from kbootstrap.facts.releases import RELEASES, ReleaseKey, known_releases, newe
 from kbootstrap.facts.runs import HOST_JOURNAL, LastLines, LockNote
 from kbootstrap.facts.units import UnitState
 from kbootstrap.facts.workloads import Workload, WorkloadPods
-from kbootstrap.model.addons import chosen
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.membership import astray
+from kbootstrap.model.policy.membership import astray
+from kbootstrap.model.sections.addons import chosen
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import is_due
 from kbootstrap.transport.connection import Connection

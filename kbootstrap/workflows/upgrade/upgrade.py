@@ -15,11 +15,11 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.deprecations import DeprecatedRequests
 from kbootstrap.facts.fact import read
 from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
-from kbootstrap.model import skew
-from kbootstrap.model.addons import misfits
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.edit import text_with_version
+from kbootstrap.model.policy import skew
+from kbootstrap.model.sections.addons import misfits
 from kbootstrap.model.versions import Version
+from kbootstrap.model.yaml.edit import text_with_version
 from kbootstrap.probes.recording import Observation
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run, exclusive, execute

@@ -5,8 +5,8 @@ import pytest
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.catalogue import UnknownRelease, load_catalogue, load_digests
 from kbootstrap.errors import ArtifactError
-from kbootstrap.model.addons import known_addons
-from kbootstrap.model.settings import Companion
+from kbootstrap.model.sections.addons import known_addons
+from kbootstrap.model.sections.settings import Companion
 from kbootstrap.model.versions import Version
 from tests.e2e.versions import SUBSTITUTES
 

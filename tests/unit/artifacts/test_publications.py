@@ -5,7 +5,7 @@ from importlib.resources import files
 import yaml
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.model.addons import known_addons
+from kbootstrap.model.sections.addons import known_addons
 
 RECORDS = yaml.safe_load(files("kbootstrap.artifacts").joinpath("publications.yml").read_text())
 ADVICE = "run `kbootstrap artifacts check`, and update kbootstrap/artifacts/publications.yml"

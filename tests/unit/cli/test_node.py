@@ -10,7 +10,7 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import CheckFailed
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import Condition, Member
+from kbootstrap.model.policy.membership import Condition, Member
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.nodes import judgement, remove, replace
 from kbootstrap.workflows.nodes.judgement import Case, Order

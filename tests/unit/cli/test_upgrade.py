@@ -11,7 +11,7 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import CheckFailed
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.skew import Installed
+from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.converge.releases import Route, stages

@@ -9,7 +9,7 @@ from kbootstrap.components.control_plane.etcd import etcd
 from kbootstrap.components.control_plane.kube_apiserver import kube_apiserver
 from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
-from kbootstrap.model.settings import ApiServer, Etcd
+from kbootstrap.model.sections.settings import ApiServer, Etcd
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from tests.golden.sites import TOPOLOGIES, site

@@ -8,8 +8,8 @@ import pytest
 from kbootstrap.components import footprint
 from kbootstrap.components.footprint import ALL_UNITS, CONTROL_PLANE_UNITS, retired, units
 from kbootstrap.components.node.flannel import UNIT as FLANNEL
-from kbootstrap.model.addons import Addons
 from kbootstrap.model.cluster import Cluster, Role
+from kbootstrap.model.sections.addons import Addons
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step

@@ -14,8 +14,8 @@ from kbootstrap.artifacts.image import write_image
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.components.node.images import ImportedImage, NoOtherImages, images
 from kbootstrap.events import ignore
-from kbootstrap.model.addons import known_addons
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.workflows.bundles import create
 from kbootstrap.workflows.planning.addon_images import addon_images
 from kbootstrap.workflows.planning.helm import Helm

@@ -19,7 +19,7 @@ from kbootstrap.components.node.containerd import CNI_CONFIG, CONFIG, containerd
 from kbootstrap.components.node.images import FOLDER, ImportedImage, ImportedImages, images
 from kbootstrap.components.node.registries import CERTS
 from kbootstrap.facts.fact import Facts
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.file import File
 from tests.golden.sites import TOPOLOGIES, site
 from tests.image_registry import ImageRegistry

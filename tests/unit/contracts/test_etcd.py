@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.model.membership import Act, Change, Condition, Member, all_must_answer, next_change
+from kbootstrap.model.policy.membership import Act, Change, Condition, Member, all_must_answer, next_change
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program, programs
 from tests.unit.transport.conftest import free_port

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kbootstrap.model.chart_files import inline_values_text, values_text
-from kbootstrap.model.manifests import Reading, rendered_objects
+from kbootstrap.model.objects.manifests import Reading, rendered_objects
+from kbootstrap.model.validation.chart_files import inline_values_text, values_text
 from kbootstrap.pki.create import create_pki
 from tests.unit.contracts.cached import program, programs
 from tests.unit.contracts.test_etcd import command as etcd_command

@@ -20,7 +20,7 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.fact import read
 from kbootstrap.facts.releases import RELEASES
 from kbootstrap.facts.volumes import LocalVolume
-from kbootstrap.model.manifests import Object
+from kbootstrap.model.objects.manifests import Object
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.nodes.volumes import LostClaim, recreate_claims
 from kbootstrap.workflows.planning.charts import Planning

@@ -20,7 +20,7 @@ from kbootstrap.facts.api import is_own
 from kbootstrap.facts.api_requests import Resources
 from kbootstrap.facts.fact import read
 from kbootstrap.facts.releases import RELEASES
-from kbootstrap.model.manifests import CLUSTER_SCOPED, Object
+from kbootstrap.model.objects.manifests import CLUSTER_SCOPED, Object
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.planning.charts import Planning
 from kbootstrap.workflows.planning.helm import Helm

@@ -12,7 +12,7 @@ import pytest
 
 from kbootstrap.components.control_plane.backup import program, rclone_config
 from kbootstrap.errors import CommandFailed
-from kbootstrap.model.backup import Backup
+from kbootstrap.model.sections.backup import Backup
 from kbootstrap.workflows.backups.targets import TargetFolder
 from tests.golden.sites import cluster, host, site
 from tests.unit.components.control_plane.backup_world import World, make_world

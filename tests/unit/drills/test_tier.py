@@ -16,8 +16,8 @@ from kbootstrap.drills.run.steady import look
 from kbootstrap.facts.identity import Identity
 from kbootstrap.facts.ipvs import VirtualServers
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.drills import Power
-from kbootstrap.model.settings import Timeouts
+from kbootstrap.model.sections.drills import Power
+from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.workflows.guards.addresses import FIT
 from kbootstrap.workflows.status.status import Status
 from tests.golden.sites import TOPOLOGIES

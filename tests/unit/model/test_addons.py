@@ -17,10 +17,10 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.endpoint.edge import CONFIG, edge
 from kbootstrap.components.footprint import units
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model import addons
-from kbootstrap.model.addons import PART_OF, Addons, Fit, chosen, known_addons
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
+from kbootstrap.model.sections import addons
+from kbootstrap.model.sections.addons import PART_OF, Addons, Fit, chosen, known_addons
 from kbootstrap.model.versions import Version
 from kbootstrap.resources import folder
 from kbootstrap.steps.file import File

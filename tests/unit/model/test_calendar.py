@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 
 import pytest
 
-from kbootstrap.model.calendar import calendar
-from kbootstrap.model.fields import Refused
+from kbootstrap.model.values.calendar import calendar
+from kbootstrap.model.values.fields import Refused
 
 BEGIN = datetime(2026, 1, 30, 22, 59)
 

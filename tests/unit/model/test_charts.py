@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from kbootstrap.model.chart_files import inline_values_text, mistakes, read_archive, values_text
-from kbootstrap.model.charts import Chart
+from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.validation.chart_files import inline_values_text, mistakes, read_archive, values_text
 from tests.unit.model.worlds import GOOD, Desk
 
 ABOUT = "apiVersion: v2\nname: shop\nversion: 1.2.3\n"

@@ -10,7 +10,7 @@ import typer
 
 from kbootstrap.cli.inventory import register
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.topologies import TOPOLOGIES
+from kbootstrap.model.reference.topologies import TOPOLOGIES
 from tests.unit.model.worlds import GOOD
 
 Run = Callable[..., str]

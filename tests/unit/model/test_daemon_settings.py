@@ -10,8 +10,9 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.objects import yaml_file
-from kbootstrap.model import daemon_configs, flag_checks
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections import daemon_configs
+from kbootstrap.model.validation import flag_checks
 from kbootstrap.steps.file import File
 from tests.golden.sites import site
 from tests.unit.model.worlds import GOOD, Desk

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.model.document import EXCERPT_WIDTH, MAX_BYTES, parse_document, read_document
-from kbootstrap.model.nodes import Mark
+from kbootstrap.model.yaml.document import EXCERPT_WIDTH, MAX_BYTES, parse_document, read_document
+from kbootstrap.model.yaml.nodes import Mark
 
 
 def refused(path: Path) -> Problem:

@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.document import read_document
-from kbootstrap.model.edit import set_version
 from kbootstrap.model.versions import Version
+from kbootstrap.model.yaml.document import read_document
+from kbootstrap.model.yaml.edit import set_version
 from tests.unit.model.worlds import GOOD, Desk
 
 NEW = Version(1, 37, 1)

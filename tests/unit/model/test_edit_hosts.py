@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.edit_hosts import without_hosts, write_hosts
+from kbootstrap.model.yaml.edit_hosts import without_hosts, write_hosts
 
 TEXT = """\
 # our cluster

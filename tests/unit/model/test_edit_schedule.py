@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.edit import set_schedule
+from kbootstrap.model.yaml.edit import set_schedule
 
 NEW = "*-*-* 00/6:00:00"
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.load import load_inventory
-from kbootstrap.model.schema import inventory_schema
+from kbootstrap.model.reference.schema import inventory_schema
 from tests.unit.model.worlds import GOOD, KNOWN
 
 FULL = (

@@ -4,7 +4,7 @@ import pytest
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.cluster import addon_files
-from kbootstrap.model.addons import PART_OF, known_addons
+from kbootstrap.model.sections.addons import PART_OF, known_addons
 from tests.unit.model.test_addons import added_to
 
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 import kbootstrap
-from kbootstrap.model.schema import at, places_of
+from kbootstrap.model.reference.schema import at, places_of
 
 SOURCES = Path(kbootstrap.__file__).parent
 OTHERS = {"transport", "evictionHard", "global", "is"}

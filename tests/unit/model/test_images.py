@@ -2,7 +2,7 @@
 
 import pytest
 
-from kbootstrap.model.images import ImageName, images_in
+from kbootstrap.model.objects.images import ImageName, images_in
 
 DIGEST = f"sha256:{'a' * 64}"
 

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.model import host_checks, resolve
+from kbootstrap.model import resolve
 from kbootstrap.model.cluster import HostKeys, PasswordKind, PasswordSource, Role, Ssh, Sudo, Taint
+from kbootstrap.model.validation import host_checks
 from tests.unit.model.worlds import GOOD, HEAD, HOSTS, Desk
 
 

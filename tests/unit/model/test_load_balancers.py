@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.model.served_certificate import covers
+from kbootstrap.model.validation.served_certificate import covers
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import create_authority, issue

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.manifests import ObjectKey, Reading, rendered_objects
+from kbootstrap.model.objects.manifests import ObjectKey, Reading, rendered_objects
 from tests.unit.model.worlds import GOOD, Desk
 
 CONFIG = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n"

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbootstrap.model.membership import (
+from kbootstrap.model.policy.membership import (
     Act,
     Change,
     Condition,

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.errors import Problem
-from kbootstrap.model.nodes import MAX_DEPTH, MAX_PROBLEMS, Malformed, MapNode, Mark, Plain, parse, plain_value
+from kbootstrap.model.yaml.nodes import MAX_DEPTH, MAX_PROBLEMS, Malformed, MapNode, Mark, Plain, parse, plain_value
 
 
 def value(text: str) -> object:

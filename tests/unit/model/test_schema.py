@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 import yaml
 
-from kbootstrap.model import topologies
 from kbootstrap.model.load import load_inventory
-from kbootstrap.model.reference import reference
-from kbootstrap.model.schema import inventory_schema, keys_at, places_of, resolved
-from kbootstrap.model.topologies import TOPOLOGIES, Choices, inventory_text
+from kbootstrap.model.reference import topologies
+from kbootstrap.model.reference.markdown import reference
+from kbootstrap.model.reference.schema import inventory_schema, keys_at, places_of, resolved
+from kbootstrap.model.reference.topologies import TOPOLOGIES, Choices, inventory_text
 from tests.unit.model.test_fuzz import FULL
 
 ROOT = Path(__file__).parents[3]

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbootstrap.model import skew
-from kbootstrap.model.skew import changed, newest, oldest, refusal, violations
+from kbootstrap.model.policy import skew
+from kbootstrap.model.policy.skew import changed, newest, oldest, refusal, violations
 from kbootstrap.model.versions import Version
 
 KNOWN = [Version(1, 34, 9), Version(1, 35, 6), Version(1, 36, 4), Version(1, 37, 1)]

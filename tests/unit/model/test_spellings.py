@@ -12,7 +12,7 @@ from kbootstrap.components.control_plane.backup import backup
 from kbootstrap.components.monitoring.metrics import OWN_UNIT, metrics
 from kbootstrap.components.node.registries import registries
 from kbootstrap.model.host_patterns import expand
-from kbootstrap.model.settings import Companion
+from kbootstrap.model.sections.settings import Companion
 from kbootstrap.steps.file import File
 from tests.golden.sites import site
 from tests.unit.model.test_backup import KEY

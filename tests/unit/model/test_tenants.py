@@ -2,8 +2,8 @@
 
 import pytest
 
-from kbootstrap.model.fields import Refused
-from kbootstrap.model.quantities import amount
+from kbootstrap.model.values.fields import Refused
+from kbootstrap.model.values.quantities import amount
 from tests.unit.model.worlds import GOOD, Desk
 
 ENFORCED = f"{GOOD}network: {{enforces_policies: true}}\n"

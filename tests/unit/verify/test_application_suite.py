@@ -12,8 +12,8 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from kbootstrap.model.applications import Application
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.applications import Application
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue
 from kbootstrap.pki.spec import CertificateSpec

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.model.addons import Addons
 from kbootstrap.model.cluster import Cluster, Role
+from kbootstrap.model.sections.addons import Addons
 from kbootstrap.verify import waiting
 from kbootstrap.verify.catalogue import cluster_suites
 from kbootstrap.verify.report import CLUSTER, Outcome, Verdict

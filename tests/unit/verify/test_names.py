@@ -6,7 +6,7 @@ from threading import Thread
 
 import pytest
 
-from kbootstrap.model.settings import Timeouts
+from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.names import answer, asking, finding, found
 from tests.local_host import shell
 

@@ -6,7 +6,7 @@ from threading import Thread
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbootstrap.model.settings import Timeouts
+from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.layout import ANYWHERE
 from kbootstrap.verify.probes import Probe, script, unanswered
 from kbootstrap.verify.reading import Listener, differing, flags, listeners, properties

@@ -20,7 +20,7 @@ from kbootstrap.facts.swap import SwapAtBoot
 from kbootstrap.facts.sysctls import SysctlSettings
 from kbootstrap.facts.ufw import Ufw
 from kbootstrap.model.cluster import Cluster, Host, Role
-from kbootstrap.model.settings import Endpoint, Settings
+from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.planning.survey import FirstLook
 from kbootstrap.workflows.preflight.firewalls import FIREWALLD

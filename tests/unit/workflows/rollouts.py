@@ -8,9 +8,9 @@ from kbootstrap.engine.plan import Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import selected
 from kbootstrap.engine.strategy import batches
-from kbootstrap.model import skew
 from kbootstrap.model.cluster import Cluster, Host, Role
-from kbootstrap.model.skew import Installed
+from kbootstrap.model.policy import skew
+from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
 from kbootstrap.steps.step import Change
 

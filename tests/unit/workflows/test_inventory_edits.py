@@ -7,10 +7,10 @@ import pytest
 
 from kbootstrap.components.control_plane.backup import backup
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.document import read_text
-from kbootstrap.model.edit import set_version, text_with_version
-from kbootstrap.model.edit_hosts import without_hosts, write_hosts
 from kbootstrap.model.versions import Version
+from kbootstrap.model.yaml.document import read_text
+from kbootstrap.model.yaml.edit import set_version, text_with_version
+from kbootstrap.model.yaml.edit_hosts import without_hosts, write_hosts
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.nodes.remaining import remaining
 from tests.e2e.versions import NEWER

@@ -3,7 +3,7 @@
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import astray
+from kbootstrap.model.policy.membership import astray
 from kbootstrap.verify.etcd import EtcdCluster, MemberStatus
 
 Statuses = tuple[MemberStatus, ...]

@@ -1,6 +1,6 @@
 """The add-on headlamp: the console responds, and its accounts have the intended permissions."""
 
-from kbootstrap.model.addons import known_addons
+from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.verify.kube import Kube
 
 ADDON = known_addons()["headlamp"]

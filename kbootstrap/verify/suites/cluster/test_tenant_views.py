@@ -3,8 +3,8 @@
 import json
 from urllib.parse import quote
 
-from kbootstrap.model.addons import settings_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.verify.kube import Kube
 
 VIEW = "/api/v1/namespaces/tenant-views/services/views:{}/proxy"

@@ -6,7 +6,7 @@ from http import HTTPStatus
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.tenants import LABEL
+from kbootstrap.model.sections.tenants import LABEL
 from kbootstrap.verify import intrusions
 from kbootstrap.verify.kube import ApiRefused, Kube, Object
 from kbootstrap.verify.session import JOB

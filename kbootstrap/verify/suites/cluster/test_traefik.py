@@ -2,8 +2,8 @@
 
 import pytest
 
-from kbootstrap.model.addons import Chosen, chosen, ingress_controllers
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import Chosen, chosen, ingress_controllers
 from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.queries import status_code
 from kbootstrap.verify.session import JOB

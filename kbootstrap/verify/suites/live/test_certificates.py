@@ -1,7 +1,7 @@
 """The issuers of add-ons issue a new Certificate, which is deleted with the namespace of the checks."""
 
-from kbootstrap.model.addons import issuers
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import issuers
 from kbootstrap.verify import manifests
 from kbootstrap.verify.kube import Kube
 from kbootstrap.verify.stage import Stage, unready

@@ -2,8 +2,8 @@
 
 import pytest
 
-from kbootstrap.model.addons import open_controllers
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import open_controllers
 from kbootstrap.verify import manifests
 from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.kube import Kube

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 
 import pytest
 
-from kbootstrap.model.addons import storage_classes
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import storage_classes
 from kbootstrap.verify import manifests
 from kbootstrap.verify.kube import Kube
 from kbootstrap.verify.session import JOB

@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from kbootstrap.components.cluster.tenants import NAME
-from kbootstrap.model.addons import PART_OF, chosen
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.tenants import LABEL
+from kbootstrap.model.sections.addons import PART_OF, chosen
+from kbootstrap.model.sections.tenants import LABEL
 from kbootstrap.verify import manifests, waiting
 from kbootstrap.verify.kube import Kube, Object
 from kbootstrap.verify.session import JOB

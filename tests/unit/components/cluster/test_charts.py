@@ -22,8 +22,8 @@ from kbootstrap.facts.releases import (
     as_failed,
     content_of,
 )
-from kbootstrap.model.chart_files import Archive
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
+from kbootstrap.model.validation.chart_files import Archive
 from kbootstrap.steps.step import Change, Step
 from tests.local_host import shell
 

@@ -17,7 +17,7 @@ from kbootstrap.components.cluster.inventory_objects import (
 )
 from kbootstrap.components.cluster.manifests import marked
 from kbootstrap.facts.fact import Facts
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
 
 

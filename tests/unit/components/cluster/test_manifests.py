@@ -9,7 +9,7 @@ from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, O
 from kbootstrap.facts.api import collection
 from kbootstrap.facts.fact import Facts, at_scale
 from kbootstrap.facts.paths import ABSENT, PathStat, PathState
-from kbootstrap.model.manifests import Object, ObjectKey
+from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
 from tests.golden.sites import TOPOLOGIES, site
 from tests.local_host import shell

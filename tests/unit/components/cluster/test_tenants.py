@@ -8,8 +8,8 @@ import pytest
 
 from kbootstrap.components.cluster.inventory_objects import KEPT
 from kbootstrap.components.cluster.tenants import tenant_objects
-from kbootstrap.model.addons import PART_OF
-from kbootstrap.model.manifests import Object
+from kbootstrap.model.objects.manifests import Object
+from kbootstrap.model.sections.addons import PART_OF
 from tests.golden import sites
 
 TENANTS = {

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.components.endpoint.edge import CONFIG, LOGS, RUNTIME, edge
-from kbootstrap.model.applications import Application
+from kbootstrap.model.sections.applications import Application
 from kbootstrap.steps.file import File
 from tests.golden.sites import TOPOLOGIES, site
 from tests.unit.components.endpoint.test_endpoint_nginx import NGINX, pytestmark  # noqa: F401 - applies here, too

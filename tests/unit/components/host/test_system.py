@@ -4,7 +4,7 @@ from pathlib import Path
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.components.host.system import MODULES_FILE, SWAP_MARK, host, modules
 from kbootstrap.model.cluster import Cluster, Role
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent

@@ -10,7 +10,7 @@ from kbootstrap.components.node.name_servers import PodNameServers, name_servers
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.paths import PathStat, PathState
 from kbootstrap.facts.resolver import Resolver
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Change

@@ -14,7 +14,7 @@ from kbootstrap.components.node.kubelet import CONFIG, CONTROL_PLANE_TAINT, kube
 from kbootstrap.facts.fact import Facts, at_scale
 from kbootstrap.facts.nodes import CORDONED
 from kbootstrap.model.cluster import Cluster, Taint
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.delivery import Delivery
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Change, Step

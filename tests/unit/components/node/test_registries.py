@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from kbootstrap.components.node.registries import CERTS, registries
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from tests.golden.sites import TOPOLOGIES, site

@@ -11,7 +11,7 @@ from kbootstrap.drills.power.power import Power as PowerSwitch
 from kbootstrap.drills.run.guards import require_permission, require_quorum, require_steady, require_watchdog
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.drills import Drills, Power
+from kbootstrap.model.sections.drills import Drills, Power
 from tests.golden.sites import TOPOLOGIES
 from tests.unit.drills.stage import VIP, drill
 

@@ -21,7 +21,7 @@ from kbootstrap.drills.run.steady import Steadiness
 from kbootstrap.errors import KbootstrapError, Locked, Unreachable
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.drills import Drills, ProbeRates
+from kbootstrap.model.sections.drills import Drills, ProbeRates
 from kbootstrap.probes import ledger
 from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Recording

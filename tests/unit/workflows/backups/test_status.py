@@ -8,7 +8,7 @@ from rich.console import Console
 
 from kbootstrap.cli.status import show_status
 from kbootstrap.facts.backups import LOCAL, BackupsSeen, Copy, LastRun, Record
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.backups.overview import Overview, summarize
 from kbootstrap.workflows.status.diagnosis import Trouble, troubles
 from tests.unit.workflows.status.test_status import CLUSTER, NOW, status

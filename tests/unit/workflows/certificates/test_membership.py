@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.certificates.membership import Membership, membership
 from tests.unit.workflows.looks import cluster
 

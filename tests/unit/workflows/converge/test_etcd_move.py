@@ -11,7 +11,7 @@ from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster, Host, Role
-from kbootstrap.model.membership import Leaving
+from kbootstrap.model.policy.membership import Leaving
 from kbootstrap.workflows.converge import newcomers as joining
 from kbootstrap.workflows.converge.alarms import require_clearable_alarms
 from kbootstrap.workflows.converge.etcd_move import leaving_members, require_no_move, require_same_cluster

@@ -13,7 +13,7 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.etcd import EtcdMembers, ListedMember
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import Condition, Member
+from kbootstrap.model.policy.membership import Condition, Member
 from kbootstrap.workflows.converge.members import strangers
 from kbootstrap.workflows.hosts import etcd as workflow
 from kbootstrap.workflows.hosts.etcd import LISTED, STATUS, members, take_out

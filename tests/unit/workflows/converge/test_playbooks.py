@@ -9,7 +9,7 @@ from kbootstrap.checks.catalogue import CHECKS
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.engine.selectors import SELECTORS
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.model.settings import Upgrades
+from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.resources import folder
 from kbootstrap.workflows.converge.playbooks import builtin, load_playbook
 from kbootstrap.workflows.guards.catalogue import GUARDS

@@ -8,7 +8,7 @@ from kbootstrap.engine.journal import Entry
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.versions import InUse
-from kbootstrap.model.skew import Installed
+from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.releases import (
     ETCD,

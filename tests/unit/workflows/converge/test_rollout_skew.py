@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.settings import Upgrades
-from kbootstrap.model.skew import Installed, changed, violations
+from kbootstrap.model.policy.skew import Installed, changed, violations
+from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.converge.releases import route, stages

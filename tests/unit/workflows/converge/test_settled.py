@@ -18,7 +18,7 @@ from kbootstrap.facts.nodes import KubeNodes
 from kbootstrap.facts.service_ranges import ServiceRange, ServiceRanges
 from kbootstrap.facts.vrrp import VirtualAddress
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.reference import reference
+from kbootstrap.model.reference.markdown import reference
 from kbootstrap.steps.file import File
 from kbootstrap.steps.unit import Unit
 from kbootstrap.workflows.converge.services import SERVICES, require_moved

@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import PreflightFailed
-from kbootstrap.model.settings import Upgrades
+from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.guards import obstacles

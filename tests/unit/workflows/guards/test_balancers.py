@@ -7,7 +7,7 @@ import pytest
 
 from kbootstrap.errors import CommandFailed
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.settings import Timeouts
+from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.workflows.guards import balancers
 from kbootstrap.workflows.guards.balancers import apiserver_away, out_of_balancers
 from tests.golden.sites import TOPOLOGIES

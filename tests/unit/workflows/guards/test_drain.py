@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
 from kbootstrap.facts.nodes import CORDONED
-from kbootstrap.model.settings import Upgrades
+from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.workflows.guards import drain as guard
 from kbootstrap.workflows.guards import obstacles
 from kbootstrap.workflows.guards.drain import drained

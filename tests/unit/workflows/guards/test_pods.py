@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from kbootstrap.errors import CheckFailed, CommandFailed
-from kbootstrap.model.settings import Timeouts
+from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.workflows.guards import pods
 from kbootstrap.workflows.guards.pods import _PODS, no_new_failures
 from tests.golden.sites import TOPOLOGIES

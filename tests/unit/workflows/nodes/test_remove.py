@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.membership import Condition, Member
+from kbootstrap.model.policy.membership import Condition, Member
 from kbootstrap.workflows.guards.scene import Scene
 from kbootstrap.workflows.nodes import remove as workflow
 from kbootstrap.workflows.nodes.judgement import Case, Order

@@ -20,8 +20,8 @@ import pytest
 from kbootstrap.cli import options
 from kbootstrap.cli.main import run
 from kbootstrap.errors import CheckFailed, Unreachable
-from kbootstrap.model.addons import Addons, known_addons
 from kbootstrap.model.cluster import Cluster, Host, Role
+from kbootstrap.model.sections.addons import Addons, known_addons
 from kbootstrap.transport.connection import DialFailed
 from kbootstrap.transport.session import SshConnection
 from kbootstrap.workflows.pages import forwarding, login, service

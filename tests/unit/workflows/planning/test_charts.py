@@ -11,8 +11,8 @@ from kbootstrap.components.cluster.charts import Departure, Release
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.releases import ReleaseKey, Revision
-from kbootstrap.model.charts import Chart
-from kbootstrap.model.registries import Registry
+from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.sections.registries import Registry
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.planning.charts import Planning, needs_helm, objects
 from kbootstrap.workflows.planning.helm import Helm

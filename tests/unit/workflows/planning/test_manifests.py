@@ -11,7 +11,7 @@ import pytest
 
 from kbootstrap.artifacts.cache import Cache
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.manifests import Object
+from kbootstrap.model.objects.manifests import Object
 from kbootstrap.workflows.planning.manifests import own_objects
 from tests.golden import sites
 

@@ -7,7 +7,7 @@ import pytest
 
 from kbootstrap.artifacts.cache import Cache
 from kbootstrap.errors import ArtifactError
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.planning.own_images import own_images
 from tests.golden.sites import TOPOLOGIES
 

@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.ufw import Ufw
 from kbootstrap.model.cluster import Cluster, Role
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.preflight.residents import VISITED
 from tests.unit.workflows.looks import cluster, findings, host, look, looks, warnings
 

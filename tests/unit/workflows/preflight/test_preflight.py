@@ -22,7 +22,7 @@ from kbootstrap.facts.ports import PODS, Listener, Listeners
 from kbootstrap.facts.resolver import NameServers, Resolver, ResolverLists
 from kbootstrap.facts.services import Service
 from kbootstrap.facts.swap import SwapAtBoot
-from kbootstrap.model.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Network, Settings
+from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Network, Settings
 from kbootstrap.workflows.preflight.clocks import Clock, consensus
 from kbootstrap.workflows.preflight.disks import NEEDS
 from kbootstrap.workflows.preflight.firewalls import FIREWALLD

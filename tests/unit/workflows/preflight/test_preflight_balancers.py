@@ -18,8 +18,8 @@ from kbootstrap.facts.reach import FullPackets, PeerPorts
 from kbootstrap.facts.services import Service
 from kbootstrap.facts.vrrp import Advert, VrrpAdverts
 from kbootstrap.model.cluster import Role
-from kbootstrap.model.load_balancer import LoadBalancer, Lvs
-from kbootstrap.model.settings import Settings
+from kbootstrap.model.sections.load_balancer import LoadBalancer, Lvs
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.preflight.between import between, between_facts
 from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.machine import machine_facts

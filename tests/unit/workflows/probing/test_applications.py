@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.events import Event, Note
-from kbootstrap.model.applications import Application
+from kbootstrap.model.sections.applications import Application
 from kbootstrap.pki.issue import issue
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes.spec import Credentials, Probe, Target

@@ -14,9 +14,9 @@ import pytest
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.events import Event
-from kbootstrap.model.addons import Addons
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.settings import Endpoint, Settings
+from kbootstrap.model.sections.addons import Addons
+from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.pki import paths
 from kbootstrap.probes.application import HOST
 from kbootstrap.probes.recording import Recording

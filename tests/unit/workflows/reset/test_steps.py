@@ -10,9 +10,9 @@ from kbootstrap.engine.plan import host_steps, needs
 from kbootstrap.engine.selectors import limited
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.guard import Guard
-from kbootstrap.model.addons import Addons
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.settings import Endpoint, HostPreparation, Settings
+from kbootstrap.model.sections.addons import Addons
+from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Settings
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.converge.playbooks import builtin

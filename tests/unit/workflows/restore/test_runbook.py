@@ -3,7 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
-from kbootstrap.model.backup import Backup
+from kbootstrap.model.sections.backup import Backup
 from kbootstrap.workflows.restore.runbook import runbook
 from tests.unit.workflows.looks import cluster
 

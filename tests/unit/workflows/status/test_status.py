@@ -22,9 +22,9 @@ from kbootstrap.facts.releases import HelmReleases, ReleaseKey, Revision
 from kbootstrap.facts.runs import LastLines, LockNote
 from kbootstrap.facts.units import NO_UNIT, UnitState, UnitStatus
 from kbootstrap.facts.workloads import WorkloadPods
-from kbootstrap.model.addons import Addons
-from kbootstrap.model.charts import Chart
 from kbootstrap.model.cluster import Host
+from kbootstrap.model.sections.addons import Addons
+from kbootstrap.model.sections.charts import Chart
 from kbootstrap.pki import paths
 from kbootstrap.pki.issue import create_authority, issue
 from kbootstrap.pki.spec import CertificateSpec

@@ -21,7 +21,7 @@ from kbootstrap.facts.deprecations import METRIC, DeprecatedRequests
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.versions import InUse
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.skew import Installed, changed
+from kbootstrap.model.policy.skew import Installed, changed
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.playbooks import builtin
 from kbootstrap.workflows.converge.releases import VERSIONS

@@ -1,0 +1,1 @@
+"""Kubernetes objects from users' manifests, and the images that they reference."""

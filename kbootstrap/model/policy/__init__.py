@@ -1,0 +1,1 @@
+"""Pure safety rules: etcd membership changes and version skew."""

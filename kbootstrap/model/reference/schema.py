@@ -1,0 +1,92 @@
+"""The inventory's JSON Schema: published for editors, and used to look up the valid keys at a location."""
+
+from collections.abc import Iterator, Sequence
+from functools import cache
+from typing import Any
+
+from kbootstrap.model.inventory import Inventory
+from kbootstrap.model.values.units import WITH_UNIT, unit_of
+
+DIALECT = "https://json-schema.org/draft/2020-12/schema"
+
+Schema = dict[str, Any]
+
+
+@cache
+def inventory_schema() -> Schema:
+    """Return the schema of the whole file. Callers must not modify it."""
+    schema = _without_noise(Inventory.model_json_schema())
+    for section in schema["$defs"].values():
+        for key, inner in section.get("properties", {}).items():
+            if unit_of(key) and inner.get("type") in ("integer", "number"):
+                inner |= {"type": [inner["type"], "string"], "pattern": WITH_UNIT}
+    first = ("apiVersion", "cluster", "ssh", "groups", "hosts")
+    properties = {key: schema["properties"][key] for key in (*first, *schema["properties"])}
+    return {"$schema": DIALECT, "title": "kbootstrap inventory", **schema, "properties": properties}
+
+
+def _without_noise(schema: Any) -> Any:  # noqa: ANN401 - any part of a JSON document
+    """Drop redundant entries: titles generated from names, and the defaults of whole sections."""
+    if isinstance(schema, list):
+        return [_without_noise(item) for item in schema]
+    if not isinstance(schema, dict):
+        return schema
+    kept = {
+        key: _without_noise(value)
+        for key, value in schema.items()
+        if not (key == "title" and isinstance(value, str))
+        and not (key == "default" and (value is None or isinstance(value, dict)))
+    }
+    return {**kept, "additionalProperties": False} if "patternProperties" in kept else kept
+
+
+def at(location: Sequence[str | int]) -> Schema:
+    """Return the schema at a location; empty if any value is allowed."""
+    schema = inventory_schema()
+    for step in location:
+        schema = _object_in(schema)
+        if isinstance(step, int):
+            schema = schema.get("items", {})
+        elif step in schema.get("properties", {}):
+            schema = schema["properties"][step]
+        else:
+            more = schema.get("additionalProperties")
+            patterns = list(schema.get("patternProperties", {}).values())
+            schema = more if isinstance(more, dict) else patterns[0] if patterns else {}
+    return _object_in(schema)
+
+
+def keys_at(location: Sequence[str | int]) -> list[str]:
+    """Return the valid keys of the mapping at a location; empty if the user chooses them."""
+    return list(at(location).get("properties", {}))
+
+
+def places_of(key: str) -> Iterator[str]:
+    """Yield the dotted paths at which a key is valid; `*` stands for a user-chosen name."""
+    yield from _places(inventory_schema(), key, ())
+
+
+def _places(schema: Schema, key: str, path: tuple[str, ...]) -> Iterator[str]:
+    schema = _object_in(schema)
+    for name, inner in schema.get("properties", {}).items():
+        if name == key:
+            yield ".".join((*path, name))
+        yield from _places(inner, key, (*path, name))
+    for inner in (*schema.get("patternProperties", {}).values(), schema.get("additionalProperties")):
+        if isinstance(inner, dict):
+            yield from _places(inner, key, (*path, "*"))
+
+
+def resolved(schema: Schema) -> Schema:
+    """Return the schema that `$ref` points to, or the schema itself."""
+    if "$ref" not in schema:
+        return schema
+    definition: Schema = inventory_schema()["$defs"][schema["$ref"].rpartition("/")[2]]
+    return definition
+
+
+def _object_in(schema: Schema) -> Schema:
+    """Resolve a schema; among alternatives, choose the mapping or list."""
+    schema = resolved(schema)
+    options = [_object_in(option) for option in schema.get("anyOf", ())]
+    return next((option for option in options if option.get("type") in ("object", "array")), schema)

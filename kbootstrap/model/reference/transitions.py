@@ -1,0 +1,144 @@
+"""The effect of changing each inventory key in a running cluster."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+
+from kbootstrap.model.sections.addons import known_addons
+
+_HERE = "nothing changes on the hosts"
+_NEXT = "used from the next run on"
+_LIVE = "takes effect without a restart"
+_NEW = "applies only to what is created afterward"
+_ETCD = "etcd members restart, one at a time"
+_API = "apiservers restart, one at a time"
+_CONTROLLERS = "controller-managers and schedulers restart, one at a time"
+_KUBELET = "kubelets restart, node by node; pods keep running"
+_KUBE_PROXY = "kube-proxy restarts, node by node; connections stay open"
+_CONTAINERD = "containerd restarts, node by node; pods keep running"
+_DAEMONS = "all daemons restart, host by host"
+_PROXIES = "proxies reload; connections stay open"
+_KEEPALIVED = "keepalived reloads; the VIP may move to another host"
+_LABELS = "set on the node; running pods stay"
+_BACKUPS = "applies from the next backup on"
+_OF_ADDONS = " ".join(
+    " ".join(
+        (
+            f"addons.{name}",
+            *(f"addons.{name}.{key}" for key in addon.settings),
+            *(f"addons.{name}.secrets.{key}" for key in ("env", "file")),
+            f"addons.{name}.instances",
+            *(f"addons.{name}.instances.{key}" for key in addon.instances),
+        )
+    )
+    for name, addon in known_addons().items()
+)
+
+TRANSITIONS: Mapping[str, str] = MappingProxyType(
+    {
+        key: transition
+        for transition, keys in {
+            _HERE: """
+                apiVersion groups groups.hosts hosts.vars groups.vars network.hosts drills drills.production
+                drills.probe_rates drills.probe_rates.control drills.probe_rates.worker power power.turn_off
+                power.turn_on power.sysrq upgrades upgrades.batch upgrades.apart upgrades.pause_seconds
+                upgrades.max_failures upgrades.drain_seconds timeouts.connect_seconds
+                host.max_clock_skew_seconds certificates charts.wait charts.timeout_seconds network.enforces_policies
+            """,
+            _NEXT: """
+                ssh ssh.user ssh.port ssh.identity_file ssh.agent ssh.config_file ssh.known_hosts ssh.host_keys
+                ssh.jump ssh.sudo ssh.sudo_password groups.ssh hosts.ssh hosts.ssh_address artifacts artifacts.source
+                artifacts.mirror artifacts.delivery artifacts.servers artifacts.packages artifacts.images
+            """,
+            _LIVE: "host host.manage_hosts_file host.journal_max_use host.sysctls host.swap",
+            _NEW: """
+                certificates.authority_days certificates.days certificates.renew_before_days network.node_prefix
+            """,
+            _ETCD: """
+                etcd etcd.heartbeat_ms etcd.election_ms etcd.quota_bytes etcd.auto_compaction etcd.extra_args
+                etcd.environment
+            """,
+            _API: """
+                kube_apiserver kube_apiserver.extra_sans kube_apiserver.extra_args kube_apiserver.environment
+                kube_apiserver.audit_log_days kube_apiserver.encryption kube_apiserver.shutdown_delay_seconds
+                network.node_ports
+            """,
+            _CONTROLLERS: """
+                kube_controller_manager kube_controller_manager.extra_args kube_scheduler kube_scheduler.extra_args
+            """,
+            _KUBELET: "kubelet kubelet.config kubelet.extra_args",
+            _KUBE_PROXY: "kube_proxy kube_proxy.config",
+            "node by node; each refuses new connections to Services for up to a second": "kube_proxy.mode",
+            _CONTAINERD: "containerd.restrict_oom_score_adj proxy proxy.http proxy.https proxy.no_proxy"
+            " proxy.username proxy.password proxy.password.env proxy.password.file",
+            "containerd reads it at the next pull": """
+                containerd.registries containerd.registries.mirrors containerd.registries.ca_file
+                containerd.registries.username containerd.registries.password_file containerd.registries.insecure
+            """,
+            _DAEMONS: "systemd systemd.limit_nofile timeouts timeouts.scale",
+            _KEEPALIVED: """
+                keepalived keepalived.router_id keepalived.advert_interval keepalived.interface load_balancer
+                load_balancer.preferred load_balancer.instances load_balancer.instances.vip
+                load_balancer.instances.preferred load_balancer.instances.router_id
+            """,
+            _PROXIES: """
+                load_balancer.lvs load_balancer.lvs.method load_balancer.lvs.scheduler
+                load_balancer.lvs.persistence_seconds load_balancer.lvs.connection_sync ingress_controllers
+                ingress_controllers.node_port ingress_controllers.protocol ingress_controllers.tls_node_port
+                applications applications.protocol
+                applications.server_names applications.certificate applications.key applications.port
+                applications.node_port applications.ingress applications.backend applications.redirect
+                applications.websockets applications.body_size applications.timeout_seconds
+                applications.allowed_sources applications.headers applications.acme_solver
+            """,
+            "the registry restarts, host by host; its images are kept": "registry registry.port",
+            "the next request needs the new credentials": "registry.users registry.users.file",
+            "the next run with a bundle delivers them": "registry.images",
+            "objects are applied, changed and deleted in the cluster": f"addons manifests {_OF_ADDONS}",
+            "objects are applied and deleted to match": "manifests.path manifests.url manifests.sha256",
+            "its objects are deleted and recreated in the new namespace": "manifests.namespace",
+            "Helm installs, upgrades or uninstalls the release": """
+                charts charts.chart charts.repository charts.version charts.namespace charts.values charts.values_files
+            """,
+            "takes effect immediately; running pods are unchanged": """
+                tenants tenants.quota tenants.defaults tenants.defaults.requests tenants.defaults.limits
+                tenants.access tenants.access.admin tenants.access.edit tenants.access.view tenants.pod_security
+                tenants.namespaces.quota tenants.namespaces.defaults tenants.namespaces.access
+                tenants.namespaces.pod_security tenants.hostnames
+            """,
+            "a removed namespace stays in the cluster, with its contents": "tenants.namespaces",
+            _LABELS: "groups.labels groups.taints hosts.labels hosts.taints",
+            _BACKUPS: """
+                registry.backup
+                backup backup.schedule backup.recipients backup.targets backup.targets.type backup.targets.path
+                backup.targets.options backup.targets.secrets backup.targets.secrets.file backup.targets.known_hosts
+                backup.keep backup.keep.last backup.keep.hourly backup.keep.daily backup.keep.weekly backup.keep.monthly
+                backup.upload backup.bandwidth backup.on_failure backup.metrics
+            """,
+            "flanneld restarts, host by host; pods are unaffected": "flannel flannel.backend",
+            "cross-node pod traffic fails until all nodes have it, unless `backend` is host-gw": "flannel.port",
+            "`kbootstrap upgrade` changes it": "cluster.kubernetes",
+            "etcd, containerd … restart, host by host": "artifacts.versions",
+            "kubeconfigs get another context; backups continue under the new name": "cluster.name",
+            "a new host joins; `kbootstrap node remove` removes one": "hosts",
+            "`kbootstrap node replace` changes a host's address": "hosts.address",
+            "the host gets what the new role needs; nodes leave by `node remove`": "hosts.roles groups.roles",
+            "see its keys": "cluster cluster.endpoint containerd network",
+            "move the old value to `former_vips`": "cluster.endpoint.vip",
+            "the API is no longer served there": "cluster.endpoint.former_vips",
+            "immutable after the cluster is created": """
+                cluster.endpoint.port
+            """,
+            "daemons switch to it, host by host": "cluster.endpoint.mode cluster.endpoint.address",
+            "move the old value to `former_services`": "network.services",
+            "the API and DNS are no longer served there": "network.former_services",
+            "move the old value to `former_domains`": "network.domain",
+            "move the old value to `former_pods`": "network.pods",
+            "move the old value to `former_cni`": "network.cni",
+            "flannel stops on all nodes": "network.former_cni",
+            "controller-managers allocate node CIDRs again": "network.former_pods",
+            "names and tokens of that domain are no longer accepted": "network.former_domains",
+        }.items()
+        for key in keys.split()
+    }
+)
+"""Indexed by the key's dotted path, without user-chosen names."""

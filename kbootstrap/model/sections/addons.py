@@ -1,0 +1,343 @@
+"""Add-ons: each is a directory with manifests and a file that declares its requirements and settings.
+
+The inventory's `addons` section is generated from those files, so a new add-on needs only a new directory.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
+from pathlib import Path
+from types import GenericAlias
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
+
+import yaml
+from pydantic import AfterValidator, Field, create_model, model_validator
+
+from kbootstrap.model.sections.applications import IngressController, host_and_port
+from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.values.fields import DnsLabel, DnsName, HostFolder, Port, Refused, email, http_address, one_line
+from kbootstrap.model.values.passwords import StoredPassword
+from kbootstrap.model.values.section import Section
+from kbootstrap.model.versions import Version
+from kbootstrap.model.yaml.document import Location
+from kbootstrap.resources import folder
+
+FOLDER = "addons"
+FILE = "addon.yml"
+PART_OF = "app.kubernetes.io/part-of"
+INGRESS_PORTS = {"http": 8000, "https": 8443}
+"""The container ports of ingress controllers that are add-ons."""
+
+MAX_INSTANCE_NAME = 40
+"""Keeps the namespace name ADDON-INSTANCE within the limit of 63 characters."""
+
+
+def _secret_key(text: str) -> str:
+    if not re.fullmatch(r"\w[\w.-]{0,252}", text, re.ASCII):
+        raise Refused(f"{text!r} is not a file name for a secret", "letters, digits, '-', '_' and '.'")
+    return text
+
+
+_TYPES: Mapping[str, Any] = {
+    "boolean": bool,
+    "integer": int,
+    "text": Annotated[str, AfterValidator(one_line)],
+    "node_port": Port,
+    "path": HostFolder,
+    "ca_file": Path,
+    "alertmanager_file": Path,
+    "secrets": dict[Annotated[str, AfterValidator(_secret_key)], StoredPassword],
+    "name": DnsName,
+    "names": tuple[DnsLabel, ...],
+    "address": Annotated[str, AfterValidator(http_address)],
+    "email": Annotated[str, AfterValidator(email)],
+    "server": Annotated[str, AfterValidator(host_and_port)],
+}
+
+Minor = Annotated[str, Field(pattern=r"^\d+\.\d+$")]
+
+
+class Fit(Section):
+    """The range of Kubernetes minor versions that an add-on supports; open-ended without `until`."""
+
+    since: Minor
+    until: Minor | None = None
+
+    def includes(self, version: Version) -> bool:
+        """Whether the version is in the range."""
+        minor = (version.major, version.minor)
+        return _numbers(self.since) <= minor and (self.until is None or minor <= _numbers(self.until))
+
+    def __str__(self) -> str:
+        return f"{self.since} or later" if self.until is None else f"{self.since} to {self.until}"
+
+
+class Setting(Section):
+    """An inventory key of an add-on. It is required without a `default`, and optional with `default: null`."""
+
+    type: str = Field(description="a key of _TYPES")
+    default: bool | int | str | tuple[str, ...] | None = None
+    description: str
+    minimum: int | None = None
+    needs: tuple[str, ...] = Field((), description="keys that are required when this one is set")
+    excludes: tuple[str, ...] = Field((), description="keys that are not allowed when this one is set")
+
+    @property
+    def value(self) -> Any:  # noqa: ANN401 - a type that is chosen by data
+        """The type of the setting's value."""
+        kind = _TYPES[self.type]
+        return kind | None if self.default is None and "default" in self.model_fields_set else kind
+
+
+class Page(Section):
+    """A web page of an add-on, for `kbootstrap open`."""
+
+    description: str
+    service: str = Field(description="the Service in the add-on's namespace")
+    port: int = Field(description="port of the Service")
+    path: str = "/"
+    viewer: str | None = Field(None, description="the ServiceAccount whose token logs in, if the page has a login")
+    admin: str | None = Field(None, description="the ServiceAccount whose token logs in with --admin")
+
+
+class Addon(Section):
+    """The declaration of an add-on. Its pods have the PART_OF label, with the add-on's name as the value."""
+
+    name: str = Field(description="name of the add-on's directory")
+    description: str
+    kubernetes: Fit
+    images: tuple[str, ...] = Field((), description="images, by catalog name")
+    programs: tuple[str, ...] = Field((), description="binaries that run on every host, by catalog name")
+    packages: tuple[str, ...] = Field((), description="OS packages required on every host")
+    namespace: str
+    ready: tuple[str, ...] = Field((), description="workloads that must be ready, each as deployments/NAME")
+    service: str | None = Field(None, description="systemd unit that runs on each node instead of pods")
+    apis: tuple[str, ...] = Field((), description="APIServices that it serves")
+    ingress: str | None = Field(None, description="for an ingress controller: the setting with its HTTP NodePort")
+    ingress_tls: str | None = Field(None, description="for an ingress controller: the setting with its HTTPS NodePort")
+    storage_class: str | None = Field(None, description="StorageClass that it provisions volumes for")
+    volumes: bool = Field(default=False, description="whether it needs volumes of the default StorageClass")
+    issuer: str | None = Field(None, description="ClusterIssuer that issues certificates without an external service")
+    enforces_policies: bool = Field(default=False, description="whether it enforces NetworkPolicies")
+    private: bool = Field(default=False, description="whether it serves data without authentication")
+    chart: Chart | None = Field(None, description="Helm chart that it installs, with values from values.yaml.j2")
+    pages: dict[str, Page] = Field({}, description="web pages, by the names that `kbootstrap open` accepts")
+    settings: dict[str, Setting] = Field({}, description="settings, by inventory key")
+    instances: dict[str, Setting] = Field({}, description="settings of additional instances, if it supports them")
+
+
+def _numbers(minor: str) -> tuple[int, int]:
+    major, _, rest = minor.partition(".")
+    return int(major), int(rest)
+
+
+@cache
+def known_addons() -> Mapping[str, Addon]:
+    """Return the add-ons that ship with the package, by name."""
+    files = sorted(folder(FOLDER).glob(f"*/{FILE}"))
+    return {
+        file.parent.name: Addon(name=file.parent.name, **yaml.load(file.read_bytes(), Loader=yaml.CSafeLoader))
+        for file in files
+    }
+
+
+def is_service(name: str) -> bool:
+    """Whether an add-on runs as a systemd service on each node instead of as pods. False for additional instances."""
+    return name in known_addons() and known_addons()[name].service is not None
+
+
+class _Entries(Section):
+    """Base of the `addons` section: a key without a value enables the add-on with its defaults."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _default_empty_entries(cls, written: object) -> object:
+        if not isinstance(written, dict):
+            return written
+        return {name: {} if value is None else value for name, value in written.items()}
+
+
+def _instance_name(text: str) -> str:
+    if len(text) > MAX_INSTANCE_NAME:
+        raise Refused(f"{text!r} is too long", f"at most {MAX_INSTANCE_NAME} characters")
+    return text
+
+
+InstanceName = Annotated[DnsLabel, AfterValidator(_instance_name)]
+
+
+def _settings(name: str, addon: Addon) -> Any:  # noqa: ANN401 - a model that is made here
+    if not addon.instances:
+        return _section(name, addon.description, addon.settings)
+    one = _section(f"{name}-instance", f"An additional instance of {name}.", addon.instances)
+    by_name = GenericAlias(dict, (InstanceName, one))
+    about = f"additional instances; NAME is called {name}-NAME in the cluster"
+    return _section(name, addon.description, addon.settings, instances=(by_name, Field({}, description=about)))
+
+
+def _section(name: str, description: str, settings: Mapping[str, Setting], **more: Any) -> Any:  # noqa: ANN401
+    fields: dict[str, Any] = {
+        key: (
+            one.value,
+            Field(
+                one.default if "default" in one.model_fields_set else ...,
+                ge=one.minimum,
+                description=one.description,
+                validate_default=True,
+            ),
+        )
+        for key, one in settings.items()
+    }
+    model = create_model(name, __base__=Section, __module__=__name__, __doc__=description, **fields, **more)
+    globals()[name] = model  # so that pickle finds the class: settings are sent to other processes
+    return model
+
+
+if TYPE_CHECKING:
+    Addons = Section
+else:
+    Addons = create_model(
+        "Addons",
+        __base__=_Entries,
+        __module__=__name__,
+        __doc__="Add-ons to install in addition to cluster DNS. None is installed by default.",
+        **{
+            name: (_settings(name, addon) | None, Field(None, description=addon.description))
+            for name, addon in known_addons().items()
+        },
+    )
+
+
+class Chosen(NamedTuple):
+    """An add-on that is enabled in an inventory, or an additional instance of one."""
+
+    name: str
+    """The name used in the cluster and by applications."""
+    addon: Addon
+    settings: Section
+    place: Location
+    """The location of the settings in the inventory."""
+
+
+def chosen(addons: Addons) -> Iterator[Chosen]:
+    """Yield the enabled add-ons. Each additional instance counts as an add-on in its own namespace."""
+    for name, settings in addons:
+        if settings is None:
+            continue
+        addon, place = known_addons()[name], ("addons", name)
+        yield Chosen(name, addon, settings, place)
+        for instance, own in getattr(settings, "instances", {}).items():
+            full = f"{name}-{instance}"
+            further = addon.model_copy(update={"namespace": full, "settings": addon.instances})
+            yield Chosen(full, further, own, (*place, "instances", instance))
+
+
+def images(addons: Addons) -> tuple[str, ...]:
+    """Return the catalog names of the images that the enabled add-ons run."""
+    return tuple(dict.fromkeys(image for one in chosen(addons) for image in one.addon.images))
+
+
+def settings_of(addons: Addons, name: str) -> Section | None:
+    """Return an add-on's settings, or None if it is not enabled."""
+    return next((one.settings for one in chosen(addons) if one.name == name), None)
+
+
+def replicas(settings: Section, nodes: int) -> int:
+    """Return an add-on's replica count: its `replicas` setting (default 1), at most the number of nodes."""
+    return min(getattr(settings, "replicas", 1), nodes)
+
+
+def programs(addons: Addons) -> tuple[str, ...]:
+    """Return the catalog names of the binaries that the enabled add-ons run on hosts."""
+    return tuple(dict.fromkeys(program for one in chosen(addons) for program in one.addon.programs))
+
+
+def packages(addons: Addons) -> tuple[str, ...]:
+    """Return the OS packages that the enabled add-ons need."""
+    return tuple(dict.fromkeys(package for one in chosen(addons) for package in one.addon.packages))
+
+
+def ingress_controllers(addons: Addons) -> Mapping[str, IngressController]:
+    """Return the ingress controllers among the enabled add-ons, by name."""
+    return {
+        one.name: IngressController(
+            node_port=getattr(one.settings, one.addon.ingress),
+            tls_node_port=getattr(one.settings, one.addon.ingress_tls) if one.addon.ingress_tls else None,
+        )
+        for one in chosen(addons)
+        if one.addon.ingress is not None
+    }
+
+
+def open_controllers(addons: Addons) -> Mapping[str, IngressController]:
+    """Return the add-on ingress controllers that serve all namespaces, by name."""
+    limited = {one.name for one in chosen(addons) if getattr(one.settings, "namespaces", ())}
+    return {name: one for name, one in ingress_controllers(addons).items() if name not in limited}
+
+
+def storage_classes(addons: Addons) -> tuple[str, ...]:
+    """Return the StorageClasses that the enabled add-ons provide."""
+    return tuple(one.addon.storage_class for one in chosen(addons) if one.addon.storage_class is not None)
+
+
+def issuers(addons: Addons) -> tuple[str, ...]:
+    """Return the add-ons' ClusterIssuers that issue certificates immediately."""
+    return tuple(one.addon.issuer for one in chosen(addons) if one.addon.issuer is not None)
+
+
+def enforce_policies(addons: Addons) -> bool:
+    """Whether an enabled add-on enforces NetworkPolicies."""
+    return any(one.addon.enforces_policies for one in chosen(addons))
+
+
+def serve_gateways(addons: Addons) -> bool:
+    """Whether an ingress controller among the add-ons serves the Gateway API."""
+    return any(getattr(one.settings, "gateway_api", False) for one in chosen(addons))
+
+
+def node_ports(addons: Addons) -> Iterator[tuple[Location, str, int]]:
+    """Yield the inventory location, owner and number of each NodePort of the enabled add-ons."""
+    return (
+        ((*one.place, key), f"the add-on {one.name} ({key})", getattr(one.settings, key))
+        for one in chosen(addons)
+        for key, setting in one.addon.settings.items()
+        if setting.type == "node_port"
+    )
+
+
+def files(addons: Addons, kind: str = "_file") -> Iterator[tuple[str, str, Path]]:
+    """Yield the add-on, key and local path of each setting whose type ends in `kind`. Instances have no files."""
+    return _values(addons, kind)
+
+
+def secrets(addons: Addons) -> Iterator[tuple[Location, StoredPassword]]:
+    """Yield the inventory location and source of each add-on secret."""
+    for name, key, sources in _values(addons, "secrets"):
+        yield from ((("addons", name, key, secret), source) for secret, source in sources.items())
+
+
+def _values(addons: Addons, kind: str) -> Iterator[tuple[str, str, Any]]:
+    return (
+        (name, key, value)
+        for name, addon in known_addons().items()
+        for key, setting in addon.settings.items()
+        if setting.type.endswith(kind) and (value := getattr(getattr(addons, name), key, None)) is not None
+    )
+
+
+def located(addons: Addons, place: Callable[[Path], Path]) -> Addons:
+    """Return the add-ons with `place` applied to each file path."""
+    values: list[tuple[str, str, object]] = [(name, key, place(path)) for name, key, path in files(addons)]
+    for name, key, sources in _values(addons, "secrets"):
+        placed = {one: at.model_copy(update={"file": at.file and place(at.file)}) for one, at in sources.items()}
+        values.append((name, key, placed))
+    found: dict[str, Section] = {}
+    for name, key, value in values:
+        found[name] = found.get(name, getattr(addons, name)).model_copy(update={key: value})
+    return addons.model_copy(update=found)
+
+
+def misfits(addons: Addons, version: Version) -> Iterator[tuple[str, str]]:
+    """Yield each enabled add-on that does not support a Kubernetes version, with the versions that it supports."""
+    named = {one.addon.name: one.addon.kubernetes for one in chosen(addons)}
+    return ((name, str(fit)) for name, fit in named.items() if not fit.includes(version))

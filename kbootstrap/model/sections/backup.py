@@ -1,0 +1,160 @@
+"""The inventory's `backup` section: schedule, recipients, targets and retention of etcd backups."""
+
+import re
+from pathlib import Path
+from typing import Annotated, Literal, Self
+
+from pydantic import AfterValidator, BeforeValidator, Field, model_validator
+
+from kbootstrap.model.values.calendar import calendar
+from kbootstrap.model.values.fields import Refused, ScalarText, one_line, printable_path
+from kbootstrap.model.values.passwords import SecretSource
+from kbootstrap.model.values.section import Section
+from kbootstrap.model.values.units import short_size
+
+_RECIPIENT = re.compile(r"age1[02-9ac-hj-np-z]{58}")
+"""An X25519 key: bech32 of 32 bytes (age's specification, C2SP age.md)."""
+_SECRETS = re.compile(
+    r"(?!ask_|public_|(pin_)?host_|resource_|client_credentials)(.*_)?"
+    r"(pass|password2?|passphrase|secret|token|keys?|key_pem|key_base64|credentials|sas_url|connection_string"
+    r"|authorization|mnemonic|access_grant)"
+)
+"""Matches the options of rclone 1.76 that hold a secret, and likely names of future ones."""
+_OPTION = re.compile(r"[a-z0-9_]+")
+_UNIT = re.compile(r"([A-Za-z0-9:_.\\@-]|%[A-Za-z])+\.(service|target|path|socket|timer|mount|automount|swap|slice)")
+_HOST_KEY_OPTIONS = frozenset({"known_hosts_file", "host_keys", "pin_host_key", "ssh", "socks_proxy", "http_proxy"})
+"""Options of rclone's sftp backend that rule out managing the host key: they either verify it in another way, or use a
+proxy, behind which it cannot be fetched."""
+_TARGET = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
+
+
+def recipient(text: str) -> str:
+    """Validate an age public key."""
+    if text.startswith("AGE-SECRET-KEY-"):
+        raise Refused("this is a private key, which can decrypt every backup", "age-keygen -y FILE prints age1…")
+    if _RECIPIENT.fullmatch(text) is None:
+        raise Refused("this is not an age public key", "age1 and 58 characters, as printed by age-keygen")
+    return text
+
+
+def option_name(text: str) -> str:
+    """Validate the name of an rclone configuration option."""
+    if _OPTION.fullmatch(text) is None or text in ("type",):
+        raise Refused(f"{text!r} is not an rclone option", "as in its configuration file: letters, digits and '_'")
+    return text
+
+
+def unit_name(text: str) -> str:
+    """Validate a systemd unit name, or several space-separated full names. A name without a suffix is a service.
+
+    Specifiers are left for systemd to expand, as in notify@%n.service.
+    """
+    names = (text if "." in text else f"{text}.service").split()
+    if not all(map(_UNIT.fullmatch, names)):
+        raise Refused(f"{text!r} is not a systemd unit", "such as alert.service or notify@%n.service")
+    return " ".join(names)
+
+
+def target_name(text: str) -> str:
+    """Validate the name of a backup target."""
+    if _TARGET.fullmatch(text) is None or text == "local":
+        raise Refused(f"{text!r} is not a valid target name", "a-z, 0-9 and '-'; 'local' is reserved for the host")
+    return text
+
+
+def target_path(text: str) -> str:
+    """Validate a single-line path within a target."""
+    if not text.strip() or not text.isprintable() or text != text.strip() or ".." in text.split("/"):
+        raise Refused(f"{text!r} is not a valid path", "such as bucket/directory, or /srv/backups")
+    return text.rstrip("/") or "/"
+
+
+OptionName = Annotated[str, AfterValidator(option_name)]
+
+
+class Target(Section):
+    """Remote storage for backups. The type and options are those of rclone's configuration file."""
+
+    type: Annotated[str, AfterValidator(option_name)] = Field(description="s3, sftp, local, or another rclone backend")
+    path: Annotated[str, AfterValidator(target_path)] = Field(
+        description="bucket/directory or directory; the cluster name is appended"
+    )
+    options: dict[OptionName, Annotated[ScalarText, AfterValidator(one_line)]] = Field(
+        {}, description="rclone options, such as provider, endpoint, host, user"
+    )
+    secrets: dict[OptionName, SecretSource] = Field({}, description="secret rclone options, such as secret_access_key")
+    known_hosts: Path | None = Field(
+        None,
+        description="sftp only: a file with the server's host keys, in ssh-keyscan format; default: trust on first use",
+    )
+
+    @property
+    def inline_secrets(self) -> list[str]:
+        """The names of the options whose values must not be shown."""
+        return [name for name in self.options if _SECRETS.fullmatch(name)]
+
+    @property
+    def has_host_key(self) -> bool:
+        """Whether it is an SFTP server whose host key kbootstrap manages."""
+        return self.type == "sftp" and not _HOST_KEY_OPTIONS & self.options.keys()
+
+    @model_validator(mode="after")
+    def _reject_conflicts(self) -> Self:
+        twice = sorted(self.options.keys() & self.secrets.keys())
+        if twice:
+            raise Refused(f"{twice[0]!r} is both an option and a secret", "remove one of the two")
+        if self.known_hosts is not None and not self.has_host_key:
+            options = ", ".join(sorted(_HOST_KEY_OPTIONS & self.options.keys()))
+            raise Refused(f"'known_hosts' is not allowed with {options or f'type {self.type}'}", "remove it")
+        return self
+
+
+class Keep(Section):
+    """Retention: the newest `last` backups, and the newest in each of the given hours, days, weeks and months."""
+
+    last: Annotated[int, Field(ge=1, le=10_000)] = Field(3, description="newest backups")
+    hourly: Annotated[int, Field(ge=0, le=10_000)] = Field(0, description="hours with a backup")
+    daily: Annotated[int, Field(ge=0, le=10_000)] = Field(7, description="days with a backup")
+    weekly: Annotated[int, Field(ge=0, le=10_000)] = Field(4, description="weeks (from Monday) with a backup")
+    monthly: Annotated[int, Field(ge=0, le=10_000)] = Field(6, description="months with a backup")
+
+
+class Backup(Section):
+    """Backups of etcd and the cluster's keys, taken by every etcd host. Disabled without recipients."""
+
+    schedule: Annotated[str, AfterValidator(calendar)] | None = Field(
+        None, description="'*-*-* 00/6:00:00' as in systemd, or '0 */6 * * *' as in cron; default: on demand only"
+    )
+    recipients: tuple[Annotated[str, AfterValidator(recipient)], ...] = Field(
+        (), description="age public keys; any one recipient can decrypt. The private keys stay off the cluster"
+    )
+    targets: dict[Annotated[str, AfterValidator(target_name)], Target] = Field(
+        {}, description="remote storage for copies, by a name of your choice"
+    )
+    keep: Keep = Keep()
+    upload: Literal["all", "one"] = Field(
+        "all", description="one: only the etcd leader's host uploads its backup to the targets"
+    )
+    bandwidth: Annotated[str, Field(pattern=r"^([1-9]\d*[KMG]|off)$"), BeforeValidator(short_size)] = Field(
+        "40M", description="transfer limit in bytes per second, or off; leaves bandwidth for the etcd members"
+    )
+    on_failure: tuple[Annotated[str, AfterValidator(unit_name)], ...] = Field(
+        (), description="your own systemd units to start when a scheduled backup fails"
+    )
+    metrics: Annotated[Path, AfterValidator(printable_path)] = Field(
+        Path("/var/lib/prometheus/node-exporter"),
+        description="directory of node_exporter's textfile collector; used if it exists",
+    )
+
+    @property
+    def on(self) -> bool:
+        """Whether backups are enabled."""
+        return bool(self.recipients)
+
+    @model_validator(mode="after")
+    def _has_recipients(self) -> Self:
+        if not self.recipients and (self.schedule is not None or self.targets):
+            raise Refused("backups are encrypted and need at least one recipient", "recipients: [age1…] (age-keygen)")
+        if len(set(self.recipients)) != len(self.recipients):
+            raise Refused("a recipient is listed twice")
+        return self

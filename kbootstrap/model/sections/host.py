@@ -1,0 +1,42 @@
+"""The inventory's `host` section: operating system settings."""
+
+import re
+from typing import Annotated, Literal
+
+from pydantic import AfterValidator, BeforeValidator, Field
+
+from kbootstrap.model.values.fields import Refused, ScalarText
+from kbootstrap.model.values.section import Section
+from kbootstrap.model.values.units import short_size
+
+_SYSCTL = re.compile(r"[A-Za-z0-9_-]+([./][A-Za-z0-9_*:@+-]+)+")
+
+
+def sysctl_name(text: str) -> str:
+    """Validate the name of a kernel setting, as in sysctl(8)."""
+    if _SYSCTL.fullmatch(text) is None:
+        raise Refused(f"{text!r} is not a kernel setting", "use a sysctl name: `vm.swappiness: 10`")
+    return text
+
+
+def sysctl_value(text: str) -> str:
+    """Validate a sysctl value: one line, which may be empty or contain tabs, as the kernel prints it."""
+    if not text.replace("\t", " ").isprintable():
+        raise Refused("the value must be one line of text")
+    return text
+
+
+class HostPreparation(Section):
+    """Operating system settings for all hosts."""
+
+    manage_hosts_file: bool = Field(True, description="add entries for all hosts to /etc/hosts")
+    swap: Literal["refuse", "disable", "allow"] = Field(
+        "refuse", description="what to do on a host that has swap enabled"
+    )
+    journal_max_use: Annotated[str, Field(pattern=r"^\d+[KMGT]?$"), BeforeValidator(short_size)] = Field(
+        "1G", description="size limit of the systemd journal"
+    )
+    max_clock_skew_seconds: Annotated[float, Field(gt=0)] = Field(1.0, description="between hosts; etcd warns at 1 s")
+    sysctls: dict[Annotated[str, AfterValidator(sysctl_name)], Annotated[ScalarText, AfterValidator(sysctl_value)]] = (
+        Field({}, description="additional kernel settings")
+    )

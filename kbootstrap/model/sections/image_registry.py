@@ -1,0 +1,48 @@
+"""The inventory section for the cluster's built-in image registry."""
+
+import re
+from typing import Annotated
+
+from pydantic import AfterValidator, Field
+
+from kbootstrap.model.values.fields import NonEmpty, Port, Refused
+from kbootstrap.model.values.passwords import SecretSource
+from kbootstrap.model.values.section import Section
+
+LONGEST_PASSWORD = 72
+"""In bytes: nginx checks passwords with bcrypt, which ignores the rest."""
+_USER = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+
+
+def user_name(text: str) -> str:
+    """Validate a user name that clients can send and nginx can look up."""
+    if _USER.fullmatch(text) is None:
+        raise Refused(f"{text!r} is not a user name", "letters, digits, '.', '_' and '-', at most 64")
+    return text
+
+
+class Login(SecretSource):
+    """The file on the control machine that holds a user's password; never the password itself."""
+
+
+class ImageRegistry(Section):
+    """An image registry on the control-plane hosts. It is enabled when it has at least one user."""
+
+    port: Port = Field(5000, description="port of the registry, on the API's address")
+    users: dict[Annotated[str, AfterValidator(user_name)], Login] = Field(
+        {}, description="users who may push and pull images, each with a password"
+    )
+    backup: bool = Field(
+        False, description="copy its images to the targets of `backup` after each backup; they are not encrypted there"
+    )
+    images: tuple[NonEmpty, ...] = Field(
+        (), description="extra images for bundles that no manifest or chart names, such as those that operators start"
+    )
+
+    @property
+    def on(self) -> bool:
+        return bool(self.users)
+
+    @property
+    def backed_up(self) -> bool:
+        return self.on and self.backup

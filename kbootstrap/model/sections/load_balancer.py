@@ -1,0 +1,54 @@
+"""The inventory's `load_balancer` section: dedicated load-balancer hosts and their virtual IPs."""
+
+from ipaddress import IPv4Address
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from kbootstrap.model.values.fields import Address, DnsLabel
+from kbootstrap.model.values.section import Section
+
+RouterId = Annotated[int, Field(ge=1, le=255)]
+"""A VRRP router ID: one octet; 0 is not valid (RFC 5798)."""
+
+
+def router_id(vip: IPv4Address) -> int:
+    """Derive a VRRP router ID from a virtual IP: its last octet, which is unique in a subnet of /24 or smaller."""
+    return int(vip) % 256 or 255
+
+
+class VirtualAddress(Section):
+    """An additional virtual IP, so that more than one load balancer serves traffic."""
+
+    vip: Address = Field(description="an unused address in the load balancers' subnet")
+    preferred: DnsLabel | None = Field(
+        None, description="load balancer that holds it whenever possible; default: assigned in turn, no failback"
+    )
+    router_id: RouterId | None = Field(None, description="default: derived from the VIP")
+
+
+class Lvs(Section):
+    """Connections to the API are forwarded in the kernel (IPVS), to an Nginx on every control-plane host."""
+
+    method: Literal["dr", "nat", "tunnel"] = Field(
+        "dr", description="dr: responses go directly to the client, all hosts in one subnet; nat, tunnel: any network"
+    )
+    scheduler: Literal["rr", "wrr", "lc", "wlc", "sed", "nq", "sh", "mh"] = Field(
+        "wlc", description="scheduling algorithm, as named in ipvsadm(8)"
+    )
+    persistence_seconds: Annotated[int, Field(ge=0, le=86_400)] = Field(
+        0, description="how long a client stays with one control-plane host; 0: no persistence"
+    )
+    connection_sync: bool = Field(
+        True, description="sync connection state to the other load balancers, so that connections survive a failover"
+    )
+
+
+class LoadBalancer(Section):
+    """The hosts with the role load-balancer. The API is at `cluster.endpoint.vip`, applications are at every VIP."""
+
+    preferred: DnsLabel | None = Field(
+        None, description="host that holds the endpoint's VIP whenever possible; default: the first, no failback"
+    )
+    lvs: Lvs | None = Field(None, description="forward in the kernel; default: Nginx on each load balancer forwards")
+    instances: dict[DnsLabel, VirtualAddress] = Field({}, description="additional virtual IPs, by name")

@@ -1,0 +1,404 @@
+"""The sections of an inventory that tune what gets installed, with their defaults.
+
+All sections are optional. Defaults target production on hosts with systemd. Where a default is a measured or
+published figure, its source is noted next to it.
+"""
+
+import re
+from ipaddress import IPv4Network
+from math import ceil
+from typing import Annotated, Any, Literal, Self
+
+from pydantic import AfterValidator, BeforeValidator, Field, PlainValidator, WithJsonSchema, model_validator
+
+from kbootstrap.model.sections.addons import Addons
+from kbootstrap.model.sections.applications import Application, IngressController
+from kbootstrap.model.sections.backup import Backup
+from kbootstrap.model.sections.charts import Chart, ReleaseName
+from kbootstrap.model.sections.daemon_configs import KUBE_PROXY, KUBELET, typed_as
+from kbootstrap.model.sections.drills import Drills, Power
+from kbootstrap.model.sections.host import HostPreparation
+from kbootstrap.model.sections.image_registry import ImageRegistry
+from kbootstrap.model.sections.load_balancer import LoadBalancer
+from kbootstrap.model.sections.manifest_sources import ManifestEntry
+from kbootstrap.model.sections.proxy import Proxy
+from kbootstrap.model.sections.registries import Registry, registry_name, split_login
+from kbootstrap.model.sections.tenants import Tenant
+from kbootstrap.model.values.fields import (
+    Address,
+    AddressRange,
+    Args,
+    DnsLabel,
+    DnsName,
+    Duration,
+    Environment,
+    Interface,
+    LabelKey,
+    NonEmpty,
+    Port,
+    Refused,
+    ReleasedVersion,
+    download_address,
+    http_address,
+    listed,
+)
+from kbootstrap.model.values.section import Section as Section  # noqa: PLC0414 - engine/playbook.py has it from here
+
+
+def _without_spaces(written: object) -> object:
+    return written.replace(" ", "") if isinstance(written, str) else written
+
+
+def _batch_size(written: object) -> int | str:
+    text = str(written).strip()
+    if re.fullmatch(r"0*[1-9][0-9]{0,8}", text):
+        return int(text)
+    if percentage := re.fullmatch(r"([1-9][0-9]?|100) ?%", text):
+        return f"{percentage[1]}%"
+    raise Refused(f"{text!r} is not a batch size", "a number from 1, or a percentage from 1% to 100%")
+
+
+Serial = Annotated[int | str, PlainValidator(_batch_size)]
+"""A batch size: a number or a percentage."""
+
+
+def _sizes(written: object) -> object:
+    """Accept one size, a list of sizes, or a comma-separated string such as `1,10%`."""
+    parts = listed(written) if isinstance(written, str) else written
+    return parts if isinstance(parts, list | tuple) else (parts,)
+
+
+Batches = Annotated[
+    tuple[Serial, ...],
+    BeforeValidator(_sizes),
+    Field(min_length=1),
+    WithJsonSchema({"type": ["integer", "string", "array"], "items": {"type": ["integer", "string"]}}),
+]
+"""The sizes of successive batches; the last size applies to all remaining batches."""
+
+
+class Endpoint(Section):
+    """How clients reach the API: a VIP on or in front of the control-plane hosts, a proxy on every host, or an
+    existing load balancer.
+    """
+
+    mode: Literal["vip", "local", "external"] = Field(
+        "local", description="default: vip if `vip` is set, external if `address` is set, otherwise local"
+    )
+    vip: Address | None = Field(
+        None, description="virtual IP, held by a control-plane host (in mode external, by a load-balancer host)"
+    )
+    address: DnsName | None = Field(None, description="name or address of an existing load balancer")
+    port: Port = Field(6443, description="API port for clients")
+    former_vips: tuple[Address, ...] = Field(
+        (), description="previous virtual IPs, which keep serving the API until no client uses them"
+    )
+
+    @model_validator(mode="before")
+    @classmethod
+    def _infer_mode(cls, written: object) -> object:
+        if not isinstance(written, dict) or "mode" in written:
+            return written
+        if written.get("vip") is not None:
+            return {**written, "mode": "vip"}
+        return {**written, "mode": "external"} if written.get("address") is not None else written
+
+    @model_validator(mode="after")
+    def _validate_mode(self) -> Self:
+        allowed = {"vip": ("vip",), "external": ("address", "vip"), "local": ()}[self.mode]
+        given = [key for key in ("vip", "address") if getattr(self, key) is not None]
+        for key in given:
+            if key not in allowed or len(given) > 1:
+                raise Refused(f"{key!r} is not allowed with mode {self.mode}", "set 'vip' or 'address', not both")
+        if allowed and not given:
+            hint = f"{allowed[0]}: the address that clients use"
+            raise Refused(f"mode {self.mode} needs {allowed[0]!r}", hint)
+        return self
+
+    @property
+    def has_tier(self) -> bool:
+        """Whether hosts with the role load-balancer hold the VIP, in front of the control plane."""
+        return self.mode == "external" and self.vip is not None
+
+
+class Keepalived(Section):
+    """VRRP between the hosts that can hold the VIP. With the defaults, failover after a power cut takes 0.8 s
+    (measured median).
+    """
+
+    router_id: Annotated[int, Field(ge=1, le=255)] | None = Field(None, description="default: derived from the VIP")
+    advert_interval: Annotated[float, Field(ge=0.05, le=10)] = Field(0.25, description="seconds between advertisements")
+    interface: Interface | None = Field(None, description="default: the interface with the host's address")
+
+
+class Network(Section):
+    """The cluster's CIDRs, DNS domain and pod network."""
+
+    hosts: tuple[AddressRange, ...] = Field(
+        (), description="subnets of the hosts and the VIP; default: only a plausibility check"
+    )
+    pods: AddressRange = Field(IPv4Network("10.244.0.0/16"), description="pod CIDR")
+    former_pods: tuple[AddressRange, ...] = Field(
+        (), description="previous pod CIDRs: `up` migrates nodes out of them, one at a time"
+    )
+    services: AddressRange = Field(
+        IPv4Network("10.96.0.0/16"), description="Service CIDR: the API gets the first address, DNS the tenth"
+    )
+    former_services: tuple[AddressRange, ...] = Field(
+        (), description="previous Service CIDRs: existing Services keep their addresses; list each until it is unused"
+    )
+    node_prefix: Annotated[int, Field(ge=16, le=30)] = Field(24, description="prefix length of each node's pod CIDR")
+    domain: DnsName = Field("cluster.local", description="cluster DNS domain")
+    former_domains: tuple[DnsName, ...] = Field(
+        (), description="previous cluster domains: their names and tokens keep working until no pod uses them"
+    )
+    cni: Literal["flannel", "none"] = Field("flannel", description="pod network; none: install your own")
+    former_cni: Literal["flannel"] | None = Field(
+        None,
+        description="previous pod network: `up` migrates pods to your own plugin, one node at a time",
+    )
+    node_ports: Annotated[str, Field(pattern=r"^\d+-\d+$"), BeforeValidator(_without_spaces)] = Field(
+        "30000-32767", description="port range for NodePort Services"
+    )
+    enforces_policies: bool = Field(
+        False, description="whether your own network plugin enforces NetworkPolicies; flannel alone does not"
+    )
+
+    @property
+    def has_flannel(self) -> bool:
+        """Whether flannel runs on the nodes, either as the pod network or during a migration away from it."""
+        return "flannel" in (self.cni, self.former_cni)
+
+
+class Flannel(Section):
+    """The flannel pod network."""
+
+    backend: Literal["vxlan", "host-gw"] = Field(
+        "vxlan", description="host-gw: plain routes, when all hosts are in one subnet"
+    )
+    port: Port = Field(8472, description="UDP port for vxlan")
+
+
+class Etcd(Section):
+    """etcd, which stores the cluster's state.
+
+    With the default heartbeat and election timeout, killing the leader blocks writes for 0.5 s (measured; 1.3 s with
+    etcd's own defaults).
+    """
+
+    heartbeat_ms: Annotated[int, Field(ge=10, le=10_000)] = Field(
+        100, description="heartbeat interval; at least about the round-trip time between members"
+    )
+    election_ms: Annotated[int, Field(ge=50, le=50_000)] = Field(
+        500, description="election timeout; at least five heartbeat intervals"
+    )
+    quota_bytes: Annotated[int, Field(ge=64 * 2**20)] = Field(
+        8 * 2**30, description="database size at which writes are rejected"
+    )
+    auto_compaction: Duration = Field(
+        "8h", description="history that etcd retains; by default the apiservers compact it to 5 minutes"
+    )
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
+    environment: Environment = Field({}, description="environment variables, e.g. GOGC: 200 for less CPU, more memory")
+
+
+class ApiServer(Section):
+    """kube-apiserver."""
+
+    extra_sans: tuple[DnsName, ...] = Field((), description="additional names and addresses in its certificate")
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
+    environment: Environment = Field({}, description="environment variables, e.g. GOGC: 200 for less CPU, more memory")
+    audit_log_days: Annotated[int, Field(ge=0)] = Field(30, description="audit log retention; 0 disables the audit log")
+    encryption: Literal["secretbox", "none"] = Field("secretbox", description="encryption of Secrets at rest")
+    shutdown_delay_seconds: Annotated[int, Field(ge=0, le=120)] = Field(
+        10, description="how long it keeps serving after announcing its shutdown"
+    )
+
+
+class Component(Section):
+    """A daemon that is configured only through flags."""
+
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
+
+
+class Kubelet(Section):
+    """kubelet; `config` is merged over the KubeletConfiguration."""
+
+    config: Annotated[dict[str, Any], typed_as(KUBELET)] = Field({}, description="keys of the KubeletConfiguration")
+    extra_args: Args = Field({}, description="additional flags, without leading dashes")
+
+
+class KubeProxy(Section):
+    """kube-proxy; `config` is merged over the KubeProxyConfiguration."""
+
+    mode: Literal["nftables", "iptables", "ipvs"] = Field("nftables", description="how Services are forwarded")
+    config: Annotated[dict[str, Any], typed_as(KUBE_PROXY)] = Field(
+        {}, description="keys of the KubeProxyConfiguration"
+    )
+
+
+class Containerd(Section):
+    """containerd."""
+
+    registries: dict[Annotated[NonEmpty, AfterValidator(registry_name)], Registry] = Field(
+        {}, description="settings by registry host, e.g. docker.io; _default applies to registries without an entry"
+    )
+    restrict_oom_score_adj: bool = Field(False, description="for hosts that may not lower oom_score_adj")
+
+
+Companion = Literal[
+    "etcd",
+    "containerd",
+    "runc",
+    "cni-plugins",
+    "crictl",
+    "coredns",
+    "pause",
+    "flannel",
+    "kube-router",
+    "traefik",
+    "local-path-provisioner",
+    "metrics-server",
+    "victoria-metrics",
+    "vmagent",
+    "vmalert",
+    "vmalert-tool",
+    "vmauth",
+    "alertmanager",
+    "kube-state-metrics",
+    "victoria-logs",
+    "vlagent",
+    "busybox",
+    "agnhost",
+    "helm",
+    "crane",
+]
+"""The components installed alongside Kubernetes, by catalog name."""
+
+
+class Artifacts(Section):
+    """Where binaries come from, in which versions, and how they get to the hosts."""
+
+    source: Literal["auto", "release", "build", "cache"] = Field(
+        "auto", description="release: upstream downloads; build: from source; cache: only the local cache"
+    )
+    mirror: Annotated[str, AfterValidator(download_address)] | None = Field(
+        None, description="base URL of a mirror with the upstream release layout"
+    )
+    versions: dict[Companion, ReleasedVersion] = Field(
+        {}, description="overrides for the versions tested with this Kubernetes version, e.g. etcd: 3.6.15"
+    )
+    delivery: Literal["auto", "depot", "tunnel", "push"] = Field(
+        "auto", description="depot: HTTP from this machine; tunnel: HTTP through an SSH tunnel; push: upload over SSH"
+    )
+    servers: tuple[Annotated[str, AfterValidator(http_address)], ...] = Field(
+        (), description="web servers with a copy of the cache, which hosts try before this machine"
+    )
+    packages: Literal["auto", "host", "depot"] = Field(
+        "auto", description="source of OS packages: host (its own repositories) or depot (this machine)"
+    )
+    images: Literal["auto", "registry", "depot"] = Field(
+        "auto", description="source of system images: registry (pulled by the hosts) or depot (sent by this machine)"
+    )
+
+
+class Certificates(Section):
+    """Certificate lifetimes. A certificate is renewed when fewer than `renew_before_days` remain."""
+
+    authority_days: Annotated[int, Field(ge=365)] = Field(3650, description="lifetime of the CAs")
+    days: Annotated[int, Field(ge=1)] = Field(365, description="lifetime of the certificates that the CAs sign")
+    renew_before_days: Annotated[int, Field(ge=0)] = Field(60, description="renewal window; must be less than `days`")
+
+
+class Systemd(Section):
+    """Limits of the units that kbootstrap writes."""
+
+    limit_nofile: Annotated[int, Field(ge=1024)] = Field(1_048_576, description="maximum open files per daemon")
+
+
+class Timeouts(Section):
+    """Timeouts are multiplied by `scale`. Set it above 1 for slow (emulated) hosts."""
+
+    scale: Annotated[float, Field(ge=0.1, le=100)] = Field(
+        1.0, description="factor for all timeouts; above 1 it also scales the health checks between daemons"
+    )
+    connect_seconds: Annotated[float, Field(gt=0)] = Field(10.0, description="SSH connection timeout")
+
+    def scaled(self, seconds: float) -> int:
+        """Return a scaled timeout, rounded up to whole seconds as tools on the hosts require."""
+        return ceil(seconds * self.scale)
+
+    @property
+    def of_daemons(self) -> float:
+        """The factor for daemons' own timeouts. A `scale` below 1 is meant for tests and does not affect daemons."""
+        return max(1.0, self.scale)
+
+
+class Upgrades(Section):
+    """How `upgrade` and other rolling operations proceed through the hosts."""
+
+    batch: Batches = Field(
+        (1,), description="workers per batch: a number, a percentage, or a sequence, e.g. [1, 10%, 25%]"
+    )
+    apart: LabelKey | None = Field(
+        None, description="node label, e.g. topology.kubernetes.io/zone: all workers in a batch have the same value"
+    )
+    pause_seconds: Annotated[int, Field(ge=0)] = Field(
+        0, description="pause after each batch; the next starts only if the nodes stay healthy and no pod fails"
+    )
+    max_failures: Annotated[int, Field(ge=0)] = Field(0, description="workers that may fail before the rollout stops")
+    drain_seconds: Annotated[int, Field(ge=1)] = Field(
+        300, description="timeout for draining a node, respecting PodDisruptionBudgets"
+    )
+
+
+class Tuning(Section):
+    """The top-level settings sections of an inventory."""
+
+    keepalived: Keepalived = Keepalived()
+    network: Network = Network()
+    proxy: Proxy = Proxy()
+    flannel: Flannel = Flannel()
+    etcd: Etcd = Etcd()
+    kube_apiserver: ApiServer = ApiServer()
+    kube_controller_manager: Component = Component()
+    kube_scheduler: Component = Component()
+    kubelet: Kubelet = Kubelet()
+    kube_proxy: KubeProxy = KubeProxy()
+    containerd: Containerd = Containerd()
+    registry: ImageRegistry = ImageRegistry()
+    artifacts: Artifacts = Artifacts()
+    certificates: Certificates = Certificates()
+    systemd: Systemd = Systemd()
+    host: HostPreparation = HostPreparation()
+    timeouts: Timeouts = Timeouts()
+    upgrades: Upgrades = Upgrades()
+    backup: Backup = Backup()
+    power: Power = Power()
+    drills: Drills = Drills()
+    load_balancer: LoadBalancer = LoadBalancer()
+    ingress_controllers: dict[DnsLabel, IngressController] = Field(
+        {}, description="ingress controllers that applications can use, by name"
+    )
+    applications: dict[DnsLabel, Application] = Field(
+        {}, description="applications that the load balancers expose, by name"
+    )
+    addons: Addons = Addons()
+    manifests: dict[DnsLabel, ManifestEntry] = Field(
+        {}, description="your own objects, by a name of your choice: a file, a directory, a kustomization or a URL"
+    )
+    charts: dict[ReleaseName, Chart] = Field({}, description="Helm charts, by release name")
+    tenants: dict[DnsLabel, Tenant] = Field({}, description="teams that share the cluster, by name")
+
+
+class Settings(Tuning):
+    """All settings sections. In the inventory, the endpoint is under `cluster`."""
+
+    endpoint: Endpoint = Endpoint()
+
+    @property
+    def has_inline_secrets(self) -> bool:
+        """Whether the inventory text contains a password, so that its diffs must be masked."""
+        mirrors = (address for registry in self.containerd.registries.values() for address in registry.mirrors)
+        has_login = any(split_login(address)[1] for address in (*mirrors, self.artifacts.mirror or ""))
+        return has_login or any(target.inline_secrets for target in self.backup.targets.values())

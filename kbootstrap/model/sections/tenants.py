@@ -1,0 +1,128 @@
+"""The inventory's `tenants` section: teams that share the cluster, each in its own namespaces."""
+
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import Annotated, Any, Literal
+
+from pydantic import AfterValidator, BeforeValidator, Field, GetJsonSchemaHandler
+from pydantic_core import CoreSchema
+
+from kbootstrap.model.sections.applications import ServerName
+from kbootstrap.model.values.fields import NonEmpty, Refused
+from kbootstrap.model.values.quantities import Quantity
+from kbootstrap.model.values.section import Section
+
+ENTRY = "tenants"
+"""The entry name for all tenant objects, among the objects that the inventory adds to the cluster."""
+LABEL = "kbootstrap.io/tenant"
+"""The label of a namespace that names its tenant."""
+
+REQUESTS: Mapping[str, str] = MappingProxyType({"cpu": "100m", "memory": "128Mi"})
+"""Default requests for containers that set none. In a namespace with a quota, the API rejects such containers."""
+
+_COUNTED = frozenset(
+    (
+        *("cpu", "memory", "ephemeral-storage", "requests.cpu", "requests.memory", "requests.ephemeral-storage"),
+        *("limits.cpu", "limits.memory", "limits.ephemeral-storage", "requests.storage", "persistentvolumeclaims"),
+        *("pods", "services", "services.nodeports", "services.loadbalancers", "configmaps", "secrets"),
+        *("replicationcontrollers", "resourcequotas"),
+    )
+)
+"""Quota resources with unqualified names (core/helper, standardQuotaResources); other names contain a `/`."""
+
+
+def counted(text: str) -> str:
+    """Validate a resource name for a ResourceQuota."""
+    if text not in _COUNTED and "/" not in text and not text.removeprefix("requests.").startswith("hugepages-"):
+        raise Refused(
+            f"a quota cannot count {text!r}", "such as cpu, memory, pods, requests.storage or count/jobs.batch"
+        )
+    return text
+
+
+def group(text: str) -> str:
+    """Validate a user group, as named by client certificates or the identity provider."""
+    if text.startswith("system:"):
+        raise Refused(f"{text!r} is a group reserved by Kubernetes", "use a group of your own")
+    return text
+
+
+Group = Annotated[NonEmpty, AfterValidator(group)]
+ContainerResource = Literal["cpu", "memory", "ephemeral-storage"]
+PodSecurity = Literal["privileged", "baseline", "restricted"]
+
+
+class Defaults(Section):
+    """Default `resources` for containers that set none."""
+
+    requests: dict[ContainerResource, Quantity] = Field(
+        {}, description="default requests; default: cpu: 100m, memory: 128Mi"
+    )
+    limits: dict[ContainerResource, Quantity] = Field(
+        {}, description="default limits; a container that requests more must set its own limit"
+    )
+
+
+class Access(Section):
+    """User groups, by role."""
+
+    admin: tuple[Group, ...] = Field((), description="groups that can edit, and grant permissions in the namespace")
+    edit: tuple[Group, ...] = Field((), description="groups that can run applications and manage what these need")
+    view: tuple[Group, ...] = Field((), description="groups that can read everything except Secrets")
+
+
+class Rules(Section):
+    """Rules for a namespace, in addition to those of its tenant."""
+
+    quota: dict[Annotated[str, AfterValidator(counted)], Quantity] = Field(
+        {}, description="resource limits per namespace, as in a ResourceQuota"
+    )
+    defaults: Defaults = Defaults()
+    access: Access = Access()
+    pod_security: PodSecurity | None = Field(
+        None, description="the Pod Security Standard that pods must meet; default: baseline"
+    )
+
+
+class _OrNames:
+    """Extends a JSON schema to also accept a list of names."""
+
+    def __get_pydantic_json_schema__(self, core: CoreSchema, handler: GetJsonSchemaHandler) -> dict[str, Any]:
+        return {"anyOf": [handler(core), {"type": "array", "items": {"type": "string"}}]}
+
+
+def _by_name(written: object) -> object:
+    """Convert a list of names to namespaces without their own rules."""
+    if isinstance(written, list) and all(isinstance(name, str) for name in written):
+        return dict.fromkeys(written)
+    return written
+
+
+class Tenant(Rules):
+    """A team: its namespaces, and the rules for all of them."""
+
+    namespaces: Annotated[dict[str, Rules], BeforeValidator(_by_name), _OrNames()] = Field(
+        min_length=1, description="a list of names, or a mapping from names to per-namespace rules"
+    )
+    hostnames: tuple[ServerName, ...] = Field(
+        (), description="hostnames reserved for the tenant, the only ones it may use; default: first come, first served"
+    )
+
+    def is_given(self, hostname: str) -> bool:
+        """Whether `hostnames` covers a name, exactly or by wildcard."""
+        return any(hostname == one or (one[0] == "*" and hostname.endswith(one[1:])) for one in self.hostnames)
+
+    def rules(self, namespace: str) -> Rules:
+        """Return the effective rules of a namespace: its own values override the tenant's, and groups are merged."""
+        own = self.namespaces[namespace]
+        return Rules(
+            quota={**self.quota, **own.quota},
+            defaults=Defaults(
+                requests={**REQUESTS, **self.defaults.requests, **own.defaults.requests},
+                limits={**self.defaults.limits, **own.defaults.limits},
+            ),
+            access=Access.model_validate(
+                {role: tuple(dict.fromkeys((*groups, *getattr(own.access, role)))) for role, groups in self.access}
+            ),
+            pod_security=own.pod_security or self.pod_security or "baseline",
+        )

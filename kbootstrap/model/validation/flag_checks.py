@@ -1,0 +1,205 @@
+"""Checks of `extra_args` against the flags that kbootstrap sets itself.
+
+A flag that breaks the daemon is an error. A flag that may work, but that kbootstrap does not account for, is a warning.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from pathlib import PurePosixPath
+
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.inventory import Inventory
+from kbootstrap.model.validation.finding import Finding
+from kbootstrap.model.versions import Version
+
+ETCD_DATA = PurePosixPath("/var/lib/etcd")
+AUDIT_LOGS = PurePosixPath("/var/log/kubernetes/audit")
+ETCD_FLAGS = frozenset(
+    """
+    name data-dir listen-client-urls advertise-client-urls listen-peer-urls initial-advertise-peer-urls
+    listen-metrics-urls cert-file key-file trusted-ca-file client-cert-auth peer-cert-file peer-key-file
+    peer-trusted-ca-file peer-client-cert-auth tls-min-version heartbeat-interval election-timeout quota-backend-bytes
+    auto-compaction-mode auto-compaction-retention snapshot-count feature-gates corrupt-check-time
+    watch-progress-notify-interval
+    """.split()  # noqa: SIM905 - shorter than a literal
+)
+"""The flags of etcd's unit. A test keeps this and the two paths equal to what the components use."""
+
+_ETCD_WITH_GATES = Version(3, 6, 0)
+_FALSE = ("", "0", "f", "false")
+_OWN_AUTHENTICATION = "in a file of your own, named by the flag authentication-config: docs/settings.md shows how"
+_MOUNT = f"mount the disk at {ETCD_DATA} instead: docs/settings.md shows how"
+
+
+@dataclass(frozen=True, slots=True)
+class _Exclusion:
+    """Flags that conflict with the managed flag `ours`, unless the inventory sets it to match `lifted_by`."""
+
+    pattern: str
+    ours: str
+    hint: str
+    lifted_by: str | None = None
+
+    def applies(self, flag: str, flags: Mapping[str, str]) -> bool:
+        is_lifted = self.lifted_by is not None and self.ours in flags and fnmatchcase(flags[self.ours], self.lifted_by)
+        return fnmatchcase(flag, self.pattern) and not is_lifted
+
+
+_EXCLUSIONS: Mapping[str, tuple[_Exclusion, ...]] = {
+    "kube_apiserver": (
+        _Exclusion(
+            "oidc-*", "authentication-config", f"configure OIDC under `jwt` {_OWN_AUTHENTICATION}", lifted_by=""
+        ),
+        _Exclusion(
+            "anonymous-auth",
+            "authentication-config",
+            "remove it: anonymous requests only reach /livez, /readyz and /healthz, which health checks need",
+            lifted_by="*",
+        ),
+        _Exclusion(
+            "authorization-config",
+            "authorization-mode",
+            "use authorization-mode: Node,RBAC,Webhook with authorization-webhook-config-file",
+        ),
+        _Exclusion("admission-control", "enable-admission-plugins", "use enable-admission-plugins"),
+        _Exclusion("service-account-signing-endpoint", "service-account-signing-key-file", "remove it", lifted_by=""),
+    ),
+    "kube_controller_manager": tuple(
+        _Exclusion(
+            f"cluster-signing-*-{part}-file",
+            f"cluster-signing-{part}-file",
+            "set cluster-signing-cert-file and cluster-signing-key-file to '', and name a CA for every signer",
+            lifted_by="",
+        )
+        for part in ("cert", "key")
+    ),
+    "etcd": (
+        _Exclusion("initial-cluster", "initial-cluster", "give hosts the role etcd instead"),
+        _Exclusion("initial-cluster-state", "initial-cluster-state", "remove it: `up` adds members itself"),
+        _Exclusion("initial-cluster-token", "initial-cluster-token", "remove it: the token is cluster.name"),
+        *(
+            _Exclusion(flag, "initial-cluster", "give hosts the role etcd instead")
+            for flag in ("discovery", "discovery-srv", "discovery-endpoints")
+        ),
+    ),
+}
+_ETCD_RENAMED = (
+    *(
+        _Exclusion(f"experimental-{flag}", flag, f"write {flag}")
+        for flag in ("corrupt-check-time", "watch-progress-notify-interval")
+    ),
+    *(
+        _Exclusion(f"experimental-{flag}", "feature-gates", "remove it: this check is already enabled", lifted_by="*")
+        for flag in ("initial-corrupt-check", "compact-hash-check-enabled")
+    ),
+)
+"""etcd 3.5 flags, as kubeadm sets them, whose successors kbootstrap sets for later versions."""
+
+_INVENTORY_KEYS = {
+    "etcd": {
+        "heartbeat-interval": "etcd.heartbeat_ms",
+        "election-timeout": "etcd.election_ms",
+        "quota-backend-bytes": "etcd.quota_bytes",
+    },
+    "kube_apiserver": {
+        "secure-port": "cluster.endpoint.port",
+        "service-cluster-ip-range": "network.services",
+        "service-node-port-range": "network.node_ports",
+        "encryption-provider-config": "kube_apiserver.encryption",
+        "shutdown-delay-duration": "kube_apiserver.shutdown_delay_seconds",
+    },
+    "kube_controller_manager": {
+        "cluster-cidr": "network.pods",
+        "node-cidr-mask-size": "network.node_prefix",
+        "service-cluster-ip-range": "network.services",
+    },
+    "kubelet": {"cluster-domain": "network.domain", "config": "kubelet.config"},
+}
+"""Flags that come from an inventory key on which other components, or checks, rely too."""
+_NEEDED_ITEMS = {"enable-admission-plugins": ("NodeRestriction",), "authorization-mode": ("Node", "RBAC")}
+"""What the apiserver's lists must keep when the inventory replaces them."""
+
+
+def extra_args(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """Check that no flag conflicts with a managed flag or silently overrides an inventory key."""
+    for section in ("etcd", "kube_apiserver", "kube_controller_manager", "kubelet"):
+        written = getattr(cluster.settings, section).extra_args
+        # The Kubernetes daemons accept underscores in place of dashes.
+        flags = {name.replace("_", "-"): value for name, value in written.items()}
+        exclusions = _EXCLUSIONS.get(section, ())
+        if section == "etcd" and cluster.settings.artifacts.versions.get("etcd", _ETCD_WITH_GATES) >= _ETCD_WITH_GATES:
+            exclusions += _ETCD_RENAMED
+        for name in written:
+            where, flag = (section, "extra_args", name), name.replace("_", "-")
+            for exclusion in exclusions:
+                if exclusion.applies(flag, flags):
+                    daemon = section.replace("_", "-")
+                    message = f"{daemon} does not start with this flag, because kbootstrap sets --{exclusion.ours}"
+                    yield Finding(where, message, exclusion.hint)
+            if key := _INVENTORY_KEYS[section].get(flag):
+                message = f"this overrides {key}, which the rest of kbootstrap still uses"
+                yield Finding(where, message, f"set {key} instead", warning=True)
+
+
+def etcd(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """Check that etcd's data and identity stay where backups, restores and membership changes expect them."""
+    settings = cluster.settings.etcd
+    given = [(("etcd", "extra_args", flag), flag, value) for flag, value in settings.extra_args.items()]
+    for variable, value in settings.environment.items():
+        where, flag = ("etcd", "environment", variable), variable.removeprefix("ETCD_").lower().replace("_", "-")
+        if not variable.startswith("ETCD_") or not value:
+            continue
+        if flag in (*ETCD_FLAGS, *settings.extra_args) and flag != "data-dir":
+            hint = f"set {_INVENTORY_KEYS['etcd'].get(flag, f'{flag} in etcd.extra_args')} instead"
+            yield Finding(where, f"etcd does not start with both this variable and the flag --{flag}", hint)
+        else:
+            given.append((where, flag, value))
+    for where, flag, value in given:
+        path = PurePosixPath(value)
+        if flag == "data-dir" and (path != ETCD_DATA or where[1] == "environment"):
+            yield Finding(where, f"etcd may only write to {ETCD_DATA}, where backups and restores expect it", _MOUNT)
+        elif flag == "wal-dir" and value:
+            message = f"etcd may only write to {ETCD_DATA}, and a restore does not replace a separate WAL"
+            yield Finding(where, message, _MOUNT, warning=path.is_relative_to(ETCD_DATA))
+        elif flag == "force-new-cluster" and value.lower() not in _FALSE:
+            hint = "to recover from a lost quorum, see docs/restore.md"
+            yield Finding(where, "every member would drop all others at each start", hint)
+        elif flag == "config-file" and value:
+            message = "with a configuration file, etcd ignores all flags, including those for TLS and its data"
+            yield Finding(where, message, "write its settings into etcd.extra_args", warning=True)
+
+
+def per_host(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """Check that no flag gives all hosts the same name or address."""
+    for section, flag, hosts in (
+        ("etcd", "name", cluster.etcd_members),
+        ("kubelet", "hostname-override", cluster.nodes),
+    ):
+        value = getattr(cluster.settings, section).extra_args.get(flag)
+        if value and any(host.name != value for host in hosts):
+            message = f"every host would be called {value!r}, but its certificates and peers use its own name"
+            yield Finding((section, "extra_args", flag), message, "remove it: the name is the key under `hosts`")
+    for section, flag, hosts in (
+        ("etcd", "initial-advertise-peer-urls", cluster.etcd_members),
+        ("etcd", "advertise-client-urls", cluster.etcd_members),
+        ("kubelet", "node-ip", cluster.nodes),
+    ):
+        if flag in getattr(cluster.settings, section).extra_args and len(hosts) > 1:
+            hint = "remove it: it is derived from each host's `address`"
+            yield Finding((section, "extra_args", flag), "every host gets this same value", hint, warning=True)
+
+
+def apiserver(_inventory: Inventory, cluster: Cluster) -> Iterator[Finding]:
+    """Check that overridden lists keep the items that the cluster needs, and that the audit log is writable."""
+    flags = cluster.settings.kube_apiserver.extra_args
+    where = ("kube_apiserver", "extra_args")
+    for flag, needed in _NEEDED_ITEMS.items():
+        if flag in flags and (missing := [item for item in needed if item not in flags[flag].split(",")]):
+            message = f"this replaces kbootstrap's list, and turns {' and '.join(missing)} off"
+            yield Finding((*where, flag), message, f"write '{','.join((*missing, flags[flag]))}'", warning=True)
+    log = flags.get("audit-log-path", "")
+    if log not in ("", "-") and not PurePosixPath(log).is_relative_to(AUDIT_LOGS):
+        message = f"kube-apiserver may only write to {AUDIT_LOGS}, and does not start if it cannot open its audit log"
+        hint = "mount the disk there, or add ReadWritePaths in a systemd drop-in"
+        yield Finding((*where, "audit-log-path"), message, hint, warning=True)

@@ -1,0 +1,1 @@
+"""Validated value types that the sections of an inventory are built from."""

@@ -1,0 +1,39 @@
+"""Kubernetes resource quantities: 8, 500m, 16Gi."""
+
+import re
+from decimal import Decimal
+from typing import Annotated
+
+from pydantic import AfterValidator
+
+from kbootstrap.model.values.fields import Refused, ScalarText
+
+_UNITS = {
+    **{
+        unit: Decimal(1000) ** power for power, unit in enumerate(("n", "u", "m", "", "k", "M", "G", "T", "P", "E"), -3)
+    },
+    **{f"{unit}i": Decimal(1024) ** power for power, unit in enumerate("KMGTPE", 1)},
+}
+_QUANTITY = re.compile(r"(\d+(?:\.\d+)?)([A-Za-z]*)")
+
+
+def amount(text: str) -> Decimal:
+    """Parse a quantity into a number. Raises Refused."""
+    match = _QUANTITY.fullmatch(text)
+    if match is None:
+        raise Refused(f"{text!r} is not a quantity", "a number with an optional unit: 8, 500m, 128Mi or 16Gi")
+    number, unit = match.groups()
+    if unit not in _UNITS:
+        better = f"{unit[0].upper()}i"
+        hint = f"write {number}{better}" if better in _UNITS else "such as 8, 500m, 128Mi or 16Gi"
+        raise Refused(f"{text!r}: Kubernetes has no unit {unit!r}", hint)
+    return Decimal(number) * _UNITS[unit]
+
+
+def _quantity(text: str) -> str:
+    amount(text)
+    return text
+
+
+Quantity = Annotated[ScalarText, AfterValidator(_quantity)]
+"""A non-negative quantity."""

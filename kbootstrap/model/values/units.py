@@ -1,0 +1,81 @@
+"""Durations and sizes written with a unit, for keys whose name ends with one: `drain_seconds: 5m` is 300."""
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from fractions import Fraction
+from functools import cache
+
+from kbootstrap.model.values.fields import Refused
+
+_DAY_MS = 86_400_000
+_MILLISECONDS = {
+    "ms": 1,
+    "s": 1000,
+    "sec": 1000,
+    "m": 60_000,
+    "min": 60_000,
+    "h": 3_600_000,
+    "d": _DAY_MS,
+    "w": 7 * _DAY_MS,
+    "y": 365 * _DAY_MS,
+}
+_BYTES = {
+    "b": 1,
+    **{f"{prefix}{end}": 1000**power for power, prefix in enumerate("kmgt", 1) for end in ("", "b")},
+    **{f"{prefix}{end}": 1024**power for power, prefix in enumerate("kmgt", 1) for end in ("i", "ib")},
+}
+_TERM = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,20})?) ?([A-Za-z]+) ?")
+WITH_UNIT = f"^({_TERM.pattern})+$"
+"""The JSON Schema pattern of such text."""
+_SIZE = re.compile(r"([0-9]{1,20}) ?(?:([KMGT])I?B?)?", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True)
+class Unit:
+    """The unit of a key: `size` is its entry in `factors`."""
+
+    name: str
+    factors: Mapping[str, int]
+    size: int
+    example: str
+
+    def convert(self, text: str) -> object:
+        """Convert a text such as 1h30m to this unit; return a text without a unit unchanged. Raises Refused."""
+        if re.fullmatch(WITH_UNIT, text) is None:
+            return text
+        # Case only matters in durations, where M could be months.
+        terms = [(number, unit.lower() if self.factors is _BYTES else unit) for number, unit in _TERM.findall(text)]
+        if any(unit not in self.factors for _, unit in terms):
+            raise Refused(f"{text!r} has an unknown unit", self.hint)
+        amount = sum(Fraction(number) * self.factors[unit] for number, unit in terms) / self.size
+        return int(amount) if amount == int(amount) or self.factors is _BYTES else float(amount)
+
+    @property
+    def hint(self) -> str:
+        """A description of the accepted values."""
+        return f"a number of {self.name}, or with a unit, such as {self.example}"
+
+
+_SECONDS = Unit("seconds", _MILLISECONDS, 1000, "30s, 5m or 1h30m")
+_BY_SUFFIX = {
+    "ms": Unit("milliseconds", _MILLISECONDS, 1, "500ms or 1s"),
+    "seconds": _SECONDS,
+    "interval": _SECONDS,
+    "hours": Unit("hours", _MILLISECONDS, 3_600_000, "12h or 2d"),
+    "days": Unit("days", _MILLISECONDS, _DAY_MS, "90d, 2w or 1y"),
+    "bytes": Unit("bytes", _BYTES, 1, "512Mi or 8Gi"),
+    "mb": Unit("MiB", _BYTES, 2**20, "512Mi or 2Gi"),
+}
+
+
+@cache
+def unit_of(key: str) -> Unit | None:
+    """Return the unit that a key's name ends with."""
+    return _BY_SUFFIX.get(key.rpartition("_")[2])
+
+
+def short_size(written: object) -> object:
+    """Normalize a size for journald, rclone and nginx: 500Mi, 500MB and `500 m` become 500M. Keep other values."""
+    match = _SIZE.fullmatch(written) if isinstance(written, str) else None
+    return f"{match[1]}{(match[2] or '').upper()}" if match else written

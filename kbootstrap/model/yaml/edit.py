@@ -1,0 +1,115 @@
+"""In-place edits of single inventory values that preserve comments, order and quoting."""
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+
+from kbootstrap.errors import InvalidInput
+from kbootstrap.model.versions import Version
+from kbootstrap.model.yaml.document import BYTE_ORDER_MARK, Document, encoding_of, parse_document, read_text
+
+_PLACE = ("cluster", "kubernetes")
+_SCHEDULE = re.compile(
+    r"(?P<key> *schedule *:)(?: +(?:'[^']*'|\"[^\"\\\\]*\"|[^\s'\"#&*!|>{\[][^#]*?))?(?P<rest>\s*(?: #.*)?\r?)"
+)
+_SECTION = re.compile(r"backup *:[ \t]*(?:#.*?)?(?P<end>\r?)")
+
+
+def set_version(path: Path, version: Version) -> bool:
+    """Atomically set the Kubernetes version in an inventory file; return whether the file changed.
+
+    Raises InvalidInput if the value is not plain text in this file (for example, an anchor).
+    """
+    document = parse_document(read_text(path), path)
+    head, lines = as_written(path)
+    changed = _set_version(document, lines, version)
+    if changed != lines:
+        replace_text(path, head + "\n".join(changed))
+    return changed != lines
+
+
+def text_with_version(text: str, version: Version) -> str:
+    """Return an inventory's text as it would be read after `set_version`, or unchanged if that would fail."""
+    try:
+        return "\n".join(_set_version(parse_document(text, Path()), text.split("\n"), version))
+    except InvalidInput:
+        return text
+
+
+def _set_version(document: Document, lines: list[str], version: Version) -> list[str]:
+    cluster = document.value.get("cluster")
+    written = str(cluster["kubernetes"]) if isinstance(cluster, dict) and "kubernetes" in cluster else ""
+    if written.removeprefix("v") == str(version):
+        return lines
+    mark = document.place(_PLACE)
+    before, rest = lines[mark.line - 1][: mark.column - 1], lines[mark.line - 1][mark.column - 1 :]
+    quote = rest[:1] if rest[:1] in ("'", '"') else ""
+    if not written or not rest.startswith(f"{quote}{written}"):
+        raise InvalidInput(
+            f"{document.path} does not have the version as plain text", hint=f"write kubernetes: {version}"
+        )
+    line = before + quote + str(version) + rest[len(quote) + len(written) :]
+    return [*lines[: mark.line - 1], line, *lines[mark.line :]]
+
+
+def set_schedule(path: Path, schedule: str | None) -> bool:
+    """Atomically set the backup schedule (None: on demand only) in an inventory file; return whether it changed.
+
+    Raises InvalidInput if the section is not written on separate lines.
+    """
+    document = parse_document(read_text(path), path)
+    section = document.value.get("backup")
+    if not isinstance(section, dict) or not section:
+        raise InvalidInput(f"{path} has no backup section", hint="write backup: {recipients: [age1…]}")
+    if section.get("schedule") == schedule:
+        return False
+    head, lines = as_written(path)
+    value = "null" if schedule is None else f"'{schedule}'"
+    if "schedule" in section:
+        number = document.place(("backup", "schedule"), of_key=True).line - 1
+        match = _SCHEDULE.fullmatch(lines[number])
+        changed = [f"{match['key']} {value}{match['rest']}"] if match else []
+    else:
+        number = document.place(("backup",), of_key=True).line - 1
+        match = _SECTION.fullmatch(lines[number])
+        indent = " " * (document.place(("backup", next(iter(section))), of_key=True).column - 1)
+        changed = [lines[number], f"{indent}schedule: {value}{match['end']}"] if match else []
+    if not changed:
+        raise InvalidInput(f"{path} does not have the schedule on its own line", hint=f"write schedule: {value}")
+    lines[number : number + 1] = changed
+    replace_text(path, head + "\n".join(lines))
+    return True
+
+
+def as_written(path: Path) -> tuple[str, list[str]]:
+    """Return a file's byte-order mark, if any, and its lines with the carriage returns that a Document omits."""
+    raw = path.read_bytes()
+    text = raw.decode(encoding_of(raw))
+    head = BYTE_ORDER_MARK if text.startswith(BYTE_ORDER_MARK) else ""
+    return head, text.removeprefix(head).split("\n")
+
+
+def replace_text(path: Path, text: str) -> None:
+    """Replace a file atomically. The new content is never exposed with wider permissions than the old.
+
+    A text that begins with a byte-order mark is written in the file's current encoding.
+    """
+    target = path.resolve()
+    try:
+        was = target.stat()
+        encoding = encoding_of(target.read_bytes()) if text.startswith(BYTE_ORDER_MARK) else "utf-8"
+        with NamedTemporaryFile("wb", dir=target.parent, prefix=f".{target.name}.", delete=False) as file:
+            temporary = Path(file.name)
+            try:
+                with suppress(PermissionError):  # not every user may change a file's owner
+                    os.fchown(file.fileno(), was.st_uid, was.st_gid)
+                os.fchmod(file.fileno(), was.st_mode & 0o7777)
+                file.write(text.encode(encoding))
+                file.flush()
+                temporary.replace(target)
+            finally:
+                temporary.unlink(missing_ok=True)
+    except OSError as error:
+        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from error

@@ -1,0 +1,108 @@
+"""Removal of hosts from an inventory file, preserving comments, order and quoting."""
+
+import re
+from collections.abc import Collection, Iterator
+from pathlib import Path
+from typing import Any
+
+from kbootstrap.errors import InvalidInput
+from kbootstrap.model.yaml.document import Document, parse_document, read_text
+from kbootstrap.model.yaml.edit import as_written, replace_text
+from kbootstrap.model.yaml.nodes import ListNode, MapNode, Mark, Node, ScalarNode
+
+
+def without_hosts(path: Path, names: Collection[str]) -> str:
+    """Return an inventory's text with these hosts removed from `hosts` and from its groups.
+
+    Raises InvalidInput if they are not written on separate lines.
+    """
+    document = parse_document(read_text(path), path)
+    head, lines = as_written(path)
+    return head + _remove_hosts(document, lines, names)
+
+
+def text_without_hosts(text: str, names: Collection[str]) -> str:
+    """Return an inventory's text as it would be read after `without_hosts`, or unchanged if that would fail."""
+    try:
+        return _remove_hosts(parse_document(text, Path()), text.split("\n"), names) if text and names else text
+    except InvalidInput:
+        return text
+
+
+def _remove_hosts(document: Document, lines: list[str], names: Collection[str]) -> str:
+    path = document.path
+    places = [*_entries(document, names), *_items(document, names)]
+    for mark, name in sorted(places, key=lambda place: (place[0].line, place[0].column), reverse=True):
+        _remove_at(lines, mark, name)
+    changed = "\n".join(lines)
+    try:
+        left = parse_document(changed.replace("\r\n", "\n"), path).value
+    except InvalidInput:
+        left = {}
+    if left != _without(document.value, names):
+        raise InvalidInput(f"{path} does not have {', '.join(names)} on separate lines")
+    return changed
+
+
+def write_hosts(path: Path, text: str) -> None:
+    """Atomically replace an inventory with the result of `without_hosts`."""
+    replace_text(path, text)
+
+
+def _entries(document: Document, names: Collection[str]) -> Iterator[tuple[Mark, str]]:
+    """Yield the positions of the hosts' own entries."""
+    for name, (mark, _) in _map(document.root, "hosts").items():
+        if name in names:
+            yield mark, name
+
+
+def _items(document: Document, names: Collection[str]) -> Iterator[tuple[Mark, str]]:
+    """Yield the positions at which groups list the hosts."""
+    for _, group in _map(document.root, "groups").values():
+        listed = group.entries.get("hosts") if isinstance(group, MapNode) else None
+        for item in listed[1].items if listed and isinstance(listed[1], ListNode) else ():
+            if isinstance(item, ScalarNode) and item.text in names:
+                yield item.mark, str(item.text)
+
+
+def _map(root: MapNode, key: str) -> dict[str, tuple[Mark, Node]]:
+    node = root.entries[key][1] if key in root.entries else None
+    return node.entries if isinstance(node, MapNode) else {}
+
+
+def _remove_at(lines: list[str], mark: Mark, name: str) -> None:
+    """Remove an entry with its lines, or a list item with its comma."""
+    number, indent = mark.line - 1, mark.column - 1
+    before, rest = lines[number][:indent], lines[number][indent:]
+    if not before.strip(" -"):
+        del lines[number : _end(lines, number, len(before) - len(before.lstrip(" ")))]
+        return
+    item = rf"(['\"]?){re.escape(name)}\1"
+    after, commas = re.subn(rf"^{item}\s*,\s*", "", rest)
+    if not commas:
+        before, after = re.sub(r"\s*,\s*$", "", before), re.sub(rf"^{item}", "", rest)
+    lines[number] = before + after
+
+
+def _end(lines: list[str], start: int, indent: int) -> int:
+    """Return the first line after an entry. Comments and blank lines before the next entry belong to that one."""
+    end = last = start + 1
+    while end < len(lines):
+        text = lines[end].strip()
+        if text and len(lines[end]) - len(lines[end].lstrip(" ")) <= indent:
+            break
+        end += 1
+        last = end if text else last
+    return last
+
+
+def _without(value: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
+    """Return the expected content of the inventory after the removal."""
+    hosts = {name: host for name, host in value["hosts"].items() if name not in names}
+    groups = {
+        name: {**group, "hosts": [host for host in group["hosts"] if host not in names]}
+        if isinstance(group, dict) and isinstance(group.get("hosts"), list)
+        else group
+        for name, group in (value.get("groups") or {}).items()
+    }
+    return {**value, "hosts": hosts, **({"groups": groups} if groups else {})}
