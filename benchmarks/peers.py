@@ -19,8 +19,8 @@ from kbootstrap.artifacts.packages import packages
 from kbootstrap.engine.delivery import delivering
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.identity import Identity
-from kbootstrap.facts.packages import InstalledPackages
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 

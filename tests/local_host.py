@@ -28,7 +28,7 @@ def shell(script: str, *options: str) -> Result:
 
 
 def api_says(answer: str) -> str:
-    """Shell for a script that asks the API with curl (facts/api.py): there is a kubeconfig, and it answers so."""
+    """A shell prelude that fakes a kubeconfig, and the API's response to curl (facts/kubernetes/api.py)."""
     return f"""\
 sed() {{ echo aG9zdA==; }}
 timeout() {{ shift; "$@"; }}

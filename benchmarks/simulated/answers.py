@@ -25,18 +25,18 @@ from kbootstrap.components.node import flannel
 from kbootstrap.components.node.images import DIGEST_LABEL, PINNED_LABEL, ImportedImages
 from kbootstrap.components.node.own_network import IN_OTHER
 from kbootstrap.engine.journal import HOST_JOURNAL
-from kbootstrap.facts.binaries import note_path
-from kbootstrap.facts.certificates import CERTIFICATE_FOLDERS, CertificateFiles
-from kbootstrap.facts.flags import UnitFlags
-from kbootstrap.facts.identity import Identity
-from kbootstrap.facts.packages import InstalledPackages
-from kbootstrap.facts.paths import ABSENT
-from kbootstrap.facts.pod_network import Flannel
-from kbootstrap.facts.ports import Listeners
-from kbootstrap.facts.proxies import ProxiedServers
-from kbootstrap.facts.resolver import Resolver
-from kbootstrap.facts.units import UnitState
-from kbootstrap.facts.versions import VersionsInUse
+from kbootstrap.facts.installed.binaries import note_path
+from kbootstrap.facts.installed.certificates import CERTIFICATE_FOLDERS, CertificateFiles
+from kbootstrap.facts.installed.flags import UnitFlags
+from kbootstrap.facts.installed.versions import VersionsInUse
+from kbootstrap.facts.network.pod_network import Flannel
+from kbootstrap.facts.network.ports import Listeners
+from kbootstrap.facts.network.proxies import ProxiedServers
+from kbootstrap.facts.network.resolver import Resolver
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.packages import InstalledPackages
+from kbootstrap.facts.system.paths import ABSENT
+from kbootstrap.facts.system.units import UnitState
 from kbootstrap.workflows.converge.newcomers import IS_JOINING
 from kbootstrap.workflows.converge.releases import ETCD, VERSIONS
 from kbootstrap.workflows.hosts.etcd import INSTALLED, LISTED, STATUS

@@ -8,7 +8,7 @@ from urllib.parse import quote_plus
 
 from benchmarks.simulated.recorded import from_api
 from kbootstrap.components.cluster.manifests import OURS
-from kbootstrap.facts.nodes import FLANNEL_LEASE
+from kbootstrap.facts.kubernetes.nodes import FLANNEL_LEASE
 from kbootstrap.model.cluster import Cluster
 
 _PATCH = re.compile(r"patch node (\S+) --type=merge --patch=('.*?')(?: 2>&1)? >/dev/null")

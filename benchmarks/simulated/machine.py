@@ -13,7 +13,7 @@ from benchmarks.simulated.api import Api
 from kbootstrap.components.cluster.manifests import FOLDER as MANIFESTS
 from kbootstrap.components.node.images import DIGEST_LABEL
 from kbootstrap.engine.journal import HOST_JOURNAL
-from kbootstrap.facts.paths import ABSENT, PathStat
+from kbootstrap.facts.system.paths import ABSENT, PathStat
 from kbootstrap.model.cluster import Cluster, Host
 
 _FILE = re.compile(

@@ -5,8 +5,8 @@ Waiting is left to kubectl, which can watch but takes 0.1 s of CPU time to start
 
 from collections.abc import Sequence
 
-from kbootstrap.facts.api import AS_TABLE, KUBELET_CONF, ask
-from kbootstrap.facts.boot import BOOT_ID
+from kbootstrap.facts.kubernetes.api import AS_TABLE, KUBELET_CONF, ask
+from kbootstrap.facts.system.boot import BOOT_ID
 
 
 def nodes_ready(names: Sequence[str]) -> str:

@@ -7,9 +7,9 @@ from typing import Any
 
 from kbootstrap.checks.check import ClusterCondition, Failure
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.reach import PeerPort, PeerPorts
-from kbootstrap.facts.vrrp import VrrpStates
+from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
+from kbootstrap.facts.network.vrrp import VrrpStates
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.model.cluster import Cluster, Host
 
 KEEPALIVED = "kube-endpoint-keepalived.service"

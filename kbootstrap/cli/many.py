@@ -13,7 +13,7 @@ from kbootstrap.cli.words import counted
 from kbootstrap.grouping import MOST_LINES, grouped, named
 
 if TYPE_CHECKING:
-    from kbootstrap.facts.nodes import NodeState
+    from kbootstrap.facts.kubernetes.nodes import NodeState
     from kbootstrap.workflows.status.status import Status
     from kbootstrap.workflows.status.trouble import Trouble
 

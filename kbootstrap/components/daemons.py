@@ -16,8 +16,8 @@ from kbootstrap.components.host.packages import has_edge, has_proxy, has_registr
 from kbootstrap.components.monitoring import reports
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies
 from kbootstrap.components.registry import registry
-from kbootstrap.facts.api import ADMIN_CONF
-from kbootstrap.facts.health import Health
+from kbootstrap.facts.installed.health import Health
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import enforce_policies
 from kbootstrap.pki import paths

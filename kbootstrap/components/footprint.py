@@ -14,7 +14,7 @@ from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet,
 from kbootstrap.components.registry import copies, registry
 from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
-from kbootstrap.facts.api import ADMIN_CONF
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import REPLACED, Step

@@ -22,7 +22,7 @@ from kbootstrap.steps.step import Step
 class Site:
     """One host of a cluster, as a component sees it.
 
-    - `facts`: gathered on connecting to the host (see facts/identity.py); not the facts that steps request.
+    - `facts`: gathered on connecting to the host (see facts/system/identity.py); not the facts that steps request.
     - `artifacts`: by name, e.g. "kubelet".
     - `packages`: the .debs that this host would need from the artifact server; None if it has its own package sources.
     - `files`: the contents of the files on the control machine that the inventory references (registry CAs and

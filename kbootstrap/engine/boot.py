@@ -5,7 +5,7 @@ import time
 from tenacity import RetryError, Retrying, retry_if_exception_type, retry_if_result, stop_after_delay, wait_fixed
 
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
-from kbootstrap.facts.boot import BOOT_ID
+from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.transport.connection import Connection
 
 ASK_SECONDS = 10.0

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Event, Progress, Sink
-from kbootstrap.facts.runs import HOST_JOURNAL
+from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.transport.connection import Connection
 
 

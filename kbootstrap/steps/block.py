@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.steps.file import unified_diff
 from kbootstrap.steps.step import Change, Paths, fingerprint, write_file
 

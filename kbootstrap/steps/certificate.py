@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import PathStat, PathState
+from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.certificate import defects, has_expired, inspect, purpose
 from kbootstrap.pki.issue import issue

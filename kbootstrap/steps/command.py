@@ -6,7 +6,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.steps.step import Change, Paths, fingerprint
 
 

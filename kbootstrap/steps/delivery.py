@@ -6,8 +6,8 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.facts.binaries import Delivered, DeliveredFile, note_path
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.binaries import Delivered, DeliveredFile, note_path
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 
 

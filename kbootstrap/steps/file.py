@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import PathStat, PathState
+from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.steps.step import MASKED, REPLACED, Change, Paths, fingerprint, has_key_material, quote, write_file
 
 

@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.certificate import defects
 from kbootstrap.pki.issue import issue

@@ -6,7 +6,7 @@ from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.packages import InstalledPackages
+from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.steps.apt import install
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.boot import RebootDue
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.system.boot import RebootDue
 from kbootstrap.steps.step import Change, Paths, Serving, fingerprint
 
 DELAY_SECONDS = 1

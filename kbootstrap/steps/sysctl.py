@@ -6,8 +6,8 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import PathState
-from kbootstrap.facts.sysctls import SysctlSettings, SysctlValue, normalized, proc_path
+from kbootstrap.facts.system.paths import PathState
+from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue, normalized, proc_path
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 

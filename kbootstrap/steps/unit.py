@@ -6,8 +6,8 @@ from pathlib import PurePosixPath
 from typing import Any, Literal
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import PathState
-from kbootstrap.facts.units import STAMPS, UnitState, UnitStatus, inputs_digest
+from kbootstrap.facts.system.paths import PathState
+from kbootstrap.facts.system.units import STAMPS, UnitState, UnitStatus, inputs_digest
 from kbootstrap.steps.step import Change, Paths, Serving, fingerprint, quote
 
 STARTS_AT_BOOT = ("enabled", "alias", "static", "indirect", "generated")

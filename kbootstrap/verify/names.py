@@ -4,7 +4,7 @@ import base64
 from collections.abc import Iterable, Sequence
 from shlex import quote
 
-from kbootstrap.facts.dns import dns_query
+from kbootstrap.facts.network.dns import dns_query
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.queries import ANSWER_SECONDS
 

@@ -9,7 +9,7 @@ from kbootstrap.engine.journal import Entry, parse_entries
 from kbootstrap.engine.lock import NOTE, UNLOCK, Owner, parse_note
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.answers import ask_each

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from kbootstrap.components.cluster.addons import core_objects
 from kbootstrap.components.footprint import units
-from kbootstrap.facts.baseline import BASELINE
+from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.model.load import load_inventory
 from tests.e2e import applications
 from tests.e2e.bed import Bed

@@ -14,9 +14,9 @@ from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.components.cluster.service_ranges import service_ranges
-from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.service_ranges import KnownServiceRanges, ServiceRanges
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.facts.kubernetes.service_cidrs import KnownServiceRanges, ServiceRanges
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.issue import issue
 from kbootstrap.pki.kubeconfig import kubeconfig_text

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kbootstrap.facts.boot import MARK
+from kbootstrap.facts.system.boot import MARK
 from tests.e2e.bed import Bed
 
 PODS = """\

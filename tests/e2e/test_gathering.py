@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 
 from kbootstrap.engine.journal import Entry
-from kbootstrap.facts.runs import HOST_JOURNAL
+from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.workflows.history import DRILL
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until

@@ -7,7 +7,7 @@ from ipaddress import IPv4Network
 import pyrage
 import pytest
 
-from kbootstrap.facts.baseline import BASELINE
+from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.lab.spec import standard
 from kbootstrap.pki.authority import Authority
 from kbootstrap.pki.certificate import inspect

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.service_ranges import KnownServiceRanges
+from kbootstrap.facts.kubernetes.service_cidrs import KnownServiceRanges
 from kbootstrap.workflows.converge.services import left_behind
 from tests.e2e.service_trial import NEW, OLD, Trial, trial_of
 from tests.golden import sites

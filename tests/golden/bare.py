@@ -7,17 +7,17 @@ from kbootstrap.components.cluster.manifests import ManagedObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.components.node.registries import RegistryFiles
-from kbootstrap.facts.api_requests import Request, Response
-from kbootstrap.facts.binaries import NOT_DELIVERED, Delivered
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.ipvs import VirtualServers
-from kbootstrap.facts.packages import InstalledPackages
-from kbootstrap.facts.paths import ABSENT, PathState
-from kbootstrap.facts.proxies import ProxiedServers
-from kbootstrap.facts.resolver import Resolver, ResolverLists
-from kbootstrap.facts.sysctls import SysctlSettings, SysctlValue
-from kbootstrap.facts.units import NO_UNIT, UnitState
+from kbootstrap.facts.installed.binaries import NOT_DELIVERED, Delivered
+from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.network.ipvs import VirtualServers
+from kbootstrap.facts.network.proxies import ProxiedServers
+from kbootstrap.facts.network.resolver import Resolver, ResolverLists
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.packages import InstalledPackages
+from kbootstrap.facts.system.paths import ABSENT, PathState
+from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue
+from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.steps.step import Step
 
 _NOTHING: dict[type[Fact[Any]], object] = {

@@ -16,7 +16,7 @@ from kbootstrap.cli.timing import Timings, _Span
 from kbootstrap.drills.reports import terminal, trends
 from kbootstrap.drills.results.history import Rates, histories
 from kbootstrap.engine.plan import Plan, Task
-from kbootstrap.facts.backups import LOCAL, BackupsSeen, Copy, LastRun, Record
+from kbootstrap.facts.installed.backups import LOCAL, BackupsSeen, Copy, LastRun, Record
 from kbootstrap.lab.lab import HostStatus
 from kbootstrap.model.versions import Version
 from kbootstrap.steps.step import Change

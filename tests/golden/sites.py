@@ -17,7 +17,7 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.identity import HostIdentity, Identity, Interface
+from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
 from kbootstrap.model.sections.addons import chosen, images, known_addons, programs
 from kbootstrap.model.sections.settings import Settings

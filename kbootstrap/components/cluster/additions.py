@@ -18,7 +18,7 @@ from kbootstrap.components.cluster.namespaces import (
 from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.components.site import Site
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.facts.api import is_own
+from kbootstrap.facts.kubernetes.api import is_own
 from kbootstrap.model.objects.manifests import Known, Object, ObjectKey, Reading
 from kbootstrap.model.sections.addons import chosen
 from kbootstrap.model.sections.tenants import ENTRY as TENANTS

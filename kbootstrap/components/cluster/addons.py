@@ -13,7 +13,7 @@ from kbootstrap.components.control_plane.kube_apiserver import KUBELET_CLIENT_US
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.components.site import Site
-from kbootstrap.facts.objects import object_path
+from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import enforce_policies
 from kbootstrap.render.renderer import render

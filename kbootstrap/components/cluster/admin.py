@@ -6,7 +6,7 @@ from kbootstrap.components.cluster.manifests import FOLDER as ADDONS
 from kbootstrap.components.host.packages import has_proxy
 from kbootstrap.components.site import Site
 from kbootstrap.components.wrapper import wrapper
-from kbootstrap.facts.api import ADMIN_CONF
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.steps.file import Directory
 from kbootstrap.steps.step import Step
 

@@ -6,7 +6,7 @@ from pathlib import PurePosixPath
 import yaml
 
 from kbootstrap.components.cluster.lookup import Lookup
-from kbootstrap.facts.api import is_own
+from kbootstrap.facts.kubernetes.api import is_own
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.file import unified_diff
 from kbootstrap.steps.step import MASKED

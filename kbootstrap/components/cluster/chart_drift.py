@@ -15,9 +15,9 @@ from kbootstrap.components.cluster.manifests import MANAGED_BY
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, apply_with_webhooks
 from kbootstrap.errors import InvalidInput
-from kbootstrap.facts.api_requests import Resources
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.releases import ReleaseKey, Revision, StoredRevisions, content_of
+from kbootstrap.facts.kubernetes.api_requests import Resources
+from kbootstrap.facts.kubernetes.releases import ReleaseKey, Revision, StoredRevisions, content_of
 from kbootstrap.model.objects.manifests import Object, ObjectKey, rendered_objects
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote
 

@@ -30,9 +30,9 @@ from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.manifests import patiently
 from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, await_webhooks
 from kbootstrap.components.site import Site
-from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.releases import CONTENT, DEPLOYED, OWNER, ReleaseKey, Revision, known_releases, newest
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.facts.kubernetes.releases import CONTENT, DEPLOYED, OWNER, ReleaseKey, Revision, known_releases, newest
 from kbootstrap.grouping import grouped
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey, in_namespace
 from kbootstrap.model.validation.chart_files import Archive

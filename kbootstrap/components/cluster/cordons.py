@@ -11,7 +11,7 @@ from kbootstrap.components.cluster.manifests import patiently
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.nodes import CORDONED
+from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 

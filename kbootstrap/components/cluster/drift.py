@@ -11,7 +11,7 @@ from http import HTTPStatus
 from kbootstrap.components.cluster.changes import SECRET, difference, update_loss
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.ownership import is_intact, without_foreign_fields
-from kbootstrap.facts.api_requests import Response
+from kbootstrap.facts.kubernetes.api_requests import Response
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
 

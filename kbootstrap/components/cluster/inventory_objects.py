@@ -31,9 +31,9 @@ from kbootstrap.components.cluster.manifests import ManagedObjects, apply_object
 from kbootstrap.components.cluster.namespaces import namespace_object
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.cluster.webhooks import CONFIGURATIONS, WEBHOOK_SECONDS, apply_with_webhooks
-from kbootstrap.facts.api import answers, ask, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, Single, scaled
-from kbootstrap.facts.packed import pack, unpack
+from kbootstrap.facts.kubernetes.api import answers, ask, is_own, items
+from kbootstrap.facts.kubernetes.packed import pack, unpack
 from kbootstrap.grouping import grouped
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote

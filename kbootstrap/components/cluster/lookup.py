@@ -6,9 +6,9 @@ from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from kbootstrap.facts.api import items
-from kbootstrap.facts.api_requests import Request, Resources, Response, dry_run
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api import items
+from kbootstrap.facts.kubernetes.api_requests import Request, Resources, Response, dry_run
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
 
 T = TypeVar("T")

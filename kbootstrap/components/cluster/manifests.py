@@ -15,9 +15,9 @@ from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.objects import yaml_file
-from kbootstrap.facts.api import answers, ask, collection, is_own, items
 from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.kubernetes.api import answers, ask, collection, is_own, items
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Inquiring, Paths, fingerprint, quote

@@ -12,8 +12,8 @@ from kbootstrap.components.cluster.charts import Release
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import apply_objects
 from kbootstrap.components.site import Site
-from kbootstrap.facts.api_requests import Request
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api_requests import Request
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.sections.addons import chosen
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote

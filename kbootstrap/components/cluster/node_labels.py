@@ -16,9 +16,9 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import patiently
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT, taints
 from kbootstrap.components.site import Site
-from kbootstrap.facts.api import answers, ask, items
 from kbootstrap.facts.fact import Fact, Facts, Single
-from kbootstrap.facts.node_range import part_of
+from kbootstrap.facts.kubernetes.api import answers, ask, items
+from kbootstrap.facts.kubernetes.pod_cidr import part_of
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 

@@ -13,8 +13,8 @@ from kbootstrap.components.cluster.addons import is_first
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.node_labels import REGISTRATION_SECONDS, ClusterNodes, registered
 from kbootstrap.components.site import Site
-from kbootstrap.facts.api import answers, ask, items
 from kbootstrap.facts.fact import Fact, Facts, Single
+from kbootstrap.facts.kubernetes.api import answers, ask, items
 from kbootstrap.model.values.cidrs import free_parts
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 

@@ -10,7 +10,7 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import APPLY_SECONDS, applied
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import scaled
-from kbootstrap.facts.service_ranges import BESIDE, DEFAULT, MOVED_FROM, KnownServiceRanges, ServiceRanges
+from kbootstrap.facts.kubernetes.service_cidrs import BESIDE, DEFAULT, MOVED_FROM, KnownServiceRanges, ServiceRanges
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command

@@ -12,7 +12,7 @@ from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_FOLDER, IMAGES
 from kbootstrap.components.service import CONFINED, unit_path, unit_word
 from kbootstrap.components.site import Site
-from kbootstrap.facts.pki import RELOAD_FLAG
+from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.model.sections.backup import Backup, Target
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files

@@ -10,7 +10,7 @@ from kbootstrap.components.host.system import account
 from kbootstrap.components.service import CONFINED, CRITICAL_POD_OOM_SCORE, Service, flags, unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.components.wrapper import wrapper
-from kbootstrap.facts.etcd import EtcdStatus
+from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths

@@ -15,7 +15,7 @@ from kbootstrap.components.reporting import USER as REPORTER
 from kbootstrap.components.service import CONFINED, CRITICAL_POD_OOM_SCORE, Service, flags, unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
-from kbootstrap.facts.flags import UnitFlags
+from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec

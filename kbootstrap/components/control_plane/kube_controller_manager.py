@@ -10,7 +10,7 @@ from kbootstrap.components.control_plane.leases import LEADER_ELECTION
 from kbootstrap.components.service import CONFINED, CRITICAL_POD_OOM_SCORE, HTTP2_PING, Service, flags, unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
-from kbootstrap.facts.flags import UnitFlags
+from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.pki import paths
 from kbootstrap.pki.pem import PEM, certificates
 from kbootstrap.render.renderer import render

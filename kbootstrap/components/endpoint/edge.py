@@ -12,7 +12,7 @@ from kbootstrap.components.endpoint.nginx import http_service
 from kbootstrap.components.host.packages import NGINX_USER, has_edge
 from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
-from kbootstrap.facts.certificates import APPLICATIONS_FOLDER
+from kbootstrap.facts.installed.certificates import APPLICATIONS_FOLDER
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
 from kbootstrap.render.renderer import render

@@ -16,8 +16,8 @@ from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
 from kbootstrap.components.service import NETWORKING, NODE_OOM_SCORE, Service, unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.errors import PreflightFailed
-from kbootstrap.facts.identity import Identity
-from kbootstrap.facts.vrrp import VirtualAddress, VrrpStates
+from kbootstrap.facts.network.vrrp import VirtualAddress, VrrpStates
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.pki import paths

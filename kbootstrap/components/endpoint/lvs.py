@@ -14,8 +14,8 @@ from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.ipvs import RealServer, VirtualServer, VirtualServers
-from kbootstrap.facts.units import UnitState
+from kbootstrap.facts.network.ipvs import RealServer, VirtualServer, VirtualServers
+from kbootstrap.facts.system.units import UnitState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.render.renderer import render

@@ -8,7 +8,7 @@ from kbootstrap.components.endpoint.health import PROGRAM
 from kbootstrap.components.host.packages import has_proxy
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.proxies import ProxiedServers
+from kbootstrap.facts.network.proxies import ProxiedServers
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 READY_SECONDS = 30

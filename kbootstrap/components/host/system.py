@@ -4,8 +4,8 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LIBEXEC, OPT
 from kbootstrap.components.site import Site
-from kbootstrap.facts.swap import SERVICES as SWAP_SERVICES
-from kbootstrap.facts.sysctls import SYSCTL_FILE
+from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
+from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.command import Command

@@ -17,7 +17,7 @@ from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.reporting import CERTIFICATE, KEY, address, gatherers
 from kbootstrap.components.service import CONFINED, NETWORKING, Service, flags, unit_path, unit_word
 from kbootstrap.components.site import Site
-from kbootstrap.facts.runs import HOST_JOURNAL
+from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render

@@ -9,10 +9,10 @@ from kbootstrap.components.node.containerd import CNI_CONFIG
 from kbootstrap.components.node.other_networks import BRIDGE, without_remains
 from kbootstrap.components.node.pods import STOP_SECONDS, end_pods
 from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.nodes import NodeState
-from kbootstrap.facts.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
-from kbootstrap.facts.sysctls import SysctlValue
+from kbootstrap.facts.kubernetes.nodes import NodeState
+from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.fault import Fault, Repair

@@ -23,7 +23,7 @@ from kbootstrap.components.node.other_networks import (
 from kbootstrap.components.service import HTTP2_PING, NETWORKING, NODE_OOM_SCORE, Service, unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import scaled
-from kbootstrap.facts.node_range import NodeRange
+from kbootstrap.facts.kubernetes.pod_cidr import NodeRange
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render

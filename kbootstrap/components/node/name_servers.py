@@ -8,8 +8,8 @@ from typing import Any
 
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import PathState
-from kbootstrap.facts.resolver import RESOLV_CONF, RESOLVED, SERVERS, Resolver, ResolverLists
+from kbootstrap.facts.network.resolver import RESOLV_CONF, RESOLVED, SERVERS, Resolver, ResolverLists
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, Link

@@ -10,7 +10,7 @@ from kbootstrap.components.node.pods import end_pods
 from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.steps.step import Change, Paths, Serving, Step, fingerprint
 
 OURS = CNI_CONFIG / flannel.CONFLIST

@@ -9,8 +9,8 @@ from kbootstrap.components.monitoring.metrics import ADDON
 from kbootstrap.drills.model.drill import Await, Drill, Rule
 from kbootstrap.drills.model.ground import Ground
 from kbootstrap.drills.model.measure import reached
-from kbootstrap.facts.api import answers, ask, items, last_json
 from kbootstrap.facts.curl import CURL
+from kbootstrap.facts.kubernetes.api import answers, ask, items, last_json
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import known_addons, settings_of
 

@@ -7,7 +7,7 @@ from kbootstrap.drills.model.measure import READS, WRITES, outage
 from kbootstrap.drills.model.needs import quorum_to_spare
 from kbootstrap.drills.model.refused import NotPossible
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.identity import Identity
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Host
 
 TABLE = "kbootstrap_drill_loss"

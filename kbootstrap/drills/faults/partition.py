@@ -14,7 +14,7 @@ from kbootstrap.drills.model.measure import READS, WRITES, edge, noticed, outage
 from kbootstrap.drills.model.needs import holder_to_spare
 from kbootstrap.drills.model.refused import NotPossible
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.identity import Identity
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
 
 Direction = Literal["both", "inbound", "outbound"]

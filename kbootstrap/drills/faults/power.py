@@ -9,7 +9,7 @@ from kbootstrap.drills.model.ground import Ground
 from kbootstrap.drills.model.measure import READS, WRITES, edge, outage, reached, steady
 from kbootstrap.drills.model.needs import holder_to_spare, power, several_workers
 from kbootstrap.drills.model.refused import NotPossible
-from kbootstrap.facts.api import ask
+from kbootstrap.facts.kubernetes.api import ask
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.application import NAME, PREFIX, Application
 

@@ -8,7 +8,7 @@ from kbootstrap.drills.model.measure import NEW, outage, reached
 from kbootstrap.drills.model.needs import real_servers
 from kbootstrap.drills.results.result import Kind
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.ipvs import VirtualServers
+from kbootstrap.facts.network.ipvs import VirtualServers
 from kbootstrap.workflows.status.balancing import forwarded, not_forwarded_to
 
 OUT = "no load balancer forwards to it"

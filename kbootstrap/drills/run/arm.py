@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from kbootstrap.engine.lock import Owner
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.drills import FOLDER, MARK, UNDONE, DrillMark, Mark
 from kbootstrap.facts.fact import read
+from kbootstrap.facts.installed.drills import FOLDER, MARK, UNDONE, DrillMark, Mark
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all

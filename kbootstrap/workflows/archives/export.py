@@ -19,7 +19,7 @@ import pyrage  # type: ignore[import-untyped]
 from kbootstrap.artifacts.cache import sha256_of
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.pki import gather_pki
+from kbootstrap.facts.installed.pki import gather_pki
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS

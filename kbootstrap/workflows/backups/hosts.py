@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from kbootstrap.components.control_plane import backup
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.backups import HostBackups
+from kbootstrap.facts.installed.backups import HostBackups
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import reached

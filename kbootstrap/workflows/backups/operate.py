@@ -9,8 +9,8 @@ from typing import TypeVar
 from kbootstrap.engine.selectors import limited
 from kbootstrap.errors import CommandFailed, HostsFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
-from kbootstrap.facts.backups import LOCAL
 from kbootstrap.facts.fact import read
+from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program

@@ -7,9 +7,9 @@ from datetime import UTC, datetime, timedelta
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.backups import LOCAL, BackupsSeen, Copy, LastRun, Record
-from kbootstrap.facts.etcd import EtcdStatus, MemberStatus
 from kbootstrap.facts.fact import read
+from kbootstrap.facts.installed.backups import LOCAL, BackupsSeen, Copy, LastRun, Record
+from kbootstrap.facts.installed.etcd import EtcdStatus, MemberStatus
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.hosts import BACKUPS, etcd_hosts

@@ -14,8 +14,8 @@ from kbootstrap.components import reporting
 from kbootstrap.components.control_plane import etcd, kube_apiserver, kube_controller_manager, kube_scheduler
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.node import flannel, kube_proxy, kubelet, network_policies, registries
-from kbootstrap.facts.api import ADMIN_CONF
-from kbootstrap.facts.certificates import APPLICATIONS_FOLDER, CertificateFile, CertificateFiles
+from kbootstrap.facts.installed.certificates import APPLICATIONS_FOLDER, CertificateFile, CertificateFiles
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.validation.served_certificate import SOON
 from kbootstrap.pki import paths

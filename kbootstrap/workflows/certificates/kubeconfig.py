@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 from kbootstrap.errors import CheckFailed, HostsFailed
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Authority

@@ -10,7 +10,7 @@ from kbootstrap.engine.lock import Owner, began
 from kbootstrap.engine.plan import Plan
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.converge import Goal, converge

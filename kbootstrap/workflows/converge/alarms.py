@@ -4,8 +4,8 @@ from collections.abc import Collection, Mapping
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import PreflightFailed, Problem
-from kbootstrap.facts.etcd import AlarmKind, MemberStatus, diverged_hosts
 from kbootstrap.facts.fact import Facts, read
+from kbootstrap.facts.installed.etcd import AlarmKind, MemberStatus, diverged_hosts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.etcd import HASH, STATUS, etcd_facts, members

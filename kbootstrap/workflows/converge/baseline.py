@@ -6,7 +6,7 @@ from itertools import chain
 from pathlib import PurePosixPath
 
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.baseline import drop_from_baseline, record_baseline
+from kbootstrap.facts.installed.baseline import drop_from_baseline, record_baseline
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.delivery import Delivery
 from kbootstrap.steps.file import Directory, File, Link

@@ -6,9 +6,9 @@ from typing import Any
 from kbootstrap.components.control_plane import etcd, joining, kube_apiserver
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts, read
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.pki import ClusterRemains
-from kbootstrap.facts.units import STAMPS
+from kbootstrap.facts.installed.pki import ClusterRemains
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Condition, Member, Refusal, all_must_answer, next_change
 from kbootstrap.model.versions import Version

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from kbootstrap.components.control_plane.kube_apiserver import FLAGS
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read
-from kbootstrap.facts.node_ports import NodePorts
+from kbootstrap.facts.kubernetes.node_ports import NodePorts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 

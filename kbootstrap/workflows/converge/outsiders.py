@@ -6,9 +6,9 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.etcd import ListedMember
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.nodes import KubeNodes
+from kbootstrap.facts.installed.etcd import ListedMember
+from kbootstrap.facts.kubernetes.nodes import KubeNodes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
 from kbootstrap.workflows.converge.members import way_back, way_out, way_out_of_role

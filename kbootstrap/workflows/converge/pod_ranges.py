@@ -7,8 +7,8 @@ from kbootstrap.components.control_plane.kube_controller_manager import ALLOCATE
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.flags import Flags
-from kbootstrap.facts.nodes import NodeState
+from kbootstrap.facts.installed.flags import Flags
+from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.converge.outsiders import NODES
 from kbootstrap.workflows.guards.registration import REGISTERED_ANEW

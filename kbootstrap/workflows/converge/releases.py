@@ -9,7 +9,7 @@ from kbootstrap.engine.journal import Entry
 from kbootstrap.engine.plan import Task
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.versions import VersionsInUse
+from kbootstrap.facts.installed.versions import VersionsInUse
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import skew
 from kbootstrap.model.versions import Version

@@ -7,7 +7,7 @@ from kbootstrap.components.cluster.service_ranges import is_beside
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.service_ranges import DEFAULT, KnownServiceRanges
+from kbootstrap.facts.kubernetes.service_cidrs import DEFAULT, KnownServiceRanges
 from kbootstrap.model.cluster import Cluster
 
 APISERVER = kube_apiserver.FLAGS

@@ -11,7 +11,7 @@ from kbootstrap.components.node.own_network import HAS_OTHER, IN_FLANNEL, IN_OTH
 from kbootstrap.components.service import unit_path
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.flags import UnitFlags
+from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.settings import Network
 from kbootstrap.workflows.converge.outsiders import NODES

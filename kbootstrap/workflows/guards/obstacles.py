@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.manifests import MANAGED_BY
 from kbootstrap.errors import CheckFailed, Problem
-from kbootstrap.facts.budgets import Budget, Budgets
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.nodes import ApiService, KubeNodes
-from kbootstrap.facts.pods import PodState, PodStates
-from kbootstrap.facts.webhooks import Webhook, Webhooks
+from kbootstrap.facts.kubernetes.budgets import Budget, Budgets
+from kbootstrap.facts.kubernetes.nodes import ApiService, KubeNodes
+from kbootstrap.facts.kubernetes.pods import PodState, PodStates
+from kbootstrap.facts.kubernetes.webhooks import Webhook, Webhooks
 from kbootstrap.transport.connection import Connection
 
 _PODS = PodStates(kubectl(""))

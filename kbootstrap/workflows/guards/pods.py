@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.pods import PodState, PodStates, newly_unwell
+from kbootstrap.facts.kubernetes.pods import PodState, PodStates, newly_unwell
 from kbootstrap.workflows.guards.scene import Scene
 
 SETTLE_SECONDS = 180.0

@@ -8,9 +8,9 @@ from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.etcd import EtcdHash, EtcdMembers, ListedMember
 from kbootstrap.facts.fact import Fact, Facts, read
-from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, ListedMember
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Act, Change, Condition, Member, Refusal, next_change
 from kbootstrap.transport.connection import Connection

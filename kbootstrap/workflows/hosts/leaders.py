@@ -10,8 +10,8 @@ from types import MappingProxyType
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.endpoint.keepalived import CONFIG
 from kbootstrap.engine.plan import Plan, reordered
-from kbootstrap.facts.etcd import EtcdStatus
 from kbootstrap.facts.fact import read
+from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 

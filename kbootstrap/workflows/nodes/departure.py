@@ -7,7 +7,7 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.pki import paths
 from kbootstrap.pki.rotation import exclusive_keys, parse_valid
 from kbootstrap.transport.connection import Connection

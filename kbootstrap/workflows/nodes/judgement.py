@@ -7,9 +7,9 @@ from kbootstrap.engine.journal import parse_entries
 from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read
-from kbootstrap.facts.pki import ClusterRemains
-from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
-from kbootstrap.facts.volumes import LocalVolume, LocalVolumes
+from kbootstrap.facts.installed.pki import ClusterRemains
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Condition, Member, Refusal, departures
 from kbootstrap.transport.connection import Connection

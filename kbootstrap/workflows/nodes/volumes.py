@@ -8,8 +8,8 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import patiently
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import at_scale, read, scaled
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.volumes import LocalVolume
+from kbootstrap.facts.kubernetes.volumes import LocalVolume
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import chosen
 from kbootstrap.transport.connection import Connection

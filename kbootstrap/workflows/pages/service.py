@@ -8,7 +8,7 @@ from http import HTTPStatus
 from ipaddress import IPv4Address
 
 from kbootstrap.errors import CheckFailed
-from kbootstrap.facts.dns import NOERROR, dns_query
+from kbootstrap.facts.network.dns import NOERROR, dns_query
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection, DialFailed, Stream
 from kbootstrap.transport.forward import LOOPBACK, close_stream

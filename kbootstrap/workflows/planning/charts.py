@@ -9,7 +9,7 @@ from kbootstrap.artifacts.cache import Cache, default_cache
 from kbootstrap.components.cluster.charts import Departure, Objects, Packed, Release
 from kbootstrap.errors import CommandFailed, InvalidInput, Problem
 from kbootstrap.facts.fact import Facts, read
-from kbootstrap.facts.releases import (
+from kbootstrap.facts.kubernetes.releases import (
     DEPLOYED,
     OWNER,
     ApiVersions,

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.pki import gather_pki
+from kbootstrap.facts.installed.pki import gather_pki
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.authority import Pki
 from kbootstrap.pki.create import create_pki

@@ -10,7 +10,7 @@ from dataclasses import replace
 from kbootstrap.components.control_plane.etcd import INITIAL_CLUSTER
 from kbootstrap.components.host.system import HOSTS_FILE
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.order import NamedHosts
+from kbootstrap.facts.installed.order import NamedHosts
 from kbootstrap.model.cluster import Cluster
 
 NAMED = NamedHosts(HOSTS_FILE, INITIAL_CLUSTER)

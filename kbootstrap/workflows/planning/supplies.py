@@ -18,8 +18,8 @@ from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read
-from kbootstrap.facts.identity import HostIdentity, Identity
-from kbootstrap.facts.packages import InstalledPackages, SourcesAnswer
+from kbootstrap.facts.system.identity import HostIdentity, Identity
+from kbootstrap.facts.system.packages import InstalledPackages, SourcesAnswer
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import files as files_of_addons
 from kbootstrap.model.sections.addons import images, programs, secrets

@@ -18,11 +18,11 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import selected
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact, Facts, read
-from kbootstrap.facts.identity import Identity
-from kbootstrap.facts.packages import InstalledPackages
-from kbootstrap.facts.pki import pki_facts
-from kbootstrap.facts.releases import RELEASES, known_releases
-from kbootstrap.facts.resolver import Resolver
+from kbootstrap.facts.installed.pki import pki_facts
+from kbootstrap.facts.kubernetes.releases import RELEASES, known_releases
+from kbootstrap.facts.network.resolver import Resolver
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving

@@ -10,10 +10,10 @@ from typing import Any
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.latency import SyncLatency
-from kbootstrap.facts.reach import FullPackets, PeerPort, PeerPorts
-from kbootstrap.facts.vrrp import VrrpAdverts
+from kbootstrap.facts.network.reachability import FullPackets, PeerPort, PeerPorts
+from kbootstrap.facts.network.vrrp import VrrpAdverts
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.latency import SyncLatency
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import Finding
 

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.datagrams import UDP, VRRP, Datagrams
 from kbootstrap.facts.fact import read
+from kbootstrap.facts.network.datagrams import UDP, VRRP, Datagrams
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all

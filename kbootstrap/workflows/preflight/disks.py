@@ -7,9 +7,9 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.components.host.packages import wanted_packages
-from kbootstrap.facts.disks import DiskSpace, Space
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.packages import InstalledPackages
+from kbootstrap.facts.system.disks import DiskSpace, Space
+from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import Finding
 

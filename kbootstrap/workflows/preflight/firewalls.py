@@ -10,10 +10,10 @@ from kbootstrap.components.endpoint.keepalived import SYNC_PORT
 from kbootstrap.components.endpoint.nginx import BALANCED_PORT
 from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
 from kbootstrap.components.registry import copies
-from kbootstrap.facts import datagrams
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.services import RunningServices
-from kbootstrap.facts.ufw import Packet, Ufw
+from kbootstrap.facts.network import datagrams
+from kbootstrap.facts.network.ufw import Packet, Ufw
+from kbootstrap.facts.system.services import RunningServices
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.model.sections.settings import Settings

@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 from kbootstrap.errors import KbootstrapError, PkiUnusable
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.identity import HostIdentity, Identity
-from kbootstrap.facts.pki import gather_pki
+from kbootstrap.facts.installed.pki import gather_pki
+from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection

@@ -5,8 +5,8 @@ from typing import Any
 
 from kbootstrap.components.node.name_servers import known_servers
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.ports import Listeners
-from kbootstrap.facts.resolver import Resolver
+from kbootstrap.facts.network.ports import Listeners
+from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import Finding
 

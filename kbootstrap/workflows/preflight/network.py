@@ -9,9 +9,9 @@ from typing import Any
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node.flannel import VXLAN_ID
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.identity import HostIdentity, Identity
-from kbootstrap.facts.neighbours import Neighbour
-from kbootstrap.facts.units import STAMPS
+from kbootstrap.facts.network.neighbours import Neighbour
+from kbootstrap.facts.system.identity import HostIdentity, Identity
+from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import Finding
 from kbootstrap.workflows.preflight.residents import VISITED

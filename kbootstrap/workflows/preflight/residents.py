@@ -12,11 +12,11 @@ from kbootstrap.components.host.packages import has_edge, has_proxy, has_registr
 from kbootstrap.components.monitoring import metrics
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.registry import copies
-from kbootstrap.facts.disks import DiskSpace
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.ports import PODS, Listener, Listeners
-from kbootstrap.facts.services import RunningServices, StartedAtBoot
+from kbootstrap.facts.network.ports import PODS, Listener, Listeners
+from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.services import RunningServices, StartedAtBoot
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import enforce_policies, settings_of
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT

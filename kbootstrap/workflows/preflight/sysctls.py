@@ -6,7 +6,7 @@ from typing import Any
 
 from kbootstrap.components.host.system import SYSCTL_LINK, kernel_parameters
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.sysctls import SYSCTL_CONF, SYSCTL_FILE, UFW_SYSCTL_CONF, SysctlSettings
+from kbootstrap.facts.system.sysctls import SYSCTL_CONF, SYSCTL_FILE, UFW_SYSCTL_CONF, SysctlSettings
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import Finding
 

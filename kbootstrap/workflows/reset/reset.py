@@ -10,7 +10,7 @@ from kbootstrap.engine.plan import HostSteps, Plan, host_steps, make_plan, needs
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.runner import Runner
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import quote

@@ -25,9 +25,9 @@ from kbootstrap.components.node.other_networks import ASIDE, FORWARDING, tables,
 from kbootstrap.components.node.registries import CERTS
 from kbootstrap.components.registry import copies
 from kbootstrap.components.service import UNITS
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.swap import SERVICES as SWAP_SERVICES
-from kbootstrap.facts.sysctls import SYSCTL_FILE
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
+from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths

@@ -10,9 +10,9 @@ from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import PreflightFailed, Problem
-from kbootstrap.facts.disks import DiskSpace
-from kbootstrap.facts.etcd import EtcdStatus
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.etcd import EtcdStatus
+from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.archives.faults import WrongVersion

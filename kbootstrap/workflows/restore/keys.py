@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.errors import PkiUnusable
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.pki import key_files
+from kbootstrap.facts.installed.pki import key_files
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki

@@ -7,7 +7,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.paths import PathState
 
 MARKS = PurePosixPath("/var/lib/kbootstrap")
 UNDER_WAY = MARKS / "restore-under-way.json"

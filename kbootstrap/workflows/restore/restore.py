@@ -20,8 +20,8 @@ from kbootstrap.engine.runner import reach
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.facts.fact import Fact, read
-from kbootstrap.facts.releases import RELEASES
-from kbootstrap.facts.volumes import ClaimedVolumes, LocalVolume
+from kbootstrap.facts.kubernetes.releases import RELEASES
+from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes, LocalVolume
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.authority import Pki
 from kbootstrap.private import private_folder

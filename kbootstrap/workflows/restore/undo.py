@@ -10,7 +10,7 @@ from kbootstrap.engine.lock import Owner
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.pki import gather_pki
+from kbootstrap.facts.installed.pki import gather_pki
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.authority import Pki
 from kbootstrap.transport.connection import Connection

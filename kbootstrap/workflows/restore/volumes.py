@@ -4,7 +4,7 @@ import base64
 import json
 from collections.abc import Iterator, Sequence
 
-from kbootstrap.facts.volumes import LocalVolume
+from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.workflows.rehearsal.etcd import Member
 from kbootstrap.workflows.rehearsal.scratch import Place
 from kbootstrap.workflows.restore.protobuf import field

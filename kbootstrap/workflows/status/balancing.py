@@ -7,8 +7,8 @@ from typing import Any
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.host.packages import has_proxy
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.ipvs import VirtualServer, VirtualServers
-from kbootstrap.facts.proxies import RECOVERING, ProxiedServers
+from kbootstrap.facts.network.ipvs import VirtualServer, VirtualServers
+from kbootstrap.facts.network.proxies import RECOVERING, ProxiedServers
 from kbootstrap.model.cluster import Cluster, Host
 
 _IPVS = VirtualServers()

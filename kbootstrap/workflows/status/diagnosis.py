@@ -6,8 +6,8 @@ from datetime import timedelta
 
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.facts.proxies import RECOVERING
-from kbootstrap.facts.releases import DEPLOYED
+from kbootstrap.facts.kubernetes.releases import DEPLOYED
+from kbootstrap.facts.network.proxies import RECOVERING
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.certificates.check import remedy

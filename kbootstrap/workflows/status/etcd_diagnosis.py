@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.facts.etcd import AlarmKind
+from kbootstrap.facts.installed.etcd import AlarmKind
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.status import Status

@@ -7,8 +7,8 @@ from operator import attrgetter
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node import kube_proxy
-from kbootstrap.facts.dns import NOERROR
-from kbootstrap.facts.restarts import WINDOW_MINUTES
+from kbootstrap.facts.network.dns import NOERROR
+from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.etcd_diagnosis import replacement

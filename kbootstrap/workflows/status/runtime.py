@@ -13,17 +13,17 @@ from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, units
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
-from kbootstrap.facts.baseline import DriftedFiles
-from kbootstrap.facts.certificates import CertificateFiles
-from kbootstrap.facts.dns import ClusterDns, DnsResponse
-from kbootstrap.facts.etcd import diverged_hosts
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.health import Answer, Health
-from kbootstrap.facts.nodes import ApiView
-from kbootstrap.facts.objects import MissingObjects
-from kbootstrap.facts.restarts import RecentRestarts, Restarts
-from kbootstrap.facts.units import UnitState
-from kbootstrap.facts.vrrp import VrrpStatus
+from kbootstrap.facts.installed.baseline import DriftedFiles
+from kbootstrap.facts.installed.certificates import CertificateFiles
+from kbootstrap.facts.installed.etcd import diverged_hosts
+from kbootstrap.facts.installed.health import Answer, Health
+from kbootstrap.facts.kubernetes.nodes import ApiView
+from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
+from kbootstrap.facts.network.vrrp import VrrpStatus
+from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
+from kbootstrap.facts.system.units import UnitState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.unit import STARTS_AT_BOOT
 from kbootstrap.workflows.certificates.check import unusable_credentials

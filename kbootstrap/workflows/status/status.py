@@ -13,19 +13,19 @@ from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, units
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import NOTE, Owner, parse_note
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.boot import RebootDue
-from kbootstrap.facts.certificates import CertificateFiles, Expiry, by_expiry
-from kbootstrap.facts.disks import DiskSpace, Space
-from kbootstrap.facts.drills import DrillMark, Mark
-from kbootstrap.facts.etcd import EtcdMembers, MemberStatus
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.health import Answer, Health
-from kbootstrap.facts.identity import Identity
-from kbootstrap.facts.nodes import ApiView, KubeNodes, Replicas
-from kbootstrap.facts.releases import RELEASES, ReleaseKey, known_releases, newest
-from kbootstrap.facts.runs import HOST_JOURNAL, LastLines, LockNote
-from kbootstrap.facts.units import UnitState
-from kbootstrap.facts.workloads import Workload, WorkloadPods
+from kbootstrap.facts.installed.certificates import CertificateFiles, Expiry, by_expiry
+from kbootstrap.facts.installed.drills import DrillMark, Mark
+from kbootstrap.facts.installed.etcd import EtcdMembers, MemberStatus
+from kbootstrap.facts.installed.health import Answer, Health
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines, LockNote
+from kbootstrap.facts.kubernetes.nodes import ApiView, KubeNodes, Replicas
+from kbootstrap.facts.kubernetes.releases import RELEASES, ReleaseKey, known_releases, newest
+from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadPods
+from kbootstrap.facts.system.boot import RebootDue
+from kbootstrap.facts.system.disks import DiskSpace, Space
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.units import UnitState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import astray
 from kbootstrap.model.sections.addons import chosen

@@ -8,8 +8,8 @@ from pathlib import PurePosixPath
 from kbootstrap.engine.lock import Owner
 from kbootstrap.engine.plan import Plan
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.boot import MARK, RebootDue
 from kbootstrap.facts.fact import read
+from kbootstrap.facts.system.boot import MARK, RebootDue
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.converge import Goal, converge

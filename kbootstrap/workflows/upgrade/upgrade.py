@@ -12,9 +12,9 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.strategy import batches
 from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.deprecations import DeprecatedRequests
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequests
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import skew
 from kbootstrap.model.sections.addons import misfits

@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.checks.catalogue import CHECKS, ETCDCTL, KUBECTL, RAFT_ENTRIES_BEHIND, Scope
 from kbootstrap.checks.check import Check
-from kbootstrap.facts.boot import BOOT_ID
+from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.model.cluster import Cluster
 from tests.golden.sites import TOPOLOGIES
 from tests.golden.test_tools import needs

@@ -9,8 +9,8 @@ from kbootstrap.checks.vip import KEEPALIVED, STATES, vip_condition
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.engine import conditions
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.reach import PeerPorts
-from kbootstrap.facts.vrrp import VrrpStatus
+from kbootstrap.facts.network.reachability import PeerPorts
+from kbootstrap.facts.network.vrrp import VrrpStatus
 from tests.golden.sites import TOPOLOGIES
 
 BACKUP = VrrpStatus({"kube_endpoint": "BACKUP"}, ())

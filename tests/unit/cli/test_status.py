@@ -9,7 +9,7 @@ from rich.console import Console
 from kbootstrap.cli.status import show_status
 from kbootstrap.drills.results.result import DrillResult
 from kbootstrap.engine.lock import Owner
-from kbootstrap.facts.drills import Mark
+from kbootstrap.facts.installed.drills import Mark
 from kbootstrap.workflows.history import PastRun
 from kbootstrap.workflows.status.status import Status, condition
 from tests.unit.drills.reports.made import BEGAN, refused, result

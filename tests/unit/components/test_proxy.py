@@ -6,7 +6,7 @@ from kbootstrap.components.host.packages import packages
 from kbootstrap.components.node.containerd import PROXY, UNIT, containerd
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.packages import InstalledPackages
+from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.package import Packages
 from kbootstrap.steps.unit import Unit

@@ -11,7 +11,7 @@ from kbootstrap.components.cluster.cordons import Uncordoned, cordons
 from kbootstrap.components.cluster.node_labels import ClusterNodes, NodeMarks
 from kbootstrap.components.host.reboot import reboot
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.nodes import CORDONED
+from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.steps.reboot import Reboot
 from tests.golden.sites import TOPOLOGIES, site
 from tests.local_host import shell

@@ -16,8 +16,8 @@ from kbootstrap.components.cluster import charts, kubectl, manifests
 from kbootstrap.engine.plan import Plan, make_plan
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.script import task_script
-from kbootstrap.facts.api import ADMIN_CONF
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.pki.issue import issue
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.steps.step import Step

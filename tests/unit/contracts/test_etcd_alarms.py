@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 
 from kbootstrap.checks.catalogue import CHECKS, ETCDCTL, Scope
 from kbootstrap.components.control_plane.alarms import DISARM
-from kbootstrap.facts.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
+from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
 from tests.local_host import shell
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program

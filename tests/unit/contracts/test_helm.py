@@ -11,7 +11,7 @@ import pytest
 from kbootstrap.artifacts.cache import Cache
 from kbootstrap.components.cluster.charts import Release
 from kbootstrap.errors import InvalidInput
-from kbootstrap.facts.releases import Revision
+from kbootstrap.facts.kubernetes.releases import Revision
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.planning.charts import Planning
 from kbootstrap.workflows.planning.helm import Helm

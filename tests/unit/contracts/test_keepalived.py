@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.endpoint.keepalived import CONFIG, PROGRAM, VRRP_STATES, keepalived
-from kbootstrap.facts.vrrp import VrrpStatus
+from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.steps.file import File
 from tests.golden.sites import TOPOLOGIES, site
 

@@ -18,8 +18,8 @@ from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.releases import RELEASES
-from kbootstrap.facts.volumes import LocalVolume
+from kbootstrap.facts.kubernetes.releases import RELEASES
+from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.nodes.volumes import LostClaim, recreate_claims

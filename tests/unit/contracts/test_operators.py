@@ -16,10 +16,10 @@ from kbootstrap.components.cluster import webhooks
 from kbootstrap.components.cluster.additions import custom_objects, inventory_objects
 from kbootstrap.components.cluster.chart_drift import ReleaseDrift
 from kbootstrap.components.cluster.charts import Departure, Release, charts
-from kbootstrap.facts.api import is_own
-from kbootstrap.facts.api_requests import Resources
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.releases import RELEASES
+from kbootstrap.facts.kubernetes.api import is_own
+from kbootstrap.facts.kubernetes.api_requests import Resources
+from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.model.objects.manifests import CLUSTER_SCOPED, Object
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.planning.charts import Planning

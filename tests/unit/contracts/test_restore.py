@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read
-from kbootstrap.facts.releases import RELEASES
+from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.workflows.archives.archive import opened
 from kbootstrap.workflows.planning.survey import FirstLook
 from kbootstrap.workflows.restore.restore import Ready, _volume_warnings

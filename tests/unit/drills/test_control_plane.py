@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.drills.faults import control_plane
 from kbootstrap.drills.faults.partition import JOINED
 from kbootstrap.drills.model.refused import NotPossible
-from kbootstrap.facts.identity import Identity
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
 from tests.golden.sites import TOPOLOGIES
 from tests.unit.drills.stage import VIP, Stage

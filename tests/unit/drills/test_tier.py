@@ -13,8 +13,8 @@ from kbootstrap.drills.model.refused import Refused
 from kbootstrap.drills.reports.words import allowed, found
 from kbootstrap.drills.results.result import Limit, Measured
 from kbootstrap.drills.run.steady import look
-from kbootstrap.facts.identity import Identity
-from kbootstrap.facts.ipvs import VirtualServers
+from kbootstrap.facts.network.ipvs import VirtualServers
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.drills import Power
 from kbootstrap.model.sections.settings import Timeouts

@@ -11,8 +11,8 @@ from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import Runner
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
-from kbootstrap.facts.boot import BootState, RebootDue
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.steps.reboot import Reboot
 from kbootstrap.steps.step import Change, Serving
 from tests.fakes import FakeConnection

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.engine.journal import Entry, parse_entries, record, record_recovery
-from kbootstrap.facts.runs import HOST_JOURNAL
+from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.transport.connection import Result
 from tests.fakes import FakeConnection
 

@@ -12,8 +12,8 @@ from kbootstrap.engine.plan import Plan, Task, host_steps, make_plan, needs
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.strategy import batches
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
-from kbootstrap.facts.units import NO_UNIT, UnitState, UnitStatus
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.system.units import NO_UNIT, UnitState, UnitStatus
 from kbootstrap.pki.issue import create_authority, issue
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.certificate import Certificate

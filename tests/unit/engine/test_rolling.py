@@ -12,7 +12,7 @@ from kbootstrap.engine.plan import Plan, Task, make_plan, reordered
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.strategy import batches, size_of
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Change
 from tests.unit.engine.waits import waits_of

@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from kbootstrap.facts.api import answers, ask
+from kbootstrap.facts.kubernetes.api import answers, ask
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from tests.unit.probes.server import Asked, Reaction, answer, serving
 

@@ -9,7 +9,7 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from kbootstrap.facts.backups import BackupsSeen, HostBackups
+from kbootstrap.facts.installed.backups import BackupsSeen, HostBackups
 
 ID = "demo-20261121T060000Z-cp1"
 

@@ -4,8 +4,8 @@ import subprocess
 
 import pytest
 
-from kbootstrap.facts import baseline
-from kbootstrap.facts.baseline import DriftedFiles, drop_from_baseline, record_baseline
+from kbootstrap.facts.installed import baseline
+from kbootstrap.facts.installed.baseline import DriftedFiles, drop_from_baseline, record_baseline
 
 
 def run(script):

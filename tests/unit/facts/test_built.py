@@ -7,8 +7,8 @@ from pathlib import Path, PurePosixPath
 from kbootstrap.components.control_plane.kube_apiserver import FLAGS, kube_apiserver
 from kbootstrap.components.endpoint.keepalived import CONFIG, ENDPOINT_VIP, keepalived
 from kbootstrap.facts.fact import Single
-from kbootstrap.facts.flags import UnitFlags
-from kbootstrap.facts.vrrp import VirtualAddress
+from kbootstrap.facts.installed.flags import UnitFlags
+from kbootstrap.facts.network.vrrp import VirtualAddress
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from tests.golden import sites

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from kbootstrap.facts.etcd import Alarm, AlarmKind, KeySpaceHash, diverged_hosts
+from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, KeySpaceHash, diverged_hosts
 from tests.unit.workflows.etcd import GOOD
 
 

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from kbootstrap.facts import pod_network
-from kbootstrap.facts.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
-from kbootstrap.facts.restarts import RecentRestarts
+from kbootstrap.facts.network import pod_network
+from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
+from kbootstrap.facts.system.restarts import RecentRestarts
 from tests.local_host import shell
 
 JOURNAL = """\

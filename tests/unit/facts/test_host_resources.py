@@ -8,13 +8,13 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from kbootstrap.facts.disks import UNKNOWN, DiskSpace, Space
-from kbootstrap.facts.identity import Identity
-from kbootstrap.facts.neighbours import Neighbour
-from kbootstrap.facts.ports import PODS, Listener, Listeners
-from kbootstrap.facts.services import RunningServices, Service
-from kbootstrap.facts.sysctls import SysctlValue
-from kbootstrap.facts.units import UnitState, inputs_digest
+from kbootstrap.facts.network.neighbours import Neighbour
+from kbootstrap.facts.network.ports import PODS, Listener, Listeners
+from kbootstrap.facts.system.disks import UNKNOWN, DiskSpace, Space
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.services import RunningServices, Service
+from kbootstrap.facts.system.sysctls import SysctlValue
+from kbootstrap.facts.system.units import UnitState, inputs_digest
 from tests.local_host import read_here, shell
 
 SS = b"""\

@@ -1,6 +1,6 @@
 """The kernel's table of virtual servers, as ipvsadm 1.31 prints it."""
 
-from kbootstrap.facts.ipvs import RealServer, VirtualServer, VirtualServers
+from kbootstrap.facts.network.ipvs import RealServer, VirtualServer, VirtualServers
 
 SAVED = b"""\
 -A -t 198.18.0.100:6443 -s wlc

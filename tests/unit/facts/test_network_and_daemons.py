@@ -11,12 +11,12 @@ from threading import Thread
 
 import pytest
 
-from kbootstrap.facts.etcd import EtcdStatus
-from kbootstrap.facts.health import NO_ANSWER, Health
-from kbootstrap.facts.latency import SAMPLES, SyncLatency
-from kbootstrap.facts.nodes import ApiService, KubeNodes, Lease, NodeState, Replicas
-from kbootstrap.facts.reach import FullPacket, FullPackets, PeerPort, PeerPorts
-from kbootstrap.facts.runs import LastLines, LockNote
+from kbootstrap.facts.installed.etcd import EtcdStatus
+from kbootstrap.facts.installed.health import NO_ANSWER, Health
+from kbootstrap.facts.installed.runs import LastLines, LockNote
+from kbootstrap.facts.kubernetes.nodes import ApiService, KubeNodes, Lease, NodeState, Replicas
+from kbootstrap.facts.network.reachability import FullPacket, FullPackets, PeerPort, PeerPorts
+from kbootstrap.facts.system.latency import SAMPLES, SyncLatency
 from tests.local_host import read_here
 
 OPEN = PeerPort(IPv4Address("198.18.7.12"), 2380)

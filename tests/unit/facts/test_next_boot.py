@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from kbootstrap.facts.services import StartedAtBoot
-from kbootstrap.facts.swap import SwapAtBoot
+from kbootstrap.facts.system.services import StartedAtBoot
+from kbootstrap.facts.system.swap import SwapAtBoot
 from tests.local_host import shell
 
 UNITS = {"zramswap.service": "multi-user", "k3s.service": "multi-user", "file.swap": "swap"}

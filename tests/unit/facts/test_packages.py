@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from kbootstrap.facts.packages import InstalledPackages, SourcesAnswer
+from kbootstrap.facts.system.packages import InstalledPackages, SourcesAnswer
 
 SHOWN = b"""\
 ii adduser 3.134

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbootstrap.facts.budgets import Budget, Budgets, selects
-from kbootstrap.facts.pods import PodState, PodStates, newly_unwell
+from kbootstrap.facts.kubernetes.budgets import Budget, Budgets, selects
+from kbootstrap.facts.kubernetes.pods import PodState, PodStates, newly_unwell
 
 PODS = (
     b"default\talone\t\t\tw1\tPending\t\t\t\t\t\n"

@@ -9,9 +9,9 @@ import pytest
 
 from kbootstrap.components.cluster.manifests import ManagedObjects
 from kbootstrap.errors import CommandFailed, KbootstrapError, Unreachable
-from kbootstrap.facts.disks import DiskSpace
 from kbootstrap.facts.fact import Single, read, scaled
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result, RunsNothing
 from tests.fakes import FakeConnection
 from tests.local_host import LocalConnection

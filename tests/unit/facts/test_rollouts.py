@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.facts import boot
-from kbootstrap.facts.boot import BootState, RebootDue
-from kbootstrap.facts.deprecations import DeprecatedRequest, DeprecatedRequests
-from kbootstrap.facts.versions import InUse, VersionsInUse
+from kbootstrap.facts.installed.versions import InUse, VersionsInUse
+from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, DeprecatedRequests
+from kbootstrap.facts.system import boot
+from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.model.versions import Version
 from tests.local_host import read_here
 

@@ -3,7 +3,13 @@
 import json
 from ipaddress import IPv4Address
 
-from kbootstrap.facts.service_ranges import BESIDE, MOVED_FROM, KnownServiceRanges, ServiceRange, ServiceRanges
+from kbootstrap.facts.kubernetes.service_cidrs import (
+    BESIDE,
+    MOVED_FROM,
+    KnownServiceRanges,
+    ServiceRange,
+    ServiceRanges,
+)
 
 
 def listed(*ranges: dict[str, object]) -> bytes:

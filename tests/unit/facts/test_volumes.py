@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from kbootstrap.facts.volumes import LocalVolume, LocalVolumes
+from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
 
 
 def volume(claim: str, *terms: dict[str, Any]) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 import subprocess
 from ipaddress import IPv4Address
 
-from kbootstrap.facts.vrrp import Advert, VrrpAdverts
+from kbootstrap.facts.network.vrrp import Advert, VrrpAdverts
 
 FACT = VrrpAdverts(IPv4Address("198.18.0.91"))
 

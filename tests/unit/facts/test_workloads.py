@@ -2,8 +2,8 @@
 
 import json
 
-from kbootstrap.facts.nodes import Replicas
-from kbootstrap.facts.workloads import Workload, WorkloadPods
+from kbootstrap.facts.kubernetes.nodes import Replicas
+from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadPods
 
 FOUND = (
     {"kind": "Deployment", "spec": {"replicas": 2}, "status": {"readyReplicas": 1}},

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from kbootstrap.errors import PkiUnusable
-from kbootstrap.facts.certificates import CertificateFiles, by_expiry
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
-from kbootstrap.facts.pki import ClusterRemains, gather_pki, pki_facts
+from kbootstrap.facts.installed.certificates import CertificateFiles, by_expiry
+from kbootstrap.facts.installed.pki import ClusterRemains, gather_pki, pki_facts
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths

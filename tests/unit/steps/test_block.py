@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.step import Change
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.pki.certificate import inspect
 from kbootstrap.pki.issue import create_authority
 from kbootstrap.pki.kubeconfig import embedded

@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import PathStat, PathState
+from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.step import MASKED, REPLACED, Step
 from tests.local_host import GROUP, USER, due, make

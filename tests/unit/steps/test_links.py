@@ -2,8 +2,8 @@
 
 from pathlib import Path, PurePosixPath
 
-from kbootstrap.facts.disks import DiskSpace
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.file import Directory
 from kbootstrap.workflows.reset.steps import emptied

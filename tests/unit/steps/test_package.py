@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.packages import InstalledPackages
+from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.steps.package import INSTALLED, Packages
 from tests.unit.steps.dpkg_world import PackageWorld
 

@@ -5,8 +5,8 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
-from kbootstrap.facts.sysctls import SysctlSetting, SysctlSettings, SysctlValue, proc_path
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.system.sysctls import SysctlSetting, SysctlSettings, SysctlValue, proc_path
 from kbootstrap.steps.step import Change
 from kbootstrap.steps.sysctl import Sysctls
 from tests.local_host import read_here, shell
@@ -80,7 +80,7 @@ def up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Up:
     contains `until`."""
     monkeypatch.setattr("kbootstrap.steps.sysctl.EARLIER", PurePosixPath(tmp_path / "earlier"))
     for module in ("steps", "facts"):
-        place = f"kbootstrap.{module}.sysctl{'s' if module == 'facts' else ''}.proc_path"
+        place = f"kbootstrap.{'facts.system.sysctls' if module == 'facts' else 'steps.sysctl'}.proc_path"
         monkeypatch.setattr(place, lambda key: f"{tmp_path}/{key}")
     (tmp_path / "a").write_text("1\t2\n")
     (tmp_path / "b").write_text("5\n")

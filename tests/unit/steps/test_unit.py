@@ -6,7 +6,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.units import NO_UNIT, STAMPS, UnitState, UnitStatus
+from kbootstrap.facts.system.units import NO_UNIT, STAMPS, UnitState, UnitStatus
 from kbootstrap.steps.unit import Retired, Unit
 from tests.local_host import due, shell
 

@@ -11,7 +11,7 @@ import pytest
 from kbootstrap.engine import lock
 from kbootstrap.errors import Locked, Unreachable
 from kbootstrap.facts.fact import read
-from kbootstrap.facts.paths import PathState
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.transport import process
 from kbootstrap.transport.channel import OrderedChannel
 from kbootstrap.transport.connection import Connection

@@ -3,8 +3,8 @@
 from dataclasses import dataclass, replace
 from typing import Any
 
-from kbootstrap.facts.etcd import ListedMember, MemberStatus
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.etcd import ListedMember, MemberStatus
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.converge.newcomers import IN_USE, IS_JOINING, WAS_MEMBER
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, INSTALLED, LISTED, STATUS

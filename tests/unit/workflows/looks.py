@@ -7,18 +7,18 @@ from typing import Any
 
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.errors import Problem
-from kbootstrap.facts.disks import DiskSpace, Space
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.identity import HostIdentity, Identity, Interface
-from kbootstrap.facts.neighbours import Neighbour
-from kbootstrap.facts.packages import InstalledPackages
-from kbootstrap.facts.ports import Listeners
-from kbootstrap.facts.resolver import NameServers, Resolver, ResolverLists
-from kbootstrap.facts.services import RunningServices, Service, StartedAtBoot
-from kbootstrap.facts.swap import SwapAtBoot
-from kbootstrap.facts.sysctls import SysctlSettings
-from kbootstrap.facts.ufw import Ufw
+from kbootstrap.facts.network.neighbours import Neighbour
+from kbootstrap.facts.network.ports import Listeners
+from kbootstrap.facts.network.resolver import NameServers, Resolver, ResolverLists
+from kbootstrap.facts.network.ufw import Ufw
+from kbootstrap.facts.system.disks import DiskSpace, Space
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
+from kbootstrap.facts.system.packages import InstalledPackages
+from kbootstrap.facts.system.services import RunningServices, Service, StartedAtBoot
+from kbootstrap.facts.system.swap import SwapAtBoot
+from kbootstrap.facts.system.sysctls import SysctlSettings
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.model.versions import Version

@@ -6,8 +6,8 @@ import pytest
 
 from kbootstrap.components.cluster.node_labels import labels_of, marks
 from kbootstrap.components.node.kubelet import taints
-from kbootstrap.facts.nodes import CORDONED, PRESSURES
-from kbootstrap.facts.service_ranges import BESIDE
+from kbootstrap.facts.kubernetes.nodes import CORDONED, PRESSURES
+from kbootstrap.facts.kubernetes.service_cidrs import BESIDE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.kube import Kube, Object
 

@@ -3,7 +3,7 @@
 import pytest
 from testinfra.host import Host as Remote
 
-from kbootstrap.facts.proxies import RECOVERING
+from kbootstrap.facts.network.proxies import RECOVERING
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.layout import has_proxy
 from kbootstrap.verify.queries import readyz

@@ -12,8 +12,8 @@ from kbootstrap.components.binaries import HELM
 from kbootstrap.components.cluster.charts import FOLDER, Departure, Packed, Release
 from kbootstrap.engine.script import task_script
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.packed import pack
-from kbootstrap.facts.releases import (
+from kbootstrap.facts.kubernetes.packed import pack
+from kbootstrap.facts.kubernetes.releases import (
     CONTENT,
     OWNER,
     HelmReleases,

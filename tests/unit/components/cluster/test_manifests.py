@@ -6,9 +6,9 @@ import yaml
 
 from kbootstrap.components.cluster.addons import coredns, rbac
 from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, ObjectKind, digest_of, patiently
-from kbootstrap.facts.api import collection
 from kbootstrap.facts.fact import Facts, at_scale
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.kubernetes.api import collection
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
 from tests.golden.sites import TOPOLOGIES, site

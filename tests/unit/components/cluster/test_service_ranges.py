@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from kbootstrap.components.cluster.service_ranges import service_ranges
-from kbootstrap.facts.service_ranges import KnownServiceRanges, ServiceRange, ServiceRanges
+from kbootstrap.facts.kubernetes.service_cidrs import KnownServiceRanges, ServiceRange, ServiceRanges
 from tests.golden import sites
 
 BEFORE = ServiceRange("kubernetes", "10.96.0.0/16")

@@ -19,7 +19,7 @@ from kbootstrap.components.service import unit_path
 from kbootstrap.components.site import Site
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.identity import Identity
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.load_balancer import router_id
 from kbootstrap.steps.file import Absent, File

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.components.endpoint.health import MOST_QUESTIONS, interval
-from kbootstrap.facts.proxies import RECOVERING
+from kbootstrap.facts.network.proxies import RECOVERING
 from kbootstrap.model.cluster import Cluster, Host, Role
 from tests.golden.sites import TOPOLOGIES
 from tests.unit.components.endpoint_world import A, B, C, World, until

@@ -8,8 +8,8 @@ from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.endpoint import keepalived, lvs, nginx
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.ipvs import RealServer, VirtualServer, VirtualServers
-from kbootstrap.facts.units import NO_UNIT, UnitState, UnitStatus
+from kbootstrap.facts.network.ipvs import RealServer, VirtualServer, VirtualServers
+from kbootstrap.facts.system.units import NO_UNIT, UnitState, UnitStatus
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, Step
 from kbootstrap.steps.unit import Retired, Unit, UnitAbsent

@@ -6,7 +6,7 @@ from pathlib import Path
 from kbootstrap.components.endpoint.health import PROGRAM
 from kbootstrap.components.endpoint.returns import Returned, returns
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.proxies import Proxied, ProxiedServers
+from kbootstrap.facts.network.proxies import Proxied, ProxiedServers
 from tests.golden.sites import TOPOLOGIES, site
 
 OUT = Proxied("198.18.0.11", "out", "planned, for 731 s more; ready", "2026-11-21T04:00:00Z")

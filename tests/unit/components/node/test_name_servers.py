@@ -8,8 +8,8 @@ import pytest
 
 from kbootstrap.components.node.name_servers import PodNameServers, name_servers
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import PathStat, PathState
-from kbootstrap.facts.resolver import Resolver
+from kbootstrap.facts.network.resolver import Resolver
+from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, Link

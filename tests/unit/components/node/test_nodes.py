@@ -12,7 +12,7 @@ from kbootstrap.components.node.flannel import CNI_SCRIPT, flannel
 from kbootstrap.components.node.images import Imported, ImportedImage, ImportedImages, images
 from kbootstrap.components.node.kubelet import CONFIG, CONTROL_PLANE_TAINT, kubelet, taints
 from kbootstrap.facts.fact import Facts, at_scale
-from kbootstrap.facts.nodes import CORDONED
+from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.model.cluster import Cluster, Taint
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.delivery import Delivery

@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.drills.run.arm import HEAL, Undo, arm, arm_script, armed_by, heal, left_behind
 from kbootstrap.errors import CommandFailed, Unreachable
-from kbootstrap.facts.drills import FOLDER, DrillMark, Mark
+from kbootstrap.facts.installed.drills import FOLDER, DrillMark, Mark
 from tests.fakes import FakeConnection
 from tests.unit.drills.stage import ARM, OWNER
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
-from kbootstrap.facts.backups import BackupsSeen, Copy, LastRun, Record
+from kbootstrap.facts.installed.backups import BackupsSeen, Copy, LastRun, Record
 from kbootstrap.workflows.backups.overview import summarize
 
 NOW = datetime(2026, 11, 21, 12, 0, tzinfo=UTC)

@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 
 from kbootstrap.cli.certs import show_certificates
-from kbootstrap.facts.certificates import APPLICATIONS_FOLDER, CertificateFile
+from kbootstrap.facts.installed.certificates import APPLICATIONS_FOLDER, CertificateFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Authority

@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.errors import CheckFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import inspect, issued_by
 from kbootstrap.pki.issue import create_authority

@@ -11,7 +11,7 @@ from kbootstrap.engine.journal import Entry
 from kbootstrap.engine.lock import Owner
 from kbootstrap.engine.plan import Plan
 from kbootstrap.events import Event, Sink, ignore
-from kbootstrap.facts.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.certificates import renew as renewal
 from kbootstrap.workflows.converge.converge import Before, Goal

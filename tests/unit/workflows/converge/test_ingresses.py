@@ -3,7 +3,7 @@
 import pytest
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.ingresses import Ingresses
+from kbootstrap.facts.kubernetes.ingresses import Ingresses
 from kbootstrap.workflows.converge.ingresses import warn_of_ingresses
 from tests.golden.sites import TOPOLOGIES
 

@@ -10,8 +10,8 @@ import pytest
 
 from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.events import ignore
-from kbootstrap.facts.etcd import EtcdMembers, ListedMember
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.etcd import EtcdMembers, ListedMember
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Condition, Member
 from kbootstrap.workflows.converge.members import strangers

@@ -11,7 +11,7 @@ from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.nodes import ApiView, KubeNodes, NodeState
+from kbootstrap.facts.kubernetes.nodes import ApiView, KubeNodes, NodeState
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.outsiders import require_own_members, require_quorum_meanwhile

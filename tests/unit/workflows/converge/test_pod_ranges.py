@@ -9,7 +9,7 @@ from kbootstrap.components.control_plane.kube_controller_manager import ALLOCATE
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.nodes import ApiView, NodeState
+from kbootstrap.facts.kubernetes.nodes import ApiView, NodeState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.outsiders import NODES

@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.engine.journal import Entry
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.versions import InUse
+from kbootstrap.facts.installed.versions import InUse
 from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.releases import (

@@ -13,10 +13,10 @@ from kbootstrap.components.node.own_network import HAS_OTHER, IN_FLANNEL, IN_OTH
 from kbootstrap.components.site import Site
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.flags import UnitFlags
-from kbootstrap.facts.nodes import KubeNodes
-from kbootstrap.facts.service_ranges import ServiceRange, ServiceRanges
-from kbootstrap.facts.vrrp import VirtualAddress
+from kbootstrap.facts.installed.flags import UnitFlags
+from kbootstrap.facts.kubernetes.nodes import KubeNodes
+from kbootstrap.facts.kubernetes.service_cidrs import ServiceRange, ServiceRanges
+from kbootstrap.facts.network.vrrp import VirtualAddress
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.markdown import reference
 from kbootstrap.steps.file import File

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
-from kbootstrap.facts.nodes import CORDONED
+from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.workflows.guards import drain as guard
 from kbootstrap.workflows.guards import obstacles

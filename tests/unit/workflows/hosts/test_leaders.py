@@ -10,7 +10,7 @@ from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.endpoint.keepalived import CONFIG
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.facts.etcd import EtcdStatus
+from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.hosts.leaders import (
     _HOLDS_VIP,

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager, contextmanager
 import pytest
 
 from kbootstrap.errors import CheckFailed, PreflightFailed
-from kbootstrap.facts.paths import PathStat, PathState
+from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.pki.encryption import ensure_key
 from kbootstrap.pki.rotation import add_readers
 from kbootstrap.transport.connection import Connection

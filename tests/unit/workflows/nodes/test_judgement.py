@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from kbootstrap.errors import InvalidInput, PreflightFailed, Problem, Unreachable
-from kbootstrap.facts.etcd import EtcdHash, KeySpaceHash
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.pki import ClusterRemains
-from kbootstrap.facts.runs import LastLines
-from kbootstrap.facts.volumes import LocalVolume, LocalVolumes
+from kbootstrap.facts.installed.etcd import EtcdHash, KeySpaceHash
+from kbootstrap.facts.installed.pki import ClusterRemains
+from kbootstrap.facts.installed.runs import LastLines
+from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.workflows.converge import alarms
 from kbootstrap.workflows.guards.ahead import Drains

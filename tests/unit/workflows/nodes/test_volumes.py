@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.facts.volumes import LocalVolume
+from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.workflows.nodes.volumes import lost_claims
 from tests.golden import sites
 from tests.local_host import LocalConnection

@@ -10,7 +10,7 @@ from kbootstrap.artifacts.cache import Cache
 from kbootstrap.components.cluster.charts import Departure, Release
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.releases import ReleaseKey, Revision
+from kbootstrap.facts.kubernetes.releases import ReleaseKey, Revision
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.registries import Registry
 from kbootstrap.steps.step import Step

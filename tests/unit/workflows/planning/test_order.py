@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from kbootstrap.components.control_plane.etcd import initial_cluster
 from kbootstrap.components.host.system import HOSTS_FILE, host
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.order import NamedHosts
+from kbootstrap.facts.installed.order import NamedHosts
 from kbootstrap.steps.block import Block
 from kbootstrap.workflows.planning.order import NAMED, in_known_order
 from tests.golden.sites import TOPOLOGIES, site

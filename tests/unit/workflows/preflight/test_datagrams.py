@@ -7,7 +7,7 @@ from ipaddress import IPv4Address
 
 import pytest
 
-from kbootstrap.facts.datagrams import UDP, VRRP, Datagrams
+from kbootstrap.facts.network.datagrams import UDP, VRRP, Datagrams
 from kbootstrap.workflows.preflight.datagrams import GROUP_SIZE, groups, required_traffic
 from tests.golden.sites import TOPOLOGIES
 

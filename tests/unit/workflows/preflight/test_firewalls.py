@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.facts.fact import Fact
-from kbootstrap.facts.ufw import Ufw
+from kbootstrap.facts.network.ufw import Ufw
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.preflight.residents import VISITED

@@ -4,8 +4,8 @@ from typing import Any
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.facts.fact import Fact
-from kbootstrap.facts.paths import ABSENT, PathState
-from kbootstrap.facts.pki import ClusterRemains, pki_facts
+from kbootstrap.facts.installed.pki import ClusterRemains, pki_facts
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.workflows.planning.survey import FirstLook
 from kbootstrap.workflows.preflight.inspection import inspected, unusable_keys
 from tests.unit.workflows.looks import cluster, look

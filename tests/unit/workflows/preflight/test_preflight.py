@@ -12,16 +12,16 @@ from hypothesis import strategies as st
 from kbootstrap.components.footprint import ALL_UNITS
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.events import ignore
-from kbootstrap.facts.disks import DiskSpace, Space
 from kbootstrap.facts.fact import Fact
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.identity import Interface, Route
-from kbootstrap.facts.neighbours import Neighbour
-from kbootstrap.facts.packages import InstalledPackages
-from kbootstrap.facts.ports import PODS, Listener, Listeners
-from kbootstrap.facts.resolver import NameServers, Resolver, ResolverLists
-from kbootstrap.facts.services import Service
-from kbootstrap.facts.swap import SwapAtBoot
+from kbootstrap.facts.network.neighbours import Neighbour
+from kbootstrap.facts.network.ports import PODS, Listener, Listeners
+from kbootstrap.facts.network.resolver import NameServers, Resolver, ResolverLists
+from kbootstrap.facts.system.disks import DiskSpace, Space
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.identity import Interface, Route
+from kbootstrap.facts.system.packages import InstalledPackages
+from kbootstrap.facts.system.services import Service
+from kbootstrap.facts.system.swap import SwapAtBoot
 from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Network, Settings
 from kbootstrap.workflows.preflight.clocks import Clock, consensus
 from kbootstrap.workflows.preflight.disks import NEEDS

@@ -10,13 +10,13 @@ import pytest
 from kbootstrap.components.footprint import units
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.facts.fact import Fact
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.latency import SyncLatency
-from kbootstrap.facts.neighbours import Neighbour
-from kbootstrap.facts.ports import Listener, Listeners
-from kbootstrap.facts.reach import FullPackets, PeerPorts
-from kbootstrap.facts.services import Service
-from kbootstrap.facts.vrrp import Advert, VrrpAdverts
+from kbootstrap.facts.network.neighbours import Neighbour
+from kbootstrap.facts.network.ports import Listener, Listeners
+from kbootstrap.facts.network.reachability import FullPackets, PeerPorts
+from kbootstrap.facts.network.vrrp import Advert, VrrpAdverts
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.latency import SyncLatency
+from kbootstrap.facts.system.services import Service
 from kbootstrap.model.cluster import Role
 from kbootstrap.model.sections.load_balancer import LoadBalancer, Lvs
 from kbootstrap.model.sections.settings import Settings

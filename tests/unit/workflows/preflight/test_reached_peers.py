@@ -3,7 +3,7 @@
 from collections import Counter
 from dataclasses import replace
 
-from kbootstrap.facts.reach import PeerPorts
+from kbootstrap.facts.network.reachability import PeerPorts
 from kbootstrap.model.cluster import TRIED_WORKERS, Role
 from kbootstrap.workflows.preflight.between import between_facts
 from tests.golden.sites import TOPOLOGIES, cluster, hosts

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.facts.sysctls import SysctlSettings
+from kbootstrap.facts.system.sysctls import SysctlSettings
 from tests.local_host import shell
 from tests.unit.workflows.looks import cluster, look, warnings
 

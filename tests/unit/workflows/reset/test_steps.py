@@ -9,7 +9,7 @@ from kbootstrap.components.footprint import ALL_UNITS, units
 from kbootstrap.engine.plan import host_steps, needs
 from kbootstrap.engine.selectors import limited
 from kbootstrap.errors import InvalidInput
-from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Settings

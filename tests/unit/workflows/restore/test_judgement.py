@@ -8,10 +8,10 @@ import pytest
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.errors import InvalidInput, PreflightFailed
-from kbootstrap.facts.disks import Space
-from kbootstrap.facts.etcd import MemberStatus
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.installed.etcd import MemberStatus
+from kbootstrap.facts.system.disks import Space
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.archives.faults import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest

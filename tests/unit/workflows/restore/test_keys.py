@@ -7,7 +7,7 @@ import pytest
 
 from kbootstrap.errors import PkiUnusable
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.paths import ABSENT, PathStat, PathState
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki
 from kbootstrap.pki.create import create_pki

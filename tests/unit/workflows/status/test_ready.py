@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from kbootstrap.errors import Unhealthy
-from kbootstrap.facts.baseline import DriftedFiles
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.guard import Guard
+from kbootstrap.facts.installed.baseline import DriftedFiles
+from kbootstrap.facts.system.guard import Guard
 from kbootstrap.workflows.hosts.answers import Answers
 from kbootstrap.workflows.status import ready
 from tests.unit.workflows.status.test_runtime import CLUSTER, NOW, fact, seen

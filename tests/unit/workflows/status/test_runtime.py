@@ -9,20 +9,20 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
-from kbootstrap.facts.baseline import DriftedFiles
-from kbootstrap.facts.certificates import CertificateFile, CertificateFiles
-from kbootstrap.facts.dns import ClusterDns, DnsResponse
-from kbootstrap.facts.etcd import EtcdHash, EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.guard import Guard
-from kbootstrap.facts.health import Answer, Health
-from kbootstrap.facts.nodes import KubeNodes, Replicas
-from kbootstrap.facts.objects import MissingObjects
-from kbootstrap.facts.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState
-from kbootstrap.facts.restarts import RecentRestarts, Restarts
-from kbootstrap.facts.sysctls import SysctlValue
-from kbootstrap.facts.units import UnitState
-from kbootstrap.facts.vrrp import VrrpStates, VrrpStatus
+from kbootstrap.facts.installed.baseline import DriftedFiles
+from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
+from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
+from kbootstrap.facts.installed.health import Answer, Health
+from kbootstrap.facts.kubernetes.nodes import KubeNodes, Replicas
+from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
+from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState
+from kbootstrap.facts.network.vrrp import VrrpStates, VrrpStatus
+from kbootstrap.facts.system.guard import Guard
+from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
+from kbootstrap.facts.system.sysctls import SysctlValue
+from kbootstrap.facts.system.units import UnitState
 from kbootstrap.steps.fault import with_repairs
 from kbootstrap.steps.unit import Unit
 from kbootstrap.workflows.status.diagnosis import degraded, troubles

@@ -8,20 +8,20 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.facts.boot import BootState, RebootDue
-from kbootstrap.facts.certificates import CertificateFile, CertificateFiles
-from kbootstrap.facts.disks import DiskSpace
-from kbootstrap.facts.drills import DrillMark, Mark
-from kbootstrap.facts.etcd import EtcdMembers, EtcdStatus, ListedMember, MemberStatus
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.health import Answer, Health
-from kbootstrap.facts.identity import Identity, Interface
-from kbootstrap.facts.nodes import ApiService, ApiView, KubeNodes, Lease, NodeState, Replicas
-from kbootstrap.facts.proxies import Proxied, ProxiedServers
-from kbootstrap.facts.releases import HelmReleases, ReleaseKey, Revision
-from kbootstrap.facts.runs import LastLines, LockNote
-from kbootstrap.facts.units import NO_UNIT, UnitState, UnitStatus
-from kbootstrap.facts.workloads import WorkloadPods
+from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
+from kbootstrap.facts.installed.drills import DrillMark, Mark
+from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember, MemberStatus
+from kbootstrap.facts.installed.health import Answer, Health
+from kbootstrap.facts.installed.runs import LastLines, LockNote
+from kbootstrap.facts.kubernetes.nodes import ApiService, ApiView, KubeNodes, Lease, NodeState, Replicas
+from kbootstrap.facts.kubernetes.releases import HelmReleases, ReleaseKey, Revision
+from kbootstrap.facts.kubernetes.workloads import WorkloadPods
+from kbootstrap.facts.network.proxies import Proxied, ProxiedServers
+from kbootstrap.facts.system.boot import BootState, RebootDue
+from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.facts.system.identity import Identity, Interface
+from kbootstrap.facts.system.units import NO_UNIT, UnitState, UnitStatus
 from kbootstrap.model.cluster import Host
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.model.sections.charts import Chart

@@ -8,8 +8,8 @@ import pytest
 
 from kbootstrap.components.endpoint.lvs import virtual_server
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.health import Answer, Health
-from kbootstrap.facts.ipvs import VirtualServers
+from kbootstrap.facts.installed.health import Answer, Health
+from kbootstrap.facts.network.ipvs import VirtualServers
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.hosts.answers import Unread
 from kbootstrap.workflows.status.balancing import Forwarding, PassedOver, not_forwarded_to

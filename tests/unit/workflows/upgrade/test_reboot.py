@@ -12,8 +12,8 @@ from kbootstrap.engine.lock import Owner
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.selectors import limited
 from kbootstrap.events import Event, Note, Sink
-from kbootstrap.facts.boot import MARK, RebootDue
 from kbootstrap.facts.fact import Facts, read
+from kbootstrap.facts.system.boot import MARK, RebootDue
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.converge.converge import Before, Goal, Refused
 from kbootstrap.workflows.guards.obstacles import Losses

@@ -17,9 +17,9 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import Event, Note
-from kbootstrap.facts.deprecations import METRIC, DeprecatedRequests
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.versions import InUse
+from kbootstrap.facts.installed.versions import InUse
+from kbootstrap.facts.kubernetes.deprecations import METRIC, DeprecatedRequests
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed, changed
 from kbootstrap.model.versions import Version

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 
-from kbootstrap.facts.api import answers, ask, items
 from kbootstrap.facts.fact import Single, scaled
-from kbootstrap.facts.pod_network import CNI_RESULTS
+from kbootstrap.facts.kubernetes.api import answers, ask, items
+from kbootstrap.facts.network.pod_network import CNI_RESULTS
 
 TIMEOUT_SECONDS = 2
 NOERROR = 0

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.facts.fact import Single
-from kbootstrap.facts.pods import PodState
+from kbootstrap.facts.kubernetes.pods import PodState
 
 
 @dataclass(frozen=True, slots=True)

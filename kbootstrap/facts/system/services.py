@@ -4,7 +4,7 @@ import shlex
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import Single
-from kbootstrap.facts.units import STAMPS
+from kbootstrap.facts.system.units import STAMPS
 
 OWN_MARK = "kbootstrap"
 """A string that appears in the unit, drop-ins or command line of a service managed by kbootstrap."""

@@ -7,8 +7,8 @@ from ipaddress import IPv4Network
 from pathlib import PurePosixPath
 from typing import Any
 
-from kbootstrap.facts.api import KUBELET_CONF, answers, ask
 from kbootstrap.facts.fact import Single
+from kbootstrap.facts.kubernetes.api import KUBELET_CONF, answers, ask
 
 _NO_SUCH_NODE = b'"code":404'
 _NETWORK = re.compile(rb'"Network": "([0-9./]+)"')

@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.api import answers, ask, items
-from kbootstrap.facts.budgets import selects
 from kbootstrap.facts.fact import Single
-from kbootstrap.facts.pods import PodState
+from kbootstrap.facts.kubernetes.api import answers, ask, items
+from kbootstrap.facts.kubernetes.budgets import selects
+from kbootstrap.facts.kubernetes.pods import PodState
 
 _GROUP = "/apis/admissionregistration.k8s.io/v1"
 _QUERIES = (

@@ -5,8 +5,8 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address
 from typing import Any
 
-from kbootstrap.facts.api import AS_TABLE, answers, ask, items
 from kbootstrap.facts.fact import Single
+from kbootstrap.facts.kubernetes.api import AS_TABLE, answers, ask, items
 
 BESIDE = "kbootstrap.io/services"
 """Label on objects that exist while old and new service CIDRs coexist. Its value is the new CIDR, with `-` for `/`."""

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.api import answers, ask, items
 from kbootstrap.facts.fact import Single
+from kbootstrap.facts.kubernetes.api import answers, ask, items
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Network
 from typing import Any
 
-from kbootstrap.facts.api import answers, ask, items
 from kbootstrap.facts.fact import Single
-from kbootstrap.facts.node_range import part_of
+from kbootstrap.facts.kubernetes.api import answers, ask, items
+from kbootstrap.facts.kubernetes.pod_cidr import part_of
 
 ANSWER_SECONDS = 3
 

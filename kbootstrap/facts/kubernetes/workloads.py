@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from kbootstrap.facts.api import answers, ask
 from kbootstrap.facts.fact import Single
-from kbootstrap.facts.nodes import ANSWER_SECONDS, Replicas, replicas
+from kbootstrap.facts.kubernetes.api import answers, ask
+from kbootstrap.facts.kubernetes.nodes import ANSWER_SECONDS, Replicas, replicas
 
 
 class Workload(NamedTuple):

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 from urllib.parse import quote_plus
 
-from kbootstrap.facts.api import AS_DISCOVERY, answers, ask, is_own, items
 from kbootstrap.facts.fact import Facts, Single
-from kbootstrap.facts.packed import pack, unpack
+from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, answers, ask, is_own, items
+from kbootstrap.facts.kubernetes.packed import pack, unpack
 
 OWNER = "kbootstrap.io/chart"
 """Label on the Secrets of a release from the inventory; its value is the inventory entry."""

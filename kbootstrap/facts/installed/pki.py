@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts, Single
-from kbootstrap.facts.paths import ABSENT, PathState
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.pki.authority import Pki

@@ -6,9 +6,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.api import ask, collection
 from kbootstrap.facts.fact import Single
-from kbootstrap.facts.nodes import ANSWER_SECONDS
+from kbootstrap.facts.kubernetes.api import ask, collection
+from kbootstrap.facts.kubernetes.nodes import ANSWER_SECONDS
 
 
 def object_path(manifest: Mapping[str, Any]) -> str:

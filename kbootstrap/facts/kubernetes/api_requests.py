@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Self
 
-from kbootstrap.facts.api import AS_DISCOVERY, TRIES, answers, ask, items, last_json, with_credentials
 from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Fact, Single, scaled
+from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, TRIES, answers, ask, items, last_json, with_credentials
 from kbootstrap.pki.paths import CA_CERTIFICATE
 
 BATCH_SECONDS = 40

@@ -1,0 +1,1 @@
+"""Facts that a control-plane host reads from the Kubernetes API."""

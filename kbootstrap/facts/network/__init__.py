@@ -1,0 +1,1 @@
+"""Facts about a host's network: listeners, routes, firewall, DNS and reachability."""

@@ -1,0 +1,1 @@
+"""Facts about a host's operating system: identity, disks, files, packages and units."""
