@@ -15,9 +15,9 @@ from pathlib import Path
 from benchmarks.bed import Bed
 from benchmarks.floor import script_of, supply, until_ready
 from benchmarks.reading import survey
-from kbootstrap.artifacts.build import BuildSource
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.image import write_image
+from kbootstrap.artifacts.go.build import BuildSource
+from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.artifacts.source import Job, SourceSettings
 from kbootstrap.components.binaries import KUBECTL, KUBELET

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from benchmarks.bed import Bed, run
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact
-from kbootstrap.artifacts.cache import default_cache
-from kbootstrap.artifacts.packages import packages
+from kbootstrap.artifacts.deb.packages import packages
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.engine.delivery import delivering
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.fact import read

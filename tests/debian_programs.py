@@ -6,8 +6,8 @@ import subprocess
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES
-from kbootstrap.artifacts.cache import default_cache
-from kbootstrap.artifacts.packages import packages
+from kbootstrap.artifacts.deb.packages import packages
+from kbootstrap.artifacts.store.cache import default_cache
 
 UNPACK_SECONDS = 60
 

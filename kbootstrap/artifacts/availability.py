@@ -11,13 +11,13 @@ from urllib.parse import unquote, urlsplit
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.catalogue import load_digests
-from kbootstrap.artifacts.digests import find_digest, is_web_page
-from kbootstrap.artifacts.failures import Failure
+from kbootstrap.artifacts.http.digests import find_digest, is_web_page
+from kbootstrap.artifacts.http.failures import Failure
+from kbootstrap.artifacts.http.registry import require_manifest
+from kbootstrap.artifacts.http.transfer import LARGEST_TEXT
 from kbootstrap.artifacts.obtain import jobs_for
-from kbootstrap.artifacts.registry import require_manifest
 from kbootstrap.artifacts.release import ReleaseSource, downloads
 from kbootstrap.artifacts.source import Job, SourceSettings
-from kbootstrap.artifacts.transfer import LARGEST_TEXT
 from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.versions import Version
 

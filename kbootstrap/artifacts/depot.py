@@ -11,7 +11,7 @@ from types import TracebackType
 from typing import Self
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.artifacts.cache import sha256_of
+from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import ArtifactError
 
 _PATH = re.compile(r"/sha256/([0-9a-f]{64})")

@@ -10,13 +10,13 @@ from threading import Event as Flag
 from threading import Lock, Semaphore
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.build import BuildSource
-from kbootstrap.artifacts.cache import Cache, bundled_key
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.failures import Unavailable, plain_errors
-from kbootstrap.artifacts.pull import PullSource
+from kbootstrap.artifacts.go.build import BuildSource
+from kbootstrap.artifacts.http.failures import Unavailable, plain_errors
+from kbootstrap.artifacts.images.pull import PullSource
 from kbootstrap.artifacts.release import ReleaseSource, downloads
 from kbootstrap.artifacts.source import Job, Origin, Source, SourceSettings
+from kbootstrap.artifacts.store.cache import Cache, bundled_key
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note, Progress, Sink, ignore
 

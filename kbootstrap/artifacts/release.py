@@ -9,12 +9,12 @@ from urllib.parse import urlsplit, urlunsplit
 
 from kbootstrap.artifacts.archive import extract
 from kbootstrap.artifacts.catalogue import load_digests
-from kbootstrap.artifacts.digests import find_digest, is_web_page
-from kbootstrap.artifacts.failures import Failure, Unavailable
+from kbootstrap.artifacts.http.client import Web, host_of, login_for, login_in, read_address
+from kbootstrap.artifacts.http.digests import find_digest, is_web_page
+from kbootstrap.artifacts.http.failures import Failure, Unavailable
+from kbootstrap.artifacts.http.transfer import Patience, fetch, fetch_text
 from kbootstrap.artifacts.recipes import Download
 from kbootstrap.artifacts.source import Job, Provided, SourceSettings
-from kbootstrap.artifacts.transfer import Patience, fetch, fetch_text
-from kbootstrap.artifacts.web import Web, host_of, login_for, login_in, read_address
 from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import Note, Progress, Sink
 

@@ -9,12 +9,12 @@ import typer
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.availability import Availability, Status, check_availability, worst_of
-from kbootstrap.artifacts.cache import Stored, default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import addresses as published
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.store.cache import Stored, default_cache
 from kbootstrap.cli.commands import CHANGES_PENDING, add
 from kbootstrap.cli.console import watching
 from kbootstrap.cli.options import Json, Wide

@@ -131,7 +131,7 @@ def load(bundle: File, signer: Signer = None) -> None:
     Later runs then do not need `--bundle`.
     """
     from kbootstrap.artifacts.bundles.signature import public_keys  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.artifacts.cache import default_cache  # noqa: PLC0415
+    from kbootstrap.artifacts.store.cache import default_cache  # noqa: PLC0415
     from kbootstrap.workflows.bundles.use import judged  # noqa: PLC0415
 
     trusted = public_keys(signer)

@@ -6,7 +6,7 @@ from datetime import datetime
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.artifacts.layout import PublishedImage
+from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster, Host

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.artifacts.cache import default_cache
-from kbootstrap.artifacts.toolchain import find_go
+from kbootstrap.artifacts.go.toolchain import find_go
+from kbootstrap.artifacts.store.cache import default_cache
 
 MODULE = "github.com/versity/versitygw/cmd/versitygw"
 VERSION = "v1.8.0"

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from kbootstrap.artifacts.cache import default_cache
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.lab.spec import Options
 from tests.e2e.bed import Bed
 

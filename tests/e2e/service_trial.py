@@ -8,10 +8,10 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kbootstrap.artifacts.cache import default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.components.cluster.service_ranges import service_ranges
 from kbootstrap.facts.fact import Facts

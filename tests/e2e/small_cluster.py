@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from kbootstrap.artifacts.artifact import ArtifactRef
-from kbootstrap.artifacts.cache import default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files

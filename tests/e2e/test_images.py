@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.artifacts.cache import default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue
 from kbootstrap.pki.spec import CertificateSpec

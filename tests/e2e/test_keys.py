@@ -14,7 +14,7 @@ from shlex import quote
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.artifacts.cache import default_cache
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.control_plane.backup import PROGRAM
 from kbootstrap.lab.spec import standard
 from kbootstrap.pki import paths

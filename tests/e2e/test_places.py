@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.artifacts.artifact import ArtifactKind
-from kbootstrap.artifacts.cache import default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.model.versions import Version
 from tests.e2e.bed import PROGRAM, Bed
 from tests.e2e.conftest import Shared

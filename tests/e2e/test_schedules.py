@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.cache import default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.probing.image import NAME

@@ -9,7 +9,7 @@ from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import Contents, Item
-from kbootstrap.artifacts.cache import Stored
+from kbootstrap.artifacts.store.cache import Stored
 from kbootstrap.cli import artifacts, backup, bundle, certs, drill, history, lab, many, preflight, status, up, upgrade
 from kbootstrap.cli.output import Output
 from kbootstrap.cli.timing import Timings, _Span

@@ -17,9 +17,9 @@ from pydantic import ValidationError
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import FORMAT, Contents, Item
 from kbootstrap.artifacts.bundles.writing import LISTING, SHRINKING, SIGNATURE
-from kbootstrap.artifacts.cache import Cache, bundled_key
-from kbootstrap.artifacts.failures import plain_errors
-from kbootstrap.artifacts.repositories import PACKAGES
+from kbootstrap.artifacts.deb.repositories import PACKAGES
+from kbootstrap.artifacts.http.failures import plain_errors
+from kbootstrap.artifacts.store.cache import Cache, bundled_key
 from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import Progress, Sink
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from kbootstrap.artifacts.layout import PublishedImage
-from kbootstrap.artifacts.registry import MANIFEST_TYPES
+from kbootstrap.artifacts.http.registry import MANIFEST_TYPES
+from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.components.binaries import CRANE
 from kbootstrap.components.node.registries import own_servers
 from kbootstrap.components.registry.registry import OWN_USER, SOCKET, own_password

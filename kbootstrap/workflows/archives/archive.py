@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from types import MappingProxyType
 
-from kbootstrap.artifacts.cache import sha256_of
+from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import CommandFailed
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.private import private_folder

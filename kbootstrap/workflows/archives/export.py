@@ -16,7 +16,7 @@ from pathlib import Path, PurePosixPath
 
 import pyrage  # type: ignore[import-untyped]
 
-from kbootstrap.artifacts.cache import sha256_of
+from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.pki import gather_pki

@@ -7,7 +7,7 @@ from pathlib import Path
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.bundles.contents import Item
 from kbootstrap.artifacts.bundles.licences import of_wheel
-from kbootstrap.artifacts.cache import Stored, sha256_of
+from kbootstrap.artifacts.store.cache import Stored, sha256_of
 
 
 @dataclass(slots=True)

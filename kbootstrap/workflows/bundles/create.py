@@ -7,7 +7,6 @@ from importlib.resources import files
 from pathlib import Path
 
 from kbootstrap.artifacts import bundles
-from kbootstrap.artifacts.apt import distribution
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind
 from kbootstrap.artifacts.bundles.bill import bill
 from kbootstrap.artifacts.bundles.contents import Contents, Item
@@ -15,10 +14,11 @@ from kbootstrap.artifacts.bundles.licences import of_package
 from kbootstrap.artifacts.bundles.program import NAME, wheels
 from kbootstrap.artifacts.bundles.reading import Bundle
 from kbootstrap.artifacts.bundles.writing import write
-from kbootstrap.artifacts.cache import Cache, Stored, default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.packages import packages
-from kbootstrap.artifacts.repositories import PACKAGES, file_name, listed
+from kbootstrap.artifacts.deb.apt import distribution
+from kbootstrap.artifacts.deb.packages import packages
+from kbootstrap.artifacts.deb.repositories import PACKAGES, file_name, listed
+from kbootstrap.artifacts.store.cache import Cache, Stored, default_cache
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.host.packages import ALL
 from kbootstrap.errors import ArtifactError

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from kbootstrap.artifacts.bundles.reading import Bundle, open_bundle
 from kbootstrap.artifacts.bundles.signature import signed_by
-from kbootstrap.artifacts.cache import default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.grouping import grouped

@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.images.pull import cached_image, pull_image
 from kbootstrap.artifacts.obtain import local_crane
-from kbootstrap.artifacts.pull import cached_image, pull_image
 from kbootstrap.artifacts.source import Origin
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
 
-from kbootstrap.artifacts.cache import Cache, default_cache
+from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.components.cluster.charts import Departure, Objects, Packed, Release
 from kbootstrap.errors import CommandFailed, InvalidInput, Problem
 from kbootstrap.facts.fact import Facts, read

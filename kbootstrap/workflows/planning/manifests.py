@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError, CommandFailed, InvalidInput, Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.manifests import MAX_BYTES, Known, Object, Reading, is_kustomization

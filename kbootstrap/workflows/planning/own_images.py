@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping
 from itertools import chain
 from pathlib import Path
 
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.layout import PublishedImage, fetch, published
+from kbootstrap.artifacts.images.layout import PublishedImage, fetch, published
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.images import ImageName, images_in
 from kbootstrap.model.objects.manifests import Object

@@ -3,7 +3,7 @@
 from urllib.parse import urlsplit
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import CommandFailed
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.charts import Chart

@@ -3,10 +3,10 @@
 from urllib.parse import urlsplit
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.failures import ELSEWHERE, Failure, Unavailable, plain_errors
-from kbootstrap.artifacts.transfer import Patience, fetch
-from kbootstrap.artifacts.web import Web, login_for
+from kbootstrap.artifacts.http.client import Web, login_for
+from kbootstrap.artifacts.http.failures import ELSEWHERE, Failure, Unavailable, plain_errors
+from kbootstrap.artifacts.http.transfer import Patience, fetch
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.manifests import MAX_BYTES

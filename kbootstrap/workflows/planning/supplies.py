@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactRef
-from kbootstrap.artifacts.cache import default_cache
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.layout import PublishedImage
+from kbootstrap.artifacts.deb.packages import packages
+from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.artifacts.obtain import obtain
-from kbootstrap.artifacts.packages import packages
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note, Sink

@@ -8,7 +8,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from kbootstrap.artifacts.cache import default_cache
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.node.flannel import range_of

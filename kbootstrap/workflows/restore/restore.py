@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.artifacts.cache import sha256_of
+from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.checks.catalogue import CHECKS, Scope
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.control_plane import etcd, kube_apiserver

@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.store.cache import Cache
 from tests.unit.artifacts.publisher import Publisher, publishing
 
 

@@ -18,7 +18,7 @@ import pytest
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.availability import Availability, Status, check_availability
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.image import write_image
+from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.pki.issue import create_authority, issue

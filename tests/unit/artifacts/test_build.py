@@ -13,18 +13,18 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.build import BuildSource
-from kbootstrap.artifacts.cache import Cache
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.failures import Unavailable
-from kbootstrap.artifacts.gomodule import GoModule, Replacement, changed_copy, wrapper_go_mod
-from kbootstrap.artifacts.image import write_image
+from kbootstrap.artifacts.go.build import BuildSource
+from kbootstrap.artifacts.go.module import GoModule, Replacement, changed_copy, wrapper_go_mod
+from kbootstrap.artifacts.go.toolchain import find_go
+from kbootstrap.artifacts.http.failures import Unavailable
+from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.artifacts.release import ReleaseSource
 from kbootstrap.artifacts.source import Job, Origin, SourceSettings
-from kbootstrap.artifacts.toolchain import find_go
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Progress
 from kbootstrap.pki.issue import create_authority
@@ -196,7 +196,7 @@ def test_an_image_that_hosts_get_from_here_is_pulled_else_made(
         target.write_text(f"{reference}, pulled by {json.loads(crane.read_text())['name']}")
 
     monkeypatch.setattr(ReleaseSource, "registry_answers", lambda *_: answers)
-    monkeypatch.setattr("kbootstrap.artifacts.pull.pull", pull)
+    monkeypatch.setattr("kbootstrap.artifacts.images.pull.pull", pull)
     found = obtain([COREDNS], replace(BUILD, origin=origin, images="depot", mirror="http://127.0.0.1:1"), cache)
     assert found[COREDNS].reference == "registry.k8s.io/coredns/coredns:v1.14.7"
     assert found[COREDNS].path.read_bytes().endswith(b", pulled by crane") == pulled
@@ -273,7 +273,7 @@ import sys
 from datetime import UTC, datetime
 from pathlib import Path
 from kbootstrap.artifacts.artifact import ArtifactRef
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import Origin, SourceSettings
 refs = [ArtifactRef("kubelet", "1.36.4")]

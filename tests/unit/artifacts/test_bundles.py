@@ -11,8 +11,8 @@ from kbootstrap.artifacts.bundles.contents import Contents, Item
 from kbootstrap.artifacts.bundles.reading import Bundle, open_bundle
 from kbootstrap.artifacts.bundles.signature import public_keys, signed_by
 from kbootstrap.artifacts.bundles.writing import write
-from kbootstrap.artifacts.cache import Cache, sha256_of
-from kbootstrap.artifacts.repositories import loaded
+from kbootstrap.artifacts.deb.repositories import loaded
+from kbootstrap.artifacts.store.cache import Cache, sha256_of
 from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import ignore
 

@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.cache import Cache, default_cache
+from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.errors import ArtifactError
 
 REF = ArtifactRef("kubelet", "1.36.4")
@@ -53,7 +53,7 @@ def test_files_are_ready_for_a_host_and_safe_from_accidents(cache: Cache) -> Non
 
 def test_an_unchanged_file_is_not_read(cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
     put(cache, b"content")
-    monkeypatch.setattr("kbootstrap.artifacts.cache.sha256_of", lambda path: pytest.fail(f"{path} was read"))
+    monkeypatch.setattr("kbootstrap.artifacts.store.cache.sha256_of", lambda path: pytest.fail(f"{path} was read"))
     assert REF in cache.find({REF: ["key"]})
 
 
@@ -61,7 +61,7 @@ def test_a_touched_file_is_hashed_once_and_kept(cache: Cache, monkeypatch: pytes
     path = put(cache, b"content")
     os.utime(path, (1, 1))
     assert REF in cache.find({REF: ["key"]})
-    monkeypatch.setattr("kbootstrap.artifacts.cache.sha256_of", lambda path: pytest.fail(f"{path} was read"))
+    monkeypatch.setattr("kbootstrap.artifacts.store.cache.sha256_of", lambda path: pytest.fail(f"{path} was read"))
     assert REF in cache.find({REF: ["key"]})
 
 
@@ -133,7 +133,7 @@ def test_a_work_directory_is_locked(cache: Cache) -> None:
 HOLD = """
 import sys, time
 from pathlib import Path
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 with Cache(Path(sys.argv[1])).workplace("x", 5, lambda: None):
     print("held", flush=True)
     time.sleep(30)

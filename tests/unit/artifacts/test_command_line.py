@@ -6,7 +6,7 @@ import typer
 from typer.testing import CliRunner
 
 from kbootstrap.artifacts.artifact import ArtifactRef
-from kbootstrap.artifacts.cache import default_cache
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.cli.artifacts import register
 from kbootstrap.errors import ArtifactError, InvalidInput
 from tests.unit.artifacts.publisher import KUBERNETES, Publisher

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.apt import Apt
 from kbootstrap.artifacts.artifact import ArtifactKind
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.packages import PackageSet, packages
+from kbootstrap.artifacts.deb.apt import Apt
+from kbootstrap.artifacts.deb.packages import PackageSet, packages
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note
 

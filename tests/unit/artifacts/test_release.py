@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 from kbootstrap.artifacts import release as release_module
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.build import BuildSource
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.digests import find_digest
-from kbootstrap.artifacts.failures import Unavailable
+from kbootstrap.artifacts.go.build import BuildSource
+from kbootstrap.artifacts.http.client import Web
+from kbootstrap.artifacts.http.digests import find_digest
+from kbootstrap.artifacts.http.failures import Unavailable
+from kbootstrap.artifacts.http.transfer import Patience, fetch
 from kbootstrap.artifacts.obtain import addresses, obtain
 from kbootstrap.artifacts.source import Origin, SourceSettings
-from kbootstrap.artifacts.transfer import Patience, fetch
-from kbootstrap.artifacts.web import Web
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note, Progress
 from tests.unit.artifacts.publisher import (

@@ -10,11 +10,11 @@ import pytest
 
 from kbootstrap.artifacts import release as release_module
 from kbootstrap.artifacts.artifact import ArtifactRef
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.failures import Unavailable
+from kbootstrap.artifacts.http.client import Web, is_named
+from kbootstrap.artifacts.http.failures import Unavailable
 from kbootstrap.artifacts.obtain import obtain
 from kbootstrap.artifacts.source import SourceSettings
-from kbootstrap.artifacts.web import Web, is_named
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Event
 from kbootstrap.pki.issue import create_authority, issue

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.cache import default_cache
-from kbootstrap.artifacts.index import Index
+from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.artifacts.store.index import Index
 from kbootstrap.model.versions import Version
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.image import write_image
+from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.recipes import Image
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.node.images import ImportedImage, NoOtherImages, images
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster

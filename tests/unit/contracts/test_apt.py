@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.packages import packages
-from kbootstrap.artifacts.repositories import PACKAGES, listed
+from kbootstrap.artifacts.deb.packages import packages
+from kbootstrap.artifacts.deb.repositories import PACKAGES, listed
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 
 pytestmark = pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="this is no Debian")

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.failures import Unavailable
-from kbootstrap.artifacts.image import write_image
-from kbootstrap.artifacts.pull import pull
+from kbootstrap.artifacts.http.failures import Unavailable
+from kbootstrap.artifacts.images.assemble import write_image
+from kbootstrap.artifacts.images.pull import pull
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.components.binaries import CONTAINERD

@@ -8,7 +8,7 @@ from threading import Thread
 
 import pytest
 
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.cluster.charts import Release
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.kubernetes.releases import Revision

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 import yaml
 
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.cluster.additions import inventory_objects
 from kbootstrap.components.cluster.addons import coredns, rbac
 from kbootstrap.components.cluster.chart_drift import ReleaseDrift

@@ -10,7 +10,7 @@ from time import monotonic, sleep
 import pytest
 import yaml
 
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.cluster import inventory_objects as objects_module
 from kbootstrap.components.cluster import webhooks
 from kbootstrap.components.cluster.additions import custom_objects, inventory_objects

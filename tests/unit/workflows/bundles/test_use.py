@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.build import BuildSource
 from kbootstrap.artifacts.bundles.contents import Contents, Item
 from kbootstrap.artifacts.bundles.writing import write
-from kbootstrap.artifacts.cache import default_cache, sha256_of
 from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.source import Job, SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache, sha256_of
 from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster

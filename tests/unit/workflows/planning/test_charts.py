@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.cluster.charts import Departure, Release
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.fact import Facts

@@ -9,7 +9,7 @@ from threading import Thread
 
 import pytest
 
-from kbootstrap.artifacts.cache import Cache
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.workflows.planning.manifests import own_objects

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.failures import Unavailable
+from kbootstrap.artifacts.http.failures import Unavailable
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.source import Job, Provided, SourceSettings
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Progress, Sink
 from kbootstrap.model.objects.images import ImageName

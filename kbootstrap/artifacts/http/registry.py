@@ -4,8 +4,8 @@ import json
 import re
 from urllib.parse import urlencode
 
-from kbootstrap.artifacts.failures import Failure
-from kbootstrap.artifacts.web import Web
+from kbootstrap.artifacts.http.client import Web
+from kbootstrap.artifacts.http.failures import Failure
 from kbootstrap.model.objects.images import DOCKER, ImageName
 
 MANIFEST_TYPES = ",".join(

@@ -11,9 +11,9 @@ from typing import Self
 
 from tenacity import RetryCallState, Retrying, retry_if_exception, wait_exponential
 
-from kbootstrap.artifacts.failures import Failure, Unavailable
+from kbootstrap.artifacts.http.client import Web
+from kbootstrap.artifacts.http.failures import Failure, Unavailable
 from kbootstrap.artifacts.source import SourceSettings
-from kbootstrap.artifacts.web import Web
 
 _CHUNK = 1 << 20
 """Bytes per read: large enough that hashing and writing dominate the cost."""

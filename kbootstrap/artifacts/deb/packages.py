@@ -8,10 +8,10 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from kbootstrap.artifacts.apt import Apt, Deb
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.repositories import loaded
+from kbootstrap.artifacts.deb.apt import Apt, Deb
+from kbootstrap.artifacts.deb.repositories import loaded
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Note, Progress, Sink, ignore
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.index import Entry, Index
-from kbootstrap.artifacts.locks import locked
+from kbootstrap.artifacts.store.index import Entry, Index
+from kbootstrap.artifacts.store.locks import locked
 from kbootstrap.errors import ArtifactError
 
 _MODES = {**dict.fromkeys(ArtifactKind, 0o444), ArtifactKind.BINARY: 0o555}

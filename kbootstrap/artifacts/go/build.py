@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, MACHINES
-from kbootstrap.artifacts.debian import file_of_package
-from kbootstrap.artifacts.gomodule import (
+from kbootstrap.artifacts.deb.binaries import file_of_package
+from kbootstrap.artifacts.go.module import (
     GoCommand,
     GoModule,
     changed_copy,
@@ -19,11 +19,11 @@ from kbootstrap.artifacts.gomodule import (
     go_environment,
     wrapper_go_mod,
 )
-from kbootstrap.artifacts.image import write_image
+from kbootstrap.artifacts.go.toolchain import find_go
+from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.recipes import CBuild, DebianFile, GoBuild
 from kbootstrap.artifacts.source import Job, Provided, SourceSettings
-from kbootstrap.artifacts.toolchain import find_go
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Progress, Sink
 

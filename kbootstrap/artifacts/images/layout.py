@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.artifacts.cache import Cache
-from kbootstrap.artifacts.pull import image_ref, pull
+from kbootstrap.artifacts.images.pull import image_ref, pull
 from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.model.objects.images import ImageName
 

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from kbootstrap.artifacts.apt import Apt, distribution
+from kbootstrap.artifacts.deb.apt import Apt, distribution
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.recipes import DebianFile
 from kbootstrap.artifacts.source import Job, Provided, SourceSettings

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-from kbootstrap.artifacts.locks import locked
+from kbootstrap.artifacts.store.locks import locked
 
 _FORMAT = 1
 _LOCK_DEADLINE = 30.0

@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from kbootstrap.artifacts.go.toolchain import find_go
 from kbootstrap.artifacts.process import run_tool
-from kbootstrap.artifacts.toolchain import find_go
 from kbootstrap.errors import ArtifactError
 
 _LOOK_UP_GO = "1.21.0"

@@ -9,8 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kbootstrap.artifacts.deb.repositories import source
 from kbootstrap.artifacts.process import run_tool
-from kbootstrap.artifacts.repositories import source
 from kbootstrap.errors import ArtifactError
 
 _INSTALL = re.compile(r"^Inst (?P<name>\S+) (?:\[[^]]*\] )?\((?P<version>\S+) .*\[(?P<arch>\w+)\]\)", re.MULTILINE)

@@ -11,7 +11,7 @@ from http.client import HTTPException, HTTPResponse
 from ipaddress import ip_address, ip_network
 from urllib.parse import SplitResult, unquote, urlsplit
 
-from kbootstrap.artifacts.failures import Asked, Failure, explained
+from kbootstrap.artifacts.http.failures import Asked, Failure, explained
 
 _LOOPBACK = ("localhost", "127.0.0.0/8", "::1")
 """Loopback addresses always bypass the proxy."""

@@ -1,0 +1,1 @@
+"""Debian packages for hosts without package sources."""

@@ -1,0 +1,1 @@
+"""HTTP downloads and registry lookups, with proxies, retries and digests."""

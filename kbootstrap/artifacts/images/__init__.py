@@ -1,0 +1,1 @@
+"""Container images: built from a binary, or pulled from a registry."""

@@ -1,0 +1,1 @@
+"""The content-addressed artifact cache on the control machine."""
