@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
     from kbootstrap.events import Sink
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.verify.report import Report
+    from kbootstrap.verify.reports.report import Report
 
 
 def verified_before(cluster: "Cluster", emit: "Sink") -> "Report":
@@ -53,6 +53,6 @@ def _failures(report: "Report") -> list[str]:
 
 
 def _passed(report: "Report") -> int:
-    from kbootstrap.verify.report import Verdict  # noqa: PLC0415
+    from kbootstrap.verify.reports.report import Verdict  # noqa: PLC0415
 
     return report.count(Verdict.PASSED)

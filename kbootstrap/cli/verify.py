@@ -15,7 +15,7 @@ from kbootstrap.errors import CheckFailed
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.verify.report import Report
+    from kbootstrap.verify.reports.report import Report
 
 
 def register(app: typer.Typer) -> None:
@@ -36,7 +36,7 @@ def verify(
 ) -> int:
     """Verify that hosts and cluster match the inventory."""
     from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.verify.junit import junit as as_junit  # noqa: PLC0415
+    from kbootstrap.verify.reports.junit import junit as as_junit  # noqa: PLC0415
 
     verification.prepare()
     cluster = replace(options.load(inventory), all_pairs=all_pairs)
@@ -63,7 +63,7 @@ def verified(cluster: "Cluster", *, json_: bool) -> bool:
 
 
 def _show(report: "Report", *, json_: bool, verbose: bool) -> None:
-    from kbootstrap.verify.summary import summary  # noqa: PLC0415
+    from kbootstrap.verify.reports.summary import summary  # noqa: PLC0415
 
     if json_:
         typer.echo(json.dumps(report.as_json()))

@@ -13,11 +13,11 @@ from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
-from kbootstrap.verify.api import opened_api
 from kbootstrap.verify.catalogue import cluster_suites, host_suites, live_suites
-from kbootstrap.verify.report import CLUSTER, LIVE, Finding, Outcome, Report, Verdict, failed
-from kbootstrap.verify.session import Job
-from kbootstrap.verify.workers import ENDING_SECONDS, Crew, prepare
+from kbootstrap.verify.reports.report import CLUSTER, LIVE, Finding, Outcome, Report, Verdict, failed
+from kbootstrap.verify.runner.session import Job
+from kbootstrap.verify.runner.workers import ENDING_SECONDS, Crew, prepare
+from kbootstrap.verify.support.api import opened_api
 from kbootstrap.workflows.hosts.access import reached
 from kbootstrap.workflows.probing.image import Image, supplied
 from kbootstrap.workflows.status.ready import lasting_failures

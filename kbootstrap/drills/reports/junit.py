@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from kbootstrap.drills.reports.words import allowed, duration, found
 from kbootstrap.drills.results.result import DrillResult, Verdict
-from kbootstrap.verify.junit import Case, Trouble, document
+from kbootstrap.verify.reports.junit import Case, Trouble, document
 
 
 def junit(results: Sequence[DrillResult]) -> str:

@@ -13,11 +13,11 @@ from datetime import datetime
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify import kube
-from kbootstrap.verify.api import ApiAccess
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.session import JOB, REMOTES
+from kbootstrap.verify.runner.session import JOB, REMOTES
+from kbootstrap.verify.support import kube
+from kbootstrap.verify.support.api import ApiAccess
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.kube import Kube
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

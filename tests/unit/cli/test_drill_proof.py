@@ -11,8 +11,8 @@ from kbootstrap.cli import drill_proof
 from kbootstrap.cli.main import run
 from kbootstrap.drills.results.result import DrillResult, Verdict
 from kbootstrap.drills.run import runner
-from kbootstrap.verify.report import Finding, Outcome, Report
-from kbootstrap.verify.report import Verdict as Found
+from kbootstrap.verify.reports.report import Finding, Outcome, Report
+from kbootstrap.verify.reports.report import Verdict as Found
 
 PASSED = Outcome("cp1", "units", "test_unit", "the unit runs", Found.PASSED, 0.1)
 FAILED = Outcome("cp1", "units", "test_unit", "the unit runs", Found.FAILED, 0.1, Finding("it does not"))

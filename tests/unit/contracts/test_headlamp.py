@@ -11,9 +11,9 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.errors import CheckFailed
-from kbootstrap.verify.kube import Object
 from kbootstrap.verify.suites.cluster import test_headlamp as suite
-from kbootstrap.verify.waiting import still_missing
+from kbootstrap.verify.support.kube import Object
+from kbootstrap.verify.support.waiting import still_missing
 from kbootstrap.workflows.pages.login import TOKEN_MINUTES, create_token
 from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster
 from tests.unit.model.test_addons import ADDONS, objects

@@ -10,7 +10,7 @@ import pytest
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.tenants import tenant_objects
-from kbootstrap.verify import intrusions
+from kbootstrap.verify.support import intrusions
 from tests.e2e.conftest import wait_until
 from tests.golden import sites
 from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster

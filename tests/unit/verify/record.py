@@ -13,13 +13,13 @@ from pathlib import Path
 
 from kbootstrap.model.load import load_inventory
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
-from kbootstrap.verify.api import ApiAccess, opened_api
 from kbootstrap.verify.catalogue import cluster_suites, host_suites
-from kbootstrap.verify.kube import Kube, Object
-from kbootstrap.verify.kube import opened as opened_kube
 from kbootstrap.verify.lend import Remote
-from kbootstrap.verify.report import CLUSTER, Verdict
-from kbootstrap.verify.session import Job, run_session
+from kbootstrap.verify.reports.report import CLUSTER, Verdict
+from kbootstrap.verify.runner.session import Job, run_session
+from kbootstrap.verify.support.api import ApiAccess, opened_api
+from kbootstrap.verify.support.kube import Kube, Object
+from kbootstrap.verify.support.kube import opened as opened_kube
 from kbootstrap.workflows.hosts.access import opened
 
 FOLDER = Path(__file__).parent / "recorded"

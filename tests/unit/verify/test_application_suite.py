@@ -18,7 +18,7 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.verify.catalogue import cluster_suites
-from kbootstrap.verify.report import CLUSTER, Outcome
+from kbootstrap.verify.reports.report import CLUSTER, Outcome
 from tests.golden.sites import TOPOLOGIES
 from tests.local_host import LocalConnection
 from tests.unit.verify.world import failed_tests, outcomes_of

@@ -14,9 +14,9 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.sections.addons import Addons
-from kbootstrap.verify import waiting
 from kbootstrap.verify.catalogue import cluster_suites
-from kbootstrap.verify.report import CLUSTER, Outcome, Verdict
+from kbootstrap.verify.reports.report import CLUSTER, Outcome, Verdict
+from kbootstrap.verify.support import waiting
 from tests.unit.verify.world import (
     Answer,
     RecordedHost,

@@ -5,7 +5,7 @@ import pytest
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify import layout
 from kbootstrap.verify.catalogue import host_suites
-from kbootstrap.verify.report import Outcome, Verdict
+from kbootstrap.verify.reports.report import Outcome, Verdict
 from tests.golden.sites import TOPOLOGIES, slowed
 from tests.unit.verify.world import Answer, RecordedHost, failed_tests, outcomes_of
 

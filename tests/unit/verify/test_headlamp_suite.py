@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from kbootstrap.verify.kube import Object
-from kbootstrap.verify.report import CLUSTER
+from kbootstrap.verify.reports.report import CLUSTER
+from kbootstrap.verify.support.kube import Object
 from tests.unit.verify.world import failed_tests, outcomes_of, use_kube, with_addons
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import host_suites
-from kbootstrap.verify.report import Verdict
+from kbootstrap.verify.reports.report import Verdict
 from tests.local_host import shell
 from tests.unit.verify.world import (
     Answer,

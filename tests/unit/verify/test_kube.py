@@ -3,8 +3,8 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.errors import CommandFailed
-from kbootstrap.verify.api import SERVER_NAME, ApiAccess
-from kbootstrap.verify.kube import opened
+from kbootstrap.verify.support.api import SERVER_NAME, ApiAccess
+from kbootstrap.verify.support.kube import opened
 from tests.unit.probes.server import Reaction, answer, serving
 
 

@@ -13,10 +13,10 @@ import pytest
 from kbootstrap.errors import CheckFailed, Unreachable
 from kbootstrap.model.cluster import Role
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
-from kbootstrap.verify import manifests, stage, waiting
 from kbootstrap.verify.catalogue import live_suites
-from kbootstrap.verify.kube import ApiRefused, Object
-from kbootstrap.verify.report import LIVE, Outcome, Verdict
+from kbootstrap.verify.reports.report import LIVE, Outcome, Verdict
+from kbootstrap.verify.support import manifests, stage, waiting
+from kbootstrap.verify.support.kube import ApiRefused, Object
 from tests.golden import sites
 from tests.unit.verify.world import failed_tests, functions, outcomes_of, use_kube, with_addons
 

@@ -7,7 +7,7 @@ from threading import Thread
 import pytest
 
 from kbootstrap.model.sections.settings import Timeouts
-from kbootstrap.verify.names import answer, asking, finding, found
+from kbootstrap.verify.support.names import answer, asking, finding, found
 from tests.local_host import shell
 
 KNOWN = b"\x08registry\x07example\x00\x00\x01\x00\x01"

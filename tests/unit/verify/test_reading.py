@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.layout import ANYWHERE
-from kbootstrap.verify.probes import Probe, script, unanswered
-from kbootstrap.verify.reading import Listener, differing, flags, listeners, properties
+from kbootstrap.verify.support.parsers import Listener, differing, flags, listeners, properties
+from kbootstrap.verify.support.probes import Probe, script, unanswered
 from tests.local_host import shell
 
 SS = """\

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from rich.console import Console
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.verify.junit import junit
-from kbootstrap.verify.report import Finding, Outcome, Report, Verdict
-from kbootstrap.verify.summary import summary
+from kbootstrap.verify.reports.junit import junit
+from kbootstrap.verify.reports.report import Finding, Outcome, Report, Verdict
+from kbootstrap.verify.reports.summary import summary
 from kbootstrap.verify.verification import scope
 from tests.unit.verify.world import recorded_cluster
 

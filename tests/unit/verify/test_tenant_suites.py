@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from kbootstrap.verify import stage, waiting
-from kbootstrap.verify.kube import ApiRefused, Object
-from kbootstrap.verify.report import CLUSTER, LIVE
+from kbootstrap.verify.reports.report import CLUSTER, LIVE
+from kbootstrap.verify.support import stage, waiting
+from kbootstrap.verify.support.kube import ApiRefused, Object
 from tests.golden.sites import TOPOLOGIES
 from tests.unit.verify.test_live_suites import PlayedCluster
 from tests.unit.verify.world import failed_tests, outcomes_of, use_kube

@@ -15,12 +15,12 @@ import pytest
 
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.transport.connection import Result
-from kbootstrap.verify import workers
 from kbootstrap.verify.lend import borrowed, lend
-from kbootstrap.verify.report import CLUSTER, Outcome, Verdict
-from kbootstrap.verify.session import Job
+from kbootstrap.verify.reports.report import CLUSTER, Outcome, Verdict
+from kbootstrap.verify.runner import workers
+from kbootstrap.verify.runner.session import Job
+from kbootstrap.verify.runner.workers import Crew
 from kbootstrap.verify.verification import scope, verify
-from kbootstrap.verify.workers import Crew
 from tests.fakes import FakeConnection
 from tests.unit.verify.world import Answer, recorded, recorded_cluster, recorded_host
 

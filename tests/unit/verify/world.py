@@ -16,11 +16,11 @@ from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
-from kbootstrap.verify import kube
-from kbootstrap.verify.api import ApiAccess
-from kbootstrap.verify.kube import ApiRefused, Object
-from kbootstrap.verify.report import Outcome, Verdict
-from kbootstrap.verify.session import Job, run_session
+from kbootstrap.verify.reports.report import Outcome, Verdict
+from kbootstrap.verify.runner.session import Job, run_session
+from kbootstrap.verify.support import kube
+from kbootstrap.verify.support.api import ApiAccess
+from kbootstrap.verify.support.kube import ApiRefused, Object
 from tests.golden.sites import TOPOLOGIES
 
 FOLDER = Path(__file__).parent / "recorded"

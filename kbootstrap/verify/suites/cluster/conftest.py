@@ -3,8 +3,8 @@
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.etcd import EtcdCluster, ask
-from kbootstrap.verify.everywhere import Everywhere
+from kbootstrap.verify.support.etcd import EtcdCluster, ask
+from kbootstrap.verify.support.fanout import Everywhere
 
 
 @pytest.fixture(scope="session")

@@ -1,8 +1,8 @@
 """The API from a client's point of view."""
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.api import ApiAccess
-from kbootstrap.verify.kube import Kube
+from kbootstrap.verify.support.api import ApiAccess
+from kbootstrap.verify.support.kube import Kube
 
 
 def test_access(access: ApiAccess | str) -> None:

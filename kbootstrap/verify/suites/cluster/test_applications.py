@@ -13,9 +13,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
-from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.layout import is_real_server
-from kbootstrap.verify.queries import ANSWER_SECONDS
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.queries import ANSWER_SECONDS
 
 MOVED = "308"
 NOBODY = ("502", "504")

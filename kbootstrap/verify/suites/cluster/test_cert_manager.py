@@ -1,7 +1,7 @@
 """The add-on cert-manager: the ClusterIssuers that Ingresses may use."""
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.kube import Kube, why_unready
+from kbootstrap.verify.support.kube import Kube, why_unready
 
 ISSUERS = "/apis/cert-manager.io/v1/clusterissuers"
 

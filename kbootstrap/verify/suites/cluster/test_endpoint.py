@@ -3,8 +3,8 @@
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.everywhere import Everywhere
 from kbootstrap.verify.layout import holds_vip, is_real_server
+from kbootstrap.verify.support.fanout import Everywhere
 
 
 def test_vip_holder(hosts: Everywhere, cluster: Cluster) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import astray
-from kbootstrap.verify.etcd import EtcdCluster, MemberStatus
+from kbootstrap.verify.support.etcd import EtcdCluster, MemberStatus
 
 Statuses = tuple[MemberStatus, ...]
 

@@ -1,7 +1,7 @@
 """The add-on headlamp: the console responds, and its accounts have the intended permissions."""
 
 from kbootstrap.model.sections.addons import known_addons
-from kbootstrap.verify.kube import Kube
+from kbootstrap.verify.support.kube import Kube
 
 ADDON = known_addons()["headlamp"]
 PAGE = ADDON.pages["console"]

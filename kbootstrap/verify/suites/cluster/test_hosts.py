@@ -4,8 +4,8 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.reading import differing
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.parsers import differing
 
 AUTHORITIES = (paths.CA_CERTIFICATE, paths.ETCD_CA_CERTIFICATE)
 SHARED = (paths.CA_KEY, paths.ETCD_CA_KEY, paths.FRONT_PROXY_CA_KEY, paths.SERVICE_ACCOUNT_PRIVATE)

@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify import waiting
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.queries import ANSWER_SECONDS
+from kbootstrap.verify.support import waiting
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.queries import ANSWER_SECONDS
 
 PORTS = {"kube-controller-manager": 10257, "kube-scheduler": 10259}
 PAUSE = 2.0

@@ -5,8 +5,8 @@ from shlex import quote
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.kube import Kube
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.kube import Kube
 
 CLASSES = "/apis/storage.k8s.io/v1/storageclasses"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"

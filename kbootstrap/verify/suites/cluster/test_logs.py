@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from kbootstrap.components.monitoring.logs import ADDON, GATHERING_PORT
 from kbootstrap.components.reporting import gatherers
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.waiting import still_missing
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.waiting import still_missing
 
 FIRST_SECONDS = 60.0
 """Timeout for the first logs after a log shipper starts, before the inventory's timeout scale."""

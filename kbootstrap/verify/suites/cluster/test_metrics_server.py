@@ -1,8 +1,8 @@
 """The add-on metrics-server, queried as `kubectl top` and autoscalers do."""
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.waiting import still_missing
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.waiting import still_missing
 
 METRICS = "/apis/metrics.k8s.io/v1beta1"
 FIRST_SECONDS = 60.0

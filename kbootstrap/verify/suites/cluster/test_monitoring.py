@@ -8,8 +8,8 @@ import pytest
 from kbootstrap.components.monitoring.metrics import ADDON, GATHERING_PORT
 from kbootstrap.components.reporting import gatherers, service
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.waiting import still_missing
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.waiting import still_missing
 
 FIRST_SECONDS = 90.0
 """Timeout for the first complete metrics after a host's agent starts, before the inventory's timeout scale."""

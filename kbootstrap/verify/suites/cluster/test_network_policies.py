@@ -1,8 +1,8 @@
 """The add-on network-policies: its controller is healthy. A live check tests that policies are enforced."""
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.queries import status_code
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.queries import status_code
 
 
 def test_nodes(hosts: Everywhere, cluster: Cluster) -> None:

@@ -9,7 +9,7 @@ from kbootstrap.components.node.kubelet import taints
 from kbootstrap.facts.kubernetes.nodes import CORDONED, PRESSURES
 from kbootstrap.facts.kubernetes.service_cidrs import BESIDE
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify.kube import Kube, Object
+from kbootstrap.verify.support.kube import Kube, Object
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,7 @@ from urllib.parse import quote
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import settings_of
-from kbootstrap.verify.kube import Kube
+from kbootstrap.verify.support.kube import Kube
 
 VIEW = "/api/v1/namespaces/tenant-views/services/views:{}/proxy"
 FIELD = "kubernetes.pod_namespace"

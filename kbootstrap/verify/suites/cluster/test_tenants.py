@@ -7,9 +7,9 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.tenants import LABEL
-from kbootstrap.verify import intrusions
-from kbootstrap.verify.kube import ApiRefused, Kube, Object
-from kbootstrap.verify.session import JOB
+from kbootstrap.verify.runner.session import JOB
+from kbootstrap.verify.support import intrusions
+from kbootstrap.verify.support.kube import ApiRefused, Kube, Object
 
 REFUSED = (HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY)
 

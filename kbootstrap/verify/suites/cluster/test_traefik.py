@@ -4,9 +4,9 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import Chosen, chosen, ingress_controllers
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.queries import status_code
-from kbootstrap.verify.session import JOB
+from kbootstrap.verify.runner.session import JOB
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.queries import status_code
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

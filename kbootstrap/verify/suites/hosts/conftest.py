@@ -7,8 +7,8 @@ from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Host
 from kbootstrap.verify import layout
-from kbootstrap.verify.backend import host_over
-from kbootstrap.verify.session import JOB, REMOTES
+from kbootstrap.verify.runner.backend import host_over
+from kbootstrap.verify.runner.session import JOB, REMOTES
 
 EXPECTATIONS: dict[str, Any] = {
     "package": layout.packages,

@@ -7,8 +7,8 @@ from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.verify.layout import Flag
-from kbootstrap.verify.queries import limit, status_code
-from kbootstrap.verify.reading import flags
+from kbootstrap.verify.support.parsers import flags
+from kbootstrap.verify.support.queries import limit, status_code
 
 HEALTH = ("/livez", "/readyz", "/healthz")
 FORBIDDEN = ("/", "/api", "/apis", "/version", "/metrics", "/openapi/v2", "/api/v1/secrets", "/logs", "/debug/pprof/")

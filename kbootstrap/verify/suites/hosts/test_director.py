@@ -4,8 +4,8 @@ from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.layout import BALANCED, RealServer, real_servers
-from kbootstrap.verify.queries import readyz
-from kbootstrap.verify.reading import forwarded
+from kbootstrap.verify.support.parsers import forwarded
+from kbootstrap.verify.support.queries import readyz
 
 TABLE = """\
 for try in 1 2 3 4 5 6 7 8 9 10; do

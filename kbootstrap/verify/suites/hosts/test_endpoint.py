@@ -6,7 +6,7 @@ from testinfra.host import Host as Remote
 from kbootstrap.facts.network.proxies import RECOVERING
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.layout import has_proxy
-from kbootstrap.verify.queries import readyz
+from kbootstrap.verify.support.queries import readyz
 
 SHOW = f"""\
 for try in 1 2 3 4 5 6 7 8 9 10; do

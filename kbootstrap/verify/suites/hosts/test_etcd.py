@@ -4,7 +4,7 @@ from testinfra.host import Host as Remote
 
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify.queries import etcdctl, limit
+from kbootstrap.verify.support.queries import etcdctl, limit
 
 
 def test_healthy(host: Remote, cluster: Cluster) -> None:

@@ -7,7 +7,7 @@ from testinfra.host import Host as Remote
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify import layout
 from kbootstrap.verify.layout import Private
-from kbootstrap.verify.reading import statuses
+from kbootstrap.verify.support.parsers import statuses
 
 KEY_PLACES = (
     "/etc /opt/kbootstrap /usr/local/bin /usr/local/etc /var/lib/kbootstrap /var/lib/kubelet/pki /var/lib/kube-proxy "

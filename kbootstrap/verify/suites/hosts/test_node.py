@@ -8,8 +8,8 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify.queries import status_code
-from kbootstrap.verify.reading import is_loopback
+from kbootstrap.verify.support.parsers import is_loopback
+from kbootstrap.verify.support.queries import status_code
 
 RUNTIME_SECONDS = 10
 """Timeout for crictl, before the inventory's timeout scale: it queries containerd, which queries its CNI plugins."""

@@ -5,7 +5,7 @@ from testinfra.host import Host as Remote
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify import layout
 from kbootstrap.verify.layout import Port
-from kbootstrap.verify.reading import Listener, is_loopback, listeners
+from kbootstrap.verify.support.parsers import Listener, is_loopback, listeners
 
 SS = "ss --no-header --listening --tcp --numeric --processes"
 

@@ -6,7 +6,7 @@ from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify import layout
-from kbootstrap.verify.reading import properties
+from kbootstrap.verify.support.parsers import properties
 
 PROPERTIES = "Id,ActiveState,UnitFileState,NeedDaemonReload,MainPID"
 

@@ -5,13 +5,13 @@ from collections.abc import Iterator, Mapping
 import pytest
 
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify import manifests, names
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.kube import Kube, Object
-from kbootstrap.verify.probes import Probe, Probed, asked
-from kbootstrap.verify.queries import ANSWER_SECONDS
-from kbootstrap.verify.session import JOB
-from kbootstrap.verify.stage import Pod, Pods, Stage, is_ready, of_each, running_pods, slowed, staged
+from kbootstrap.verify.runner.session import JOB
+from kbootstrap.verify.support import manifests, names
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.kube import Kube, Object
+from kbootstrap.verify.support.probes import Probe, Probed, asked
+from kbootstrap.verify.support.queries import ANSWER_SECONDS
+from kbootstrap.verify.support.stage import Pod, Pods, Stage, is_ready, of_each, running_pods, slowed, staged
 
 PORT = manifests.PORT
 

@@ -2,9 +2,9 @@
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import issuers
-from kbootstrap.verify import manifests
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.stage import Stage, unready
+from kbootstrap.verify.support import manifests
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.stage import Stage, unready
 
 
 def test_certificates(api: Kube, stage: Stage, cluster: Cluster) -> None:

@@ -4,11 +4,11 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import open_controllers
-from kbootstrap.verify import manifests
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.probes import Probe, Probed, asked
-from kbootstrap.verify.stage import Pods, Stage
+from kbootstrap.verify.support import manifests
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.probes import Probe, Probed, asked
+from kbootstrap.verify.support.stage import Pods, Stage
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.model.cluster import Host
 
 if TYPE_CHECKING:
-    from kbootstrap.verify.probes import Probed
+    from kbootstrap.verify.support.probes import Probed
 
 
 def test_pod_to_pod(probed: "Probed", node: Host) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 import pytest
 
 from kbootstrap.model.cluster import Host
-from kbootstrap.verify.stage import Pods
+from kbootstrap.verify.support.stage import Pods
 
 
 def test_image(node: Host, image_problems: Mapping[str, str]) -> None:

@@ -6,12 +6,12 @@ import pytest
 
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify import manifests, waiting
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.queries import limit
-from kbootstrap.verify.session import JOB
-from kbootstrap.verify.stage import Pod, Pods, Stage, running_pods
+from kbootstrap.verify.runner.session import JOB
+from kbootstrap.verify.support import manifests, waiting
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.queries import limit
+from kbootstrap.verify.support.stage import Pod, Pods, Stage, running_pods
 
 CLOSED = "closed"
 PAUSE = 0.5

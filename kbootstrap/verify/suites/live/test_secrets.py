@@ -3,10 +3,10 @@
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify import manifests
-from kbootstrap.verify.everywhere import Everywhere
-from kbootstrap.verify.queries import etcdctl
-from kbootstrap.verify.stage import Stage
+from kbootstrap.verify.support import manifests
+from kbootstrap.verify.support.fanout import Everywhere
+from kbootstrap.verify.support.queries import etcdctl
+from kbootstrap.verify.support.stage import Stage
 
 ENCRYPTED = "k8s:enc:"
 """The prefix of a stored value with any provider but `identity`."""

@@ -6,10 +6,10 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import storage_classes
-from kbootstrap.verify import manifests
-from kbootstrap.verify.kube import Kube
-from kbootstrap.verify.session import JOB
-from kbootstrap.verify.stage import Pods, Stage, running_pods
+from kbootstrap.verify.runner.session import JOB
+from kbootstrap.verify.support import manifests
+from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.stage import Pods, Stage, running_pods
 
 
 @pytest.fixture(scope="module")

@@ -10,10 +10,10 @@ from kbootstrap.components.cluster.tenants import NAME
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import PART_OF, chosen
 from kbootstrap.model.sections.tenants import LABEL
-from kbootstrap.verify import manifests, waiting
-from kbootstrap.verify.kube import Kube, Object
-from kbootstrap.verify.session import JOB
-from kbootstrap.verify.stage import Stage, is_ready, running_pods
+from kbootstrap.verify.runner.session import JOB
+from kbootstrap.verify.support import manifests, waiting
+from kbootstrap.verify.support.kube import Kube, Object
+from kbootstrap.verify.support.stage import Stage, is_ready, running_pods
 
 APP = "tenant"
 CONNECT_SECONDS = 2

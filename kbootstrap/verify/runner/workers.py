@@ -22,8 +22,8 @@ from threading import Lock, Thread
 from kbootstrap.errors import Unreachable
 from kbootstrap.transport.connection import Connection
 from kbootstrap.verify.lend import AT_ONCE, borrowed, lend
-from kbootstrap.verify.report import Finding, Outcome, failed
-from kbootstrap.verify.session import Job, run_session
+from kbootstrap.verify.reports.report import Finding, Outcome, failed
+from kbootstrap.verify.runner.session import Job, run_session
 
 SESSION_SECONDS = 240.0
 """Timeout for a session, before the inventory's timeout scale; a whole verification takes less than half a minute."""

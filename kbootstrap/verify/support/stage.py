@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kbootstrap.errors import CheckFailed, KbootstrapError
-from kbootstrap.verify import manifests
-from kbootstrap.verify.kube import NOT_FOUND, ApiRefused, Kube, Object, why_unready
-from kbootstrap.verify.waiting import INTERVAL, still_missing
+from kbootstrap.verify.support import manifests
+from kbootstrap.verify.support.kube import NOT_FOUND, ApiRefused, Kube, Object, why_unready
+from kbootstrap.verify.support.waiting import INTERVAL, still_missing
 
 GONE_SECONDS = 60.0
 PODS_SECONDS = 60.0

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, replace
 import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
-from kbootstrap.verify.backend import Log
-from kbootstrap.verify.report import Finding, Outcome, Verdict, failed
+from kbootstrap.verify.reports.report import Finding, Outcome, Verdict, failed
+from kbootstrap.verify.runner.backend import Log
 
 SHOWN_OUTPUT = 2000
 """Characters of a command's output to show in a finding, taken from the end, where errors appear."""

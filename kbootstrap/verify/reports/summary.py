@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from rich.markup import escape
 
 from kbootstrap.grouping import MOST_LINES, grouped, named
-from kbootstrap.verify.report import CLUSTER, LIVE, Outcome, Report, Verdict, by_suite
+from kbootstrap.verify.reports.report import CLUSTER, LIVE, Outcome, Report, Verdict, by_suite
 
 SHOWN_OUTPUT_LINES = 8
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify import queries
-from kbootstrap.verify.everywhere import Everywhere
+from kbootstrap.verify.support import queries
+from kbootstrap.verify.support.fanout import Everywhere
 
 SHOWN = 200
 """The number of characters to show of a member's error output."""

@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.private import private_folder
-from kbootstrap.verify.api import SERVER_NAME, USER, ApiAccess
+from kbootstrap.verify.support.api import SERVER_NAME, USER, ApiAccess
 
 if TYPE_CHECKING:
     from kubernetes.client import ApiClient

@@ -8,7 +8,7 @@ import pytest
 
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.sections.settings import Timeouts
-from kbootstrap.verify.everywhere import Everywhere
+from kbootstrap.verify.support.fanout import Everywhere
 
 REQUEST_SECONDS = 3
 DEADLINE_SECONDS = 20

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from kbootstrap.verify import manifests
-from kbootstrap.verify.kube import Object
+from kbootstrap.verify.support import manifests
+from kbootstrap.verify.support.kube import Object
 
 NAME = "kbootstrap-verify"
 

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.verify.api import ApiAccess
-from kbootstrap.verify.backend import Log, Witness
 from kbootstrap.verify.lend import Remote
-from kbootstrap.verify.narrator import Narrator
-from kbootstrap.verify.report import LIVE, Finding, Outcome, failed
+from kbootstrap.verify.reports.report import LIVE, Finding, Outcome, failed
+from kbootstrap.verify.runner.backend import Log, Witness
+from kbootstrap.verify.runner.reporter import Narrator
+from kbootstrap.verify.support.api import ApiAccess
 
-SUITES = Path(__file__).parent / "suites"
+SUITES = Path(__file__).parents[1] / "suites"
 
 
 @dataclass(frozen=True, slots=True)

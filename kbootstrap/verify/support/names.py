@@ -6,7 +6,7 @@ from shlex import quote
 
 from kbootstrap.facts.network.dns import dns_query
 from kbootstrap.model.sections.settings import Timeouts
-from kbootstrap.verify.queries import ANSWER_SECONDS
+from kbootstrap.verify.support.queries import ANSWER_SECONDS
 
 TRIED = 5
 """The number of names to try; one that resolves is enough."""

@@ -1,0 +1,1 @@
+"""Runs the suites in pytest sessions, in worker processes that share the SSH connections."""

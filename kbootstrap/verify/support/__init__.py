@@ -1,0 +1,1 @@
+"""Clients, test objects and parsers that the suites use."""
