@@ -11,13 +11,13 @@ from kbootstrap.cli import options
 from kbootstrap.cli.output import Output
 
 if TYPE_CHECKING:
-    from kbootstrap.probes.report import Report
+    from kbootstrap.probes.reports.report import Report
 
 
 def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
     """Write the HTML report to `file` and the JSON next to it, and print the summary."""
-    from kbootstrap.probes.page import html  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.probes.report import as_json, terminal  # noqa: PLC0415
+    from kbootstrap.probes.reports.page import html  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.probes.reports.report import as_json, terminal  # noqa: PLC0415
 
     options.write(file, html(report).decode())
     options.write(file.with_suffix(".json"), as_json(report) + "\n")

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.model.versions import Version
     from kbootstrap.probes.recording import Observation
-    from kbootstrap.probes.report import Report
+    from kbootstrap.probes.reports.report import Report
     from kbootstrap.workflows.upgrade.upgrade import Order, Rollout, Upgraded
 
 
@@ -122,7 +122,7 @@ def upgrade(
 
 
 def _report(cluster: "Cluster", done: "Upgraded", seen: "Observation") -> "Report":
-    from kbootstrap.probes.report import Report  # noqa: PLC0415
+    from kbootstrap.probes.reports.report import Report  # noqa: PLC0415
 
     route = done.rollout.route
     facts = (

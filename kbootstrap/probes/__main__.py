@@ -10,9 +10,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from kbootstrap.priority import go_first
+from kbootstrap.probes.http.tls import context
 from kbootstrap.probes.prober import Prober
 from kbootstrap.probes.spec import Spec
-from kbootstrap.probes.tls import context
 
 READY = "ready"
 """The first output line, printed when requests start. The last line is JSON; see `_account`."""

@@ -12,8 +12,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 from kbootstrap.errors import CommandFailed, Unreachable
+from kbootstrap.probes.http.tls import context
 from kbootstrap.probes.spec import Credentials, Target
-from kbootstrap.probes.tls import context
 
 REQUEST_SECONDS = 10.0
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from kbootstrap.probes.recording import Observation, Recording
+from kbootstrap.probes.reports.summary import percentile
 from kbootstrap.probes.samples import Samples, Track
-from kbootstrap.probes.summary import percentile
 from kbootstrap.probes.throttle import BUSY_SECONDS
 
 BASELINE_SECONDS = 4.0

@@ -11,11 +11,11 @@ from functools import partial
 from typing import Any, TextIO
 
 from kbootstrap.probes.census import ready_replicas
-from kbootstrap.probes.exchange import Kept, Outcome, Way, ask_anew, way_to
+from kbootstrap.probes.http.exchange import Kept, Outcome, Way, ask_anew, way_to
+from kbootstrap.probes.http.watch import Watching
 from kbootstrap.probes.samples import census_line, cut_line, limit_line, sample_line, seen_line
 from kbootstrap.probes.spec import Census, Probe, Spec
 from kbootstrap.probes.throttle import BUSY_SECONDS, OVERDUE_SECONDS, SCATTER, Throttle, next_slot
-from kbootstrap.probes.watch import Watching
 
 FLUSH_SECONDS = 0.5
 """The maximum delay before a sample appears in the file, for concurrent readers."""

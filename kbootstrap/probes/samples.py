@@ -11,7 +11,7 @@ from array import array
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from kbootstrap.probes.exchange import Outcome
+from kbootstrap.probes.http.exchange import Outcome
 
 CENSUS = "ready"
 SEEN = "seen"

@@ -10,7 +10,7 @@ import pytest
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.cli.options import load
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.probes.report import Report
+from kbootstrap.probes.reports.report import Report
 from kbootstrap.workflows.converge.converge import connected
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 from tests.e2e.bed import Bed, Outcome

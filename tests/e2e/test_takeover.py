@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.cli.options import load
 from kbootstrap.lab.spec import standard
-from kbootstrap.probes.report import Report
+from kbootstrap.probes.reports.report import Report
 from kbootstrap.workflows.converge.converge import connected
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed
 from tests.e2e.bed import Bed

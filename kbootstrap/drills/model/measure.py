@@ -13,9 +13,9 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes import kinds
 from kbootstrap.probes.ledger import Verdict as Reading
 from kbootstrap.probes.recording import Observation
+from kbootstrap.probes.reports.summary import Outage, outages, spacing
 from kbootstrap.probes.samples import Track
 from kbootstrap.probes.spec import object_name
-from kbootstrap.probes.summary import Outage, outages, spacing
 from kbootstrap.probes.throttle import longest_gap
 
 READS = ("api-new", "api-kept")

@@ -7,13 +7,13 @@ from kbootstrap.drills.reports.words import allowed, duration, found, lost, summ
 from kbootstrap.drills.results.result import DrillResult, Kind, Measured, Verdict
 from kbootstrap.drills.results.result import Moment as TimelineEvent
 from kbootstrap.drills.results.value import since_began
-from kbootstrap.probes.drawing import Drawing, Moment, cropped
 from kbootstrap.probes.ledger import Verdict as Reading
 from kbootstrap.probes.pace import Jitter
-from kbootstrap.probes.page import Row, prober_words, row_of
 from kbootstrap.probes.recording import Observation
-from kbootstrap.probes.report import milliseconds, reasons
-from kbootstrap.probes.summary import ProbeSummary, summarize
+from kbootstrap.probes.reports.drawing import Drawing, Moment, cropped
+from kbootstrap.probes.reports.page import Row, prober_words, row_of
+from kbootstrap.probes.reports.report import milliseconds, reasons
+from kbootstrap.probes.reports.summary import ProbeSummary, summarize
 from kbootstrap.render.renderer import render
 
 BEFORE, AFTER = 2.0, 3.0

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from kbootstrap.drills.results.result import DrillResult, Limit, Measured, Verdict
-from kbootstrap.probes.report import resolution_words
+from kbootstrap.probes.reports.report import resolution_words
 
 EXACT_SECONDS = 10.0
 """Durations from this value on are shown with one decimal place."""

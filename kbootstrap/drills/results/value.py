@@ -16,9 +16,9 @@ from kbootstrap.drills.results.result import DrillResult, Measured, Moment, Verd
 from kbootstrap.probes import ledger
 from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Account, Mark, Observation, Span
-from kbootstrap.probes.report import reasons
+from kbootstrap.probes.reports.report import reasons
+from kbootstrap.probes.reports.summary import ProbeSummary, interval, summarize
 from kbootstrap.probes.samples import Samples, Track
-from kbootstrap.probes.summary import ProbeSummary, interval, summarize
 
 KIND: Literal["kbootstrap-drill/v1"] = "kbootstrap-drill/v1"
 

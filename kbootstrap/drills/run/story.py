@@ -14,7 +14,7 @@ from kbootstrap.errors import HostsFailed, KbootstrapError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import BASELINE_SECONDS, HELD_UP, Jitter, held_up, jitter, local_load
 from kbootstrap.probes.recording import Observation
-from kbootstrap.probes.summary import resolution
+from kbootstrap.probes.reports.summary import resolution
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
-from kbootstrap.probes.exchange import ask_anew, way_to
+from kbootstrap.probes.http.exchange import ask_anew, way_to
 from kbootstrap.probes.kinds import EDGE, name_at
 from kbootstrap.probes.spec import Credentials, Probe
 from kbootstrap.workflows.probing.routes import Routes

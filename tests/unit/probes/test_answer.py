@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbootstrap.probes.answer import Answer, AnswerReader, BadAnswer
+from kbootstrap.probes.http.response import Answer, AnswerReader, BadAnswer
 
 BODIES = st.binary(max_size=60)
 

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.probes import exchange
-from kbootstrap.probes.exchange import Kept, Outcome, Way, ask_anew
-from kbootstrap.probes.line import Line, opened, plugged
+from kbootstrap.probes.http import exchange
+from kbootstrap.probes.http.connection import Line, opened, plugged
+from kbootstrap.probes.http.exchange import Kept, Outcome, Way, ask_anew
+from kbootstrap.probes.http.tls import context
 from kbootstrap.probes.spec import Target
-from kbootstrap.probes.tls import context
 from tests.unit.probes.server import OK, SHUTTING_DOWN, Asked, React, Reaction, Server, answer, serving
 
 PATIENCE = 10.0

@@ -18,9 +18,9 @@ from kbootstrap.events import Note, PhaseFinished, PhaseStarted
 from kbootstrap.probes.ledger import ledger
 from kbootstrap.probes.process import COMMAND, probing
 from kbootstrap.probes.recording import Recording
+from kbootstrap.probes.reports.summary import summarize
 from kbootstrap.probes.samples import Samples
 from kbootstrap.probes.spec import Census, Probe, Spec
-from kbootstrap.probes.summary import summarize
 from kbootstrap.transport.ssh import allow_files
 from tests.unit.probes.server import OK, Asked, Reaction, Server, answer, serving
 

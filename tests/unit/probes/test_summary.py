@@ -11,14 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rich.console import Console
 
-from kbootstrap.probes.exchange import Outcome
+from kbootstrap.probes.http.exchange import Outcome
 from kbootstrap.probes.ledger import ledger
-from kbootstrap.probes.page import html
 from kbootstrap.probes.recording import Account, Mark, Observation, Span
-from kbootstrap.probes.report import Report, as_json, terminal
+from kbootstrap.probes.reports.page import html
+from kbootstrap.probes.reports.report import Report, as_json, terminal
+from kbootstrap.probes.reports.summary import SAME_OUTAGE_SECONDS, Summary, percentile, summarize
 from kbootstrap.probes.samples import Failure, Samples, Track, census_line, read_samples, sample_line
 from kbootstrap.probes.spec import object_name
-from kbootstrap.probes.summary import SAME_OUTAGE_SECONDS, Summary, percentile, summarize
 from tests.unit.probes.markup import parsed
 
 BEGAN = 1000.0

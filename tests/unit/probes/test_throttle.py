@@ -10,9 +10,9 @@ import pytest
 
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
+from kbootstrap.probes.reports.summary import resolution, spacing
 from kbootstrap.probes.samples import Samples, read_samples, sample_lines
 from kbootstrap.probes.spec import Probe, Spec
-from kbootstrap.probes.summary import resolution, spacing
 from kbootstrap.probes.throttle import BACKOFF_SECONDS, LEAST_RATE, Throttle, next_slot
 from tests.unit.drills.stage import track
 from tests.unit.probes.server import Reaction, Server, answer, serving

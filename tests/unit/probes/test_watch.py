@@ -6,9 +6,9 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from kbootstrap.probes.exchange import Way
+from kbootstrap.probes.http.exchange import Way
+from kbootstrap.probes.http.watch import Watching
 from kbootstrap.probes.spec import Target
-from kbootstrap.probes.watch import Watching
 
 HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 

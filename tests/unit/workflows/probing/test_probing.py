@@ -20,7 +20,7 @@ from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.pki import paths
 from kbootstrap.probes.application import HOST
 from kbootstrap.probes.recording import Recording
-from kbootstrap.probes.summary import summarize
+from kbootstrap.probes.reports.summary import summarize
 from kbootstrap.workflows.probing import probing, routes
 from kbootstrap.workflows.probing.image import Image
 from kbootstrap.workflows.probing.probing import ProbeSettings, probed

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from kbootstrap.probes.recording import Observation, Span
+from kbootstrap.probes.reports.summary import Outage, percentile
 from kbootstrap.probes.samples import Track
-from kbootstrap.probes.summary import Outage, percentile
 
 WIDTH = 1000
 """The width of the axis, in columns."""

@@ -15,8 +15,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from http import HTTPStatus
 
-from kbootstrap.probes.exchange import Way, ask_anew
-from kbootstrap.probes.line import CLOSED, said
+from kbootstrap.probes.http.connection import CLOSED, said
+from kbootstrap.probes.http.exchange import Way, ask_anew
 
 LONGEST_LINE = 2**20
 PAUSE = 0.1

@@ -7,7 +7,7 @@ import ssl
 from contextlib import suppress
 from typing import cast
 
-from kbootstrap.probes.answer import Answer, AnswerReader, BadAnswer
+from kbootstrap.probes.http.response import Answer, AnswerReader, BadAnswer
 from kbootstrap.probes.spec import Target
 
 CLOSED = "closed by the server"

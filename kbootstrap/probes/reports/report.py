@@ -10,7 +10,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from kbootstrap.probes.recording import Observation
-from kbootstrap.probes.summary import NOT_MEASURED, ProbeSummary, Summary, during, summarize
+from kbootstrap.probes.reports.summary import NOT_MEASURED, ProbeSummary, Summary, during, summarize
 
 SHOWN = 5
 """The number of failure reasons per probe that the terminal report shows."""

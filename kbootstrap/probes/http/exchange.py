@@ -11,10 +11,10 @@ import time
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from kbootstrap.probes.answer import Answer
-from kbootstrap.probes.line import Ended, Line, opened, plugged, said
+from kbootstrap.probes.http.connection import Ended, Line, opened, plugged, said
+from kbootstrap.probes.http.response import Answer
+from kbootstrap.probes.http.tls import context
 from kbootstrap.probes.spec import Probe, Target
-from kbootstrap.probes.tls import context
 
 MESSAGE_LENGTH = 160
 """The maximum length of a recorded error message."""

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Self
 
-from kbootstrap.probes import plot
-from kbootstrap.probes.plot import Axis, HostBars, Lane
 from kbootstrap.probes.recording import Observation
+from kbootstrap.probes.reports import plot
+from kbootstrap.probes.reports.plot import Axis, HostBars, Lane
+from kbootstrap.probes.reports.summary import ProbeSummary, interval
 from kbootstrap.probes.samples import Samples, Track
-from kbootstrap.probes.summary import ProbeSummary, interval
 
 MARGIN = 120
 """The minimum margin left of the axis, for names."""

@@ -2,10 +2,10 @@
 
 from dataclasses import dataclass
 
-from kbootstrap.probes.drawing import Drawing, Moment
 from kbootstrap.probes.recording import Account
-from kbootstrap.probes.report import Report, milliseconds, proofs
-from kbootstrap.probes.summary import ProbeSummary, during
+from kbootstrap.probes.reports.drawing import Drawing, Moment
+from kbootstrap.probes.reports.report import Report, milliseconds, proofs
+from kbootstrap.probes.reports.summary import ProbeSummary, during
 from kbootstrap.render.renderer import render
 
 MOST_FAILURES = 400

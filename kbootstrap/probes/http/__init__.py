@@ -1,0 +1,1 @@
+"""The prober's HTTP client: connections, TLS, requests and watches."""

@@ -1,0 +1,1 @@
+"""The report of a probed run: summary, JSON, terminal output and HTML."""
