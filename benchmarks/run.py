@@ -20,7 +20,7 @@ from benchmarks.peers import Peers
 from benchmarks.reading import as_up, record, survey
 from benchmarks.report import as_json, show, surroundings
 from kbootstrap import errors
-from kbootstrap.cli.failures import show_failure
+from kbootstrap.cli.terminal.failures import show_failure
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.workflows.hosts.access import opened
 

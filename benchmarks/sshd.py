@@ -6,7 +6,7 @@ from pathlib import Path
 
 from benchmarks.bed import made_bed
 from benchmarks.costs import Costs, apart, seconds_of, tell
-from kbootstrap.cli.commands import CHANGES_PENDING
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.errors import CheckFailed
 from kbootstrap.model.load import load_inventory
 

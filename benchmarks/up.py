@@ -6,7 +6,7 @@ from benchmarks.bed import Bed
 from benchmarks.contest import Contender, Contest
 from benchmarks.floor import Floor
 from benchmarks.kubeadm import Kubeadm
-from kbootstrap.cli.commands import CHANGES_PENDING
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 
 
 def contest(bed: Bed) -> Contest:

@@ -8,11 +8,11 @@ from typing import Annotated
 
 import typer
 
-from kbootstrap.cli import crash
-from kbootstrap.cli.commands import INTERRUPTED, USAGE, NoColor, Quiet, take_common_options
-from kbootstrap.cli.failures import failure_as_json, show_failure
-from kbootstrap.cli.help import version
-from kbootstrap.cli.output import QUIET, Output
+from kbootstrap.cli.arguments.registration import INTERRUPTED, USAGE, NoColor, Quiet, take_common_options
+from kbootstrap.cli.commands.help import version
+from kbootstrap.cli.terminal import crash
+from kbootstrap.cli.terminal.failures import failure_as_json, show_failure
+from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.errors import KbootstrapError
 
 MODULES: Mapping[str, tuple[str, ...]] = {
@@ -38,7 +38,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "bundle": ("bundle",),
     "lab": ("lab",),
     "help": ("help", "version", "completion"),
-    "elsewhere": ("apply", "install", "create", "destroy", "uninstall", "delete"),
+    "suggestions": ("apply", "install", "create", "destroy", "uninstall", "delete"),
 }
 """The commands that each module of this package registers, in the order shown in the help."""
 
@@ -76,7 +76,7 @@ def build_app(wanted: str = "") -> typer.Typer:
     needs_all = wanted in ("help", "completion")
     modules = [name for name, commands in MODULES.items() if wanted in commands and not needs_all]
     for name in modules or MODULES:
-        importlib.import_module(f"kbootstrap.cli.{name}").register(app)
+        importlib.import_module(f"kbootstrap.cli.commands.{name}").register(app)
     return app
 
 

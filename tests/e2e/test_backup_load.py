@@ -20,7 +20,7 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 import yaml
 
-from kbootstrap.cli.options import load
+from kbootstrap.cli.arguments.options import load
 from kbootstrap.events import Sink, ignore
 from kbootstrap.lab.spec import standard
 from kbootstrap.probes.kinds import API_WRITES

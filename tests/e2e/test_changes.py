@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.cli.options import load
+from kbootstrap.cli.arguments.options import load
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.reports.report import Report
 from kbootstrap.workflows.converge.converge import connected

@@ -7,7 +7,7 @@ from pathlib import Path
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.cli.options import load
+from kbootstrap.cli.arguments.options import load
 from kbootstrap.lab.spec import standard
 from kbootstrap.probes.reports.report import Report
 from kbootstrap.workflows.converge.converge import connected

@@ -10,9 +10,22 @@ from typing import Any
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import Contents, Item
 from kbootstrap.artifacts.store.cache import Stored
-from kbootstrap.cli import artifacts, backup, bundle, certs, drill, history, lab, many, preflight, status, up, upgrade
-from kbootstrap.cli.output import Output
-from kbootstrap.cli.timing import Timings, _Span
+from kbootstrap.cli.commands import (
+    artifacts,
+    backup,
+    bundle,
+    certs,
+    drill,
+    history,
+    lab,
+    many,
+    preflight,
+    status,
+    up,
+    upgrade,
+)
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.timing import Timings, _Span
 from kbootstrap.drills.reports import terminal, trends
 from kbootstrap.drills.results.history import Rates, histories
 from kbootstrap.engine.plan import Plan, Task

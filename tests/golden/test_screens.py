@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.cli.output import Output
+from kbootstrap.cli.terminal.output import Output
 from tests.golden import screens
 from tests.golden.screens import SCREENS
 from tests.unit.cli.terminal import Terminal

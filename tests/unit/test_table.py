@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbootstrap.cli.output import Output
+from kbootstrap.cli.terminal.output import Output
 from kbootstrap.table import Column, Table
 
 HOST = "cp1.k8s-production.example.net"

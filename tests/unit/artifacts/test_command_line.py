@@ -7,7 +7,7 @@ from typer.testing import CliRunner
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.store.cache import default_cache
-from kbootstrap.cli.artifacts import register
+from kbootstrap.cli.commands.artifacts import register
 from kbootstrap.errors import ArtifactError, InvalidInput
 from tests.unit.artifacts.publisher import KUBERNETES, Publisher
 

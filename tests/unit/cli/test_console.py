@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.cli import console, usual
-from kbootstrap.cli.console import watching
-from kbootstrap.cli.output import QUIET, Output
+from kbootstrap.cli.terminal import console, usual
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import PhaseFinished, PhaseStarted, Progress
 from tests.unit.cli.terminal import Terminal
 

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 import kbootstrap
-from kbootstrap.cli import crash, main
+from kbootstrap.cli import main
 from kbootstrap.cli.main import run
+from kbootstrap.cli.terminal import crash
 from kbootstrap.errors import CheckFailed, Unexpected
 
 SECRET = "hunter2"
@@ -112,7 +113,7 @@ def test_an_unwritable_report_is_printed(
 
 IN_A_THREAD = """
 import sys, threading
-from kbootstrap.cli import crash
+from kbootstrap.cli.terminal import crash
 crash.watch(["up"])
 
 class Clearing:

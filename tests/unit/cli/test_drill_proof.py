@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.cli import drill_proof
+from kbootstrap.cli.commands import drill_proof
 from kbootstrap.cli.main import run
 from kbootstrap.drills.results.result import DrillResult, Verdict
 from kbootstrap.drills.run import runner

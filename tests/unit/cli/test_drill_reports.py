@@ -7,7 +7,7 @@ from xml.etree import ElementTree
 import pytest
 import yaml
 
-from kbootstrap.cli.drill_reports import Files, require_places
+from kbootstrap.cli.commands.drill_reports import Files, require_places
 from kbootstrap.cli.main import run
 from kbootstrap.drills.results.folder import drills_folder
 from kbootstrap.drills.results.kept import keep

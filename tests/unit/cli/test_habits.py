@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 import typer
 
-from kbootstrap.cli.elsewhere import ANSWERS
+from kbootstrap.cli.commands.suggestions import ANSWERS
 from kbootstrap.cli.main import build_app, run
-from kbootstrap.cli.output import Output
+from kbootstrap.cli.terminal.output import Output
 from tests.unit.model.worlds import GOOD
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().splitlines()

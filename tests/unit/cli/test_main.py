@@ -12,7 +12,7 @@ from kbootstrap.cli.main import MODULES, build_app
 def test_a_module_registers_the_commands_that_it_is_listed_with(module: str) -> None:
     app = typer.Typer()
     app.callback()(lambda: None)
-    importlib.import_module(f"kbootstrap.cli.{module}").register(app)
+    importlib.import_module(f"kbootstrap.cli.commands.{module}").register(app)
     assert _commands(app) == set(MODULES[module])
 
 

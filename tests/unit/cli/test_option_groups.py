@@ -8,7 +8,7 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from kbootstrap.cli.option_groups import with_fields
+from kbootstrap.cli.arguments.option_groups import with_fields
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import io
 
 import pytest
 
-from kbootstrap.cli.output import Output
+from kbootstrap.cli.terminal.output import Output
 from tests.unit.cli.terminal import Terminal
 
 

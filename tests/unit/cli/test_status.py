@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from rich.console import Console
 
-from kbootstrap.cli.status import show_status
+from kbootstrap.cli.commands.status import show_status
 from kbootstrap.drills.results.result import DrillResult
 from kbootstrap.engine.lock import Owner
 from kbootstrap.facts.installed.drills import Mark

@@ -13,7 +13,7 @@ import pytest
 import typer
 import yaml
 
-from kbootstrap.cli.inventory import register
+from kbootstrap.cli.commands.inventory import register
 from kbootstrap.errors import CommandFailed, InvalidInput
 
 pytestmark = pytest.mark.slow

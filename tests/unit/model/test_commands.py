@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import typer
 
-from kbootstrap.cli.inventory import register
+from kbootstrap.cli.commands.inventory import register
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.reference.topologies import TOPOLOGIES
 from tests.unit.model.worlds import GOOD

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kbootstrap.cli.drill_reports import fault_rates
+from kbootstrap.cli.commands.drill_reports import fault_rates
 from kbootstrap.drills.reports.trends import as_value, percent, terminal
 from kbootstrap.drills.results.history import (
     INTERVAL,

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from rich.console import Console
 
-from kbootstrap.cli.status import show_status
+from kbootstrap.cli.commands.status import show_status
 from kbootstrap.facts.installed.backups import LOCAL, BackupsSeen, Copy, LastRun, Record
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.backups.overview import Overview, summarize

@@ -8,7 +8,7 @@ from pathlib import PurePosixPath
 import pytest
 from rich.console import Console
 
-from kbootstrap.cli.certs import show_certificates
+from kbootstrap.cli.commands.certs import show_certificates
 from kbootstrap.facts.installed.certificates import APPLICATIONS_FOLDER, CertificateFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths

@@ -10,10 +10,10 @@ from typing import cast
 import pytest
 
 from kbootstrap.artifacts.releases import ReleaseSet
-from kbootstrap.cli.losses import confirmation
-from kbootstrap.cli.output import Output
-from kbootstrap.cli.timing import Timings
-from kbootstrap.cli.up import plan_value, show_outcome, show_plan
+from kbootstrap.cli.commands.losses import confirmation
+from kbootstrap.cli.commands.up import plan_value, show_outcome, show_plan
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.timing import Timings
 from kbootstrap.components.site import Site
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan, Task, without_losses

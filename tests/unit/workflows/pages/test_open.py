@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from kbootstrap.cli import options
+from kbootstrap.cli.arguments import options
 from kbootstrap.cli.main import run
 from kbootstrap.errors import CheckFailed, Unreachable
 from kbootstrap.model.cluster import Cluster, Host, Role

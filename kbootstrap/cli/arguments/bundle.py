@@ -1,0 +1,40 @@
+"""Options that select the artifact source, for commands that copy artifacts to hosts."""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.output import Output
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
+
+Signer = Annotated[
+    Path | None,
+    typer.Option("--signer", envvar="KBOOTSTRAP_SIGNER", help="Require a bundle signed by a key in this .pub file."),
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Supply:
+    """A bundle and the keys trusted to sign it."""
+
+    bundle: Annotated[
+        Path | None,
+        typer.Option("--bundle", envvar="KBOOTSTRAP_BUNDLE", help="Use only this bundle, with no downloads (air gap)."),
+    ] = None
+    signer: Signer = None
+
+    def of(self, cluster: "Cluster") -> "Cluster":
+        """Return the cluster set to use the bundle, if one is given. Raises InvalidInput, ArtifactError."""
+        if self.bundle is None:
+            return cluster
+        from kbootstrap.artifacts.bundles.signature import public_keys  # noqa: PLC0415 - heavy; not for --help
+        from kbootstrap.workflows.bundles.use import supplied_by  # noqa: PLC0415
+
+        trusted = public_keys(self.signer)
+        with watching(Output(stderr=True), "load the bundle") as emit:
+            return supplied_by(cluster, self.bundle, trusted, emit)

@@ -1,0 +1,146 @@
+"""Options that several commands share."""
+
+import os
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import InvalidInput
+from kbootstrap.events import Event, Note, Sink
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
+
+Inventory = Annotated[
+    Path,
+    typer.Option("--inventory", "-i", envvar="KBOOTSTRAP_INVENTORY", help="Inventory file; - for standard input."),
+]
+NewInventory = Annotated[
+    Path,
+    typer.Option("--inventory", "-i", envvar="KBOOTSTRAP_INVENTORY", help="File to write; - for standard output."),
+]
+Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
+Limit = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--limit",
+        "-l",
+        metavar="HOST|ROLE",
+        help="Limit to these hosts or roles; '!w7' excludes one (repeatable).",
+    ),
+]
+Batch = Annotated[
+    str | None, typer.Option("--batch", metavar="N|N%", help="Workers per batch: 3, 20%, or 1,10% to start with one.")
+]
+Force = Annotated[bool, typer.Option("--force", help="Also evict pods without a controller.")]
+DeleteEmptydirData = Annotated[
+    bool, typer.Option("--delete-emptydir-data", help="Also evict pods that use emptyDir, deleting that data.")
+]
+AllPairs = Annotated[
+    bool, typer.Option("--all-pairs", help="Test the network between all hosts, even with more than 30 workers.")
+]
+Wide = Annotated[bool, typer.Option("--wide", help="Show all columns, even if they do not fit.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
+Unasked = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command never prompts.")]
+NoPrompt = Annotated[bool, typer.Option("--yes", "-y", help="Never prompt. This does not confirm data loss.")]
+AllowDataLoss = Annotated[
+    bool, typer.Option("--allow-data-loss", help="Also apply the changes that `plan` lists as losing data.")
+]
+
+DEFAULT_INVENTORY = Path("inventory.yml")
+STANDARD = Path("-")
+"""Standard input, or standard output."""
+KEEP = "pass --keep-inventory to leave it unchanged"
+
+
+def load(inventory: Path, *, asks: bool = False, local: bool = True) -> "Cluster":
+    """Load the cluster from the inventory, printing warnings to standard error. See `interpreted` for `local`.
+
+    Raises InvalidInput, also if the command prompts (`asks`) while the inventory comes from standard input.
+    """
+    if asks and inventory == STANDARD:
+        raise InvalidInput("cannot prompt while reading the inventory from standard input", hint="pass --yes")
+    return interpreted(inventory, local=local, emit=_warn)
+
+
+def interpreted(inventory: Path, *, local: bool, emit: Sink) -> "Cluster":
+    """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here."""
+    from kbootstrap.artifacts.catalogue import load_catalogue  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.load import interpret  # noqa: PLC0415
+    from kbootstrap.model.yaml.document import parse_document, read_document  # noqa: PLC0415
+
+    if inventory == STANDARD:
+        document = parse_document(standard_input(), Path(name_of(inventory)))
+    else:
+        document = read_document(inventory)
+    return interpret(document, environ=os.environ, known=tuple(load_catalogue().releases), local=local, emit=emit)
+
+
+def name_of(inventory: Path) -> str:
+    """Return the inventory's name for use in messages."""
+    return "standard input" if inventory == STANDARD else str(inventory)
+
+
+def require_file(inventory: Path, hint: str | None = None) -> None:
+    """Require an inventory file, for commands that reuse or edit it. Raises InvalidInput."""
+    if inventory == STANDARD:
+        raise InvalidInput("this command needs an inventory file, not standard input", hint=hint)
+
+
+def standard_input(at_most: int | None = None) -> str:
+    """Read the inventory from standard input. Raises InvalidInput."""
+    from kbootstrap.model.yaml.document import MAX_BYTES  # noqa: PLC0415
+
+    at_most = at_most or MAX_BYTES
+    raw = sys.stdin.buffer.read(at_most + 1)
+    if len(raw) > at_most:
+        raise InvalidInput(f"the inventory from standard input is larger than {at_most // 2**20} MiB")
+    try:
+        return raw.decode("utf-8-sig").replace("\r\n", "\n")
+    except UnicodeDecodeError:
+        raise InvalidInput("the inventory from standard input is not UTF-8") from None
+
+
+def in_batches(cluster: "Cluster", text: str | None) -> "Cluster":
+    """Return the cluster with the worker batch sizes from `--batch`. Raises InvalidInput."""
+    from pydantic import TypeAdapter  # noqa: PLC0415
+
+    from kbootstrap.model.sections.settings import Batches  # noqa: PLC0415
+
+    if text is None:
+        return cluster
+    try:
+        sizes = TypeAdapter(Batches).validate_python(text)
+    except ValueError:  # includes pydantic's ValidationError
+        hint = "e.g. 3, 20%, or 1,10% for growing batches"
+        raise InvalidInput(f"--batch: {text!r} is not a positive number or a percentage", hint=hint) from None
+    upgrades = cluster.settings.upgrades.model_copy(update={"batch": sizes})
+    return replace(cluster, settings=cluster.settings.model_copy(update={"upgrades": upgrades}))
+
+
+def _warn(event: Event) -> None:
+    if isinstance(event, Note):
+        Output(stderr=True, aside=True).print(f"{event.level}: {event.text}", markup=False)
+
+
+def write(path: Path, text: str) -> None:
+    """Write an output file that the user requested. Raises InvalidInput."""
+    try:
+        path.write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from error
+
+
+def write_whole(path: Path, text: str) -> None:
+    """Write a file atomically, for files that may be read at any time. Raises InvalidInput."""
+    new = path.with_name(f".{path.name}.new")
+    write(new, text)
+    try:
+        new.chmod(0o644)
+        new.replace(path)
+    except OSError as error:
+        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from error

@@ -1,0 +1,80 @@
+"""Command registration: adds the common options and lists the exit codes in the help."""
+
+import os
+from collections.abc import Callable, Mapping
+from functools import wraps
+from inspect import Parameter, signature
+from typing import Annotated, Any, get_type_hints
+
+import typer
+
+from kbootstrap.cli.terminal.output import QUIET
+
+CHANGES_PENDING = 2
+"""Exit code of a plan with pending changes, as with `terraform plan -detailed-exitcode`."""
+USAGE = 64
+"""EX_USAGE from sysexits.h. The usual 2 would mean "changes pending" to callers of `plan`."""
+INTERRUPTED = 130
+
+MEANINGS: Mapping[int, str] = {
+    0: "success",
+    1: "failure",
+    CHANGES_PENDING: "changes pending",
+    3: "invalid input",
+    4: "host unreachable",
+    5: "refused with nothing changed",
+    6: "locked by another run",
+    7: "check failed",
+    8: "artifact unavailable",
+    9: "backup unusable",
+    USAGE: "usage error",
+    70: "internal error",
+    INTERRUPTED: "interrupted",
+}
+ALWAYS = (0, 1, 3, USAGE, 70, INTERRUPTED)
+CHANGING_HOSTS = (4, 5, 6, 7, 8)
+
+Quiet = Annotated[bool, typer.Option("--quiet", "-q", help="Print only errors and the result.")]
+NoColor = Annotated[bool, typer.Option("--no-color", help="Print plain text, as with NO_COLOR=1.")]
+
+
+def add(app: typer.Typer, command: Callable[..., Any], name: str | None = None, *, exits: tuple[int, ...] = ()) -> None:
+    """Add a command to a group. `exits` lists its exit codes in addition to the common ones."""
+    codes = ", ".join(f"{code} {MEANINGS[code]}" for code in sorted({*ALWAYS, *exits}))
+    app.command(name, epilog=f"Exit codes: {codes}.")(_with_common_options(command))
+
+
+def instead(app: typer.Typer, word: str, answer: str) -> None:
+    """Add a hidden command, named after another tool's verb, that only prints a hint."""
+
+    def print_hint(context: typer.Context) -> None:
+        typer.echo(f"unknown command `{context.command_path}`: {answer}", err=True)
+        raise typer.Exit(USAGE)
+
+    settings = {"allow_extra_args": True, "ignore_unknown_options": True}
+    app.command(word, hidden=True, add_help_option=False, context_settings=settings)(print_hint)
+
+
+def take_common_options(*, quiet: bool, no_color: bool) -> None:
+    """Apply the options common to all commands."""
+    if quiet:
+        QUIET.set(True)
+    if no_color:
+        os.environ["NO_COLOR"] = "1"  # child processes inherit it
+
+
+def _with_common_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(command)
+    def run(*, quiet: bool = False, no_color: bool = False, **given: Any) -> Any:  # noqa: ANN401 - as the command
+        take_common_options(quiet=quiet, no_color=no_color)
+        return command(**given)
+
+    own = signature(command)
+    common = [
+        Parameter(name, Parameter.KEYWORD_ONLY, default=False, annotation=kind)
+        for name, kind in (("quiet", Quiet), ("no_color", NoColor))
+    ]
+    # Typer reads these; they override what `wraps` copied.
+    run.__signature__ = own.replace(parameters=[*own.parameters.values(), *common])  # type: ignore[attr-defined]
+    run.__annotations__ = get_type_hints(command, include_extras=True) | {"quiet": Quiet, "no_color": NoColor}
+    return run

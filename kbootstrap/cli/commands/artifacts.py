@@ -1,0 +1,202 @@
+"""`kbootstrap artifacts`: fill, list and verify the artifact cache."""
+
+import json
+from collections.abc import Iterable
+from dataclasses import asdict, replace
+from typing import Annotated
+
+import typer
+
+from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
+from kbootstrap.artifacts.availability import Availability, Status, check_availability, worst_of
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.obtain import addresses as published
+from kbootstrap.artifacts.obtain import obtain
+from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.store.cache import Stored, default_cache
+from kbootstrap.cli.arguments.options import Json, Wide
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import ArtifactError, InvalidInput, Unreachable
+from kbootstrap.events import Progress
+from kbootstrap.model.versions import Version
+from kbootstrap.table import Column, Table
+
+_EXIT_CODES = {
+    Status.OK: 0,
+    Status.OUTDATED: CHANGES_PENDING,
+    Status.UNKNOWN: Unreachable.exit_code,
+    Status.MISSING: ArtifactError.exit_code,
+}
+_ADVICE = {
+    Status.OUTDATED: "select newer patches with `cluster.kubernetes` and `artifacts.versions` in the inventory",
+    Status.UNKNOWN: "check the network and HTTPS_PROXY, or try again later",
+    Status.MISSING: "select a published version in the inventory; `artifacts addresses` lists what a mirror needs",
+}
+_STYLES = {Status.OK: "green", Status.OUTDATED: "yellow", Status.UNKNOWN: "yellow", Status.MISSING: "red"}
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    group = typer.Typer(name="artifacts", help="Manage cached binaries and images.", no_args_is_help=True)
+    add(group, fetch, exits=(8,))
+    add(group, addresses, exits=(8,))
+    add(group, check, exits=tuple(_EXIT_CODES.values()))
+    add(group, list_, "list")
+    add(group, verify, exits=(8,))
+    app.add_typer(group)
+
+
+Names = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="NAME", help="Artifact, e.g. kubelet or etcd=3.6.15. Default: those every cluster needs."),
+]
+Kubernetes = Annotated[
+    str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest tested.")
+]
+Mirror = Annotated[str | None, typer.Option(help="Base URL of a mirror of the release files.")]
+Arch = Annotated[str, typer.Option(help="CPU architecture of the hosts: amd64 or arm64.")]
+
+
+def fetch(
+    names: Names = None,
+    kubernetes: Kubernetes = None,
+    source: Annotated[Origin, typer.Option(help="Source of missing artifacts.")] = Origin.AUTO,
+    mirror: Mirror = None,
+    arch: Arch = "amd64",
+    as_json: Json = False,
+) -> None:
+    """Download or build artifacts."""
+    console = Output()
+    release = _release(kubernetes)
+    wanted = _refs(release, names)
+    settings = SourceSettings(origin=source, mirror=mirror, arch=arch)
+    with watching(console, "artifacts fetch", json_lines=as_json) as emit:
+        found = obtain(wanted, settings, default_cache(), emit)
+    if as_json:
+        console.print_json(json.dumps([_row(artifact) for artifact in found.values()]))
+    else:
+        size = sum(artifact.size for artifact in found.values())
+        left = f"; {len(wanted) - len(found)} images are pulled by the hosts" if len(found) < len(wanted) else ""
+        console.print(
+            f"Kubernetes {release.kubernetes}: {counted(len(found), 'artifact')}, "
+            f"{size / 1e6:,.0f} MB in the cache{left}"
+        )
+
+
+def addresses(names: Names = None, kubernetes: Kubernetes = None, arch: Arch = "amd64") -> None:
+    """Print the URLs that a mirror must serve.
+
+    These are the upstream URLs of the release files and their checksums.
+    """
+    for address in published(_refs(_release(kubernetes), names), arch):
+        typer.echo(f"https://{address}")
+
+
+def check(
+    names: Annotated[
+        list[str] | None, typer.Argument(metavar="NAME", help="Artifact, e.g. kubelet or etcd=3.6.15. Default: all.")
+    ] = None,
+    kubernetes: Kubernetes = None,
+    mirror: Mirror = None,
+    arch: Arch = "amd64",
+    as_json: Json = False,
+) -> None:
+    """Check that artifacts are published and up to date.
+
+    Exits with 8 if something is missing, else with 4 if a server gave no clear response, else with 2 if a newer patch
+    is published.
+    """
+    console, release = Output(), _release(kubernetes)
+    wanted = _refs(release, names or list(release.entries))
+    results = check_availability(wanted, SourceSettings(mirror=mirror, arch=arch))
+    worst = worst_of(result.status for result in results)
+    if as_json:
+        console.print_json(json.dumps([{**asdict(result), "status": result.status} for result in results]))
+    else:
+        console.print(_availability_table(results))
+        if worst is not Status.OK:
+            console.print(f"next: {_ADVICE[worst]}")
+    raise typer.Exit(_EXIT_CODES[worst])
+
+
+def _availability_table(results: Iterable[Availability]) -> Table:
+    table = Table("project", "version", "status", "newer patch", Column("detail", prose=True))
+    for result in results:
+        worst = (entry for entry in result.lookups if entry.status is result.status and entry.detail)
+        detail = next((f"{entry.address}: {entry.detail}" for entry in worst), "")
+        table.row(result.name, result.version, (result.status, _STYLES[result.status]), result.newer or "", detail)
+    return table
+
+
+def list_(wide: Wide = False, as_json: Json = False) -> None:
+    """List the cached artifacts."""
+    _print(default_cache().contents(), wide=wide, as_json=as_json)
+
+
+def verify(wide: Wide = False, as_json: Json = False) -> None:
+    """Verify cached files and delete corrupt ones."""
+    with watching(Output(), "artifacts verify", json_lines=as_json) as emit:
+        results = default_cache().verify(lambda artifact: emit(Progress(f"hashing {artifact.ref}", 0, artifact.size)))
+    _print(results, wide=wide, as_json=as_json)
+    damaged = [str(stored.artifact.ref) for stored in results if not stored.sound]
+    if damaged:
+        raise ArtifactError(
+            f"deleted as corrupt: {', '.join(damaged)}", hint="run `kbootstrap artifacts fetch` to fetch them again"
+        )
+
+
+def _release(kubernetes: str | None) -> ReleaseSet:
+    catalogue = load_catalogue()
+    return catalogue.release(_version(kubernetes) if kubernetes else catalogue.newest())
+
+
+def _refs(release: ReleaseSet, names: list[str] | None) -> tuple[ArtifactRef, ...]:
+    """Resolve NAME or NAME=VERSION arguments. Default: the artifacts that every cluster needs."""
+    refs = []
+    for name, equals, version in (argument.partition("=") for argument in names or ()):
+        ref = release.ref(name)
+        refs.append(replace(ref, version=str(_version(version))) if equals else ref)
+    return tuple(dict.fromkeys(refs)) or release.refs()
+
+
+def _version(text: str) -> Version:
+    try:
+        return Version.parse(text)
+    except ValueError as error:
+        raise InvalidInput(str(error)) from error
+
+
+def show(stored: Iterable[Stored], console: Output, *, wide: bool = False) -> None:
+    """Print a row for each artifact."""
+    columns = ("artifact", "version", Column("MB", right=True), Column("origin", drop=1), Column("sha256", drop=2))
+    table = Table(*columns, wide=wide)
+    for entry in stored:
+        artifact = entry.artifact
+        origin = entry.made_from if entry.sound else ("corrupt or missing", "red")
+        table.row(artifact.ref.name, artifact.ref.version, f"{artifact.size / 1e6:,.1f}", origin, artifact.sha256)
+    console.print(table)
+
+
+def _print(contents: Iterable[Stored], *, wide: bool, as_json: bool) -> None:
+    ordered = sorted(contents, key=lambda stored: (stored.artifact.ref.name, stored.artifact.ref.version))
+    if as_json:
+        values = [{**_row(entry.artifact), "made_from": entry.made_from, "sound": entry.sound} for entry in ordered]
+        Output().print_json(json.dumps(values))
+    else:
+        show(ordered, Output(), wide=wide)
+
+
+def _row(artifact: Artifact) -> dict[str, object]:
+    return {
+        "name": artifact.ref.name,
+        "version": artifact.ref.version,
+        "kind": artifact.ref.kind,
+        "sha256": artifact.sha256,
+        "size": artifact.size,
+        "path": str(artifact.path),
+        "reference": artifact.reference,
+    }

@@ -1,0 +1,229 @@
+"""`kbootstrap backup`: create, list, verify, prune and schedule backups."""
+
+import json
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import CHANGING_HOSTS, add
+from kbootstrap.cli.commands.backup_proof import export_keys, rehearse, runbook
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import age
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.timing import timed
+from kbootstrap.errors import CheckFailed, InvalidInput
+from kbootstrap.table import Cell, Column, Table
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from kbootstrap.workflows.backups.operate import Verdict
+    from kbootstrap.workflows.backups.overview import Kept, Overview
+
+BackupId = Annotated[str, typer.Argument(metavar="ID|latest", help="Backup ID.")]
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    group = typer.Typer(name="backup", help="Back up etcd and the cluster's keys.", no_args_is_help=True)
+    add(group, run, exits=(4, 5, 6, 7))
+    add(group, list_, "list", exits=(4, 7))
+    add(group, verify, exits=(4, 7))
+    add(group, prune, exits=(4, 6))
+    add(group, schedule, exits=CHANGING_HOSTS)
+    add(group, rehearse, exits=(4, 7, 8, 9))
+    add(group, runbook)
+    add(group, export_keys, exits=(4, 5, 9))
+    app.add_typer(group)
+
+
+def run(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    limit: options.Limit = None,
+    json_: options.Json = False,
+) -> None:
+    """Create a backup and copy it to the targets.
+
+    The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
+    """
+    from kbootstrap.workflows.backups.operate import run as workflow  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(inventory)
+    console = Output(stderr=json_)
+    with timed(console, f"backup run {cluster.name}") as (emit, timings):
+        created = workflow(cluster, tuple(limit or ()), emit)
+    Output(stderr=json_, aside=True).print(timings.table())
+    if json_:
+        typer.echo(json.dumps(created))
+    for host, backup in created.items():
+        console.print(f"{escape(backup)} is on {escape(host)}; kbootstrap backup list shows its copies.")
+
+
+def list_(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY, wide: options.Wide = False, json_: options.Json = False
+) -> int:
+    """List backups and the current recovery point.
+
+    Exits with 7 if there is no valid backup.
+    """
+    from kbootstrap.workflows.backups.overview import overview  # noqa: PLC0415
+
+    cluster = options.load(inventory)
+    with watching(Output(stderr=True), f"backup list {cluster.name}") as emit:
+        found = overview(cluster, emit)
+    if json_:
+        point = found.recovery_point
+        typer.echo(json.dumps({**asdict(found), "recovery_point": point.id if point else None}, default=str))
+    else:
+        show(found, Output(), wide=wide)
+    return 0 if found.recovery_point else CheckFailed.exit_code
+
+
+def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
+    """Print the backups and the recovery point."""
+    table = Table(
+        "backup",
+        Column("age", right=True),
+        Column("size", drop=4, right=True),
+        Column("revision", drop=3, right=True),
+        Column("verified", drop=2),
+        Column("rehearsed", drop=5),
+        "proof",
+        Column("copies", drop=1, prose=True),
+        wide=wide,
+    )
+    for kept in found.backups:
+        table.row(*_row(kept, found))
+    if found.backups:
+        console.print(table)
+    for kept in found.backups:
+        for place, reason in kept.damaged.items():
+            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: the copy on {escape(place)}: {escape(reason)}")
+        if kept.rehearsed is not None and not kept.rehearsed.ok:
+            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: rehearsal failed: {escape(kept.rehearsed.error)}")
+    for host, last in found.runs.items():
+        if not last.ok:
+            line = f"[red]✗[/] [bold]{escape(host)}[/]: the last run ({escape(last.at)}) failed: {escape(last.error)}"
+            console.print(line)
+    console.print(_recovery_point(found))
+
+
+def _row(kept: "Kept", found: "Overview") -> tuple[Cell, ...]:
+    rehearsed = kept.rehearsed
+    return (
+        kept.id,
+        age((found.seen_at - kept.made).total_seconds()),
+        f"{kept.bytes / 2**20:.1f} MiB",
+        str(kept.revision),
+        f"again {kept.verified}" if kept.verified else "when written" if kept.good else ("no", "red"),
+        rehearsed.at if rehearsed else "-",
+        ("unproven", "yellow") if rehearsed is None else ("proven", "green") if rehearsed.ok else ("failed", "red"),
+        ", ".join([*kept.good, *(f"{place} (damaged)" for place in kept.damaged)]) or "-",
+    )
+
+
+def _recovery_point(found: "Overview") -> str:
+    point = found.recovery_point
+    if point is None:
+        return "[bold red]There is no valid backup: nothing can be recovered.[/]"
+    behind = f", {found.revision - point.revision} revisions ago" if found.revision else ""
+    proven = "" if point.proven else " To test it: kbootstrap backup rehearse"
+    old = age((found.seen_at - point.made).total_seconds())
+    return f"Recovery point now: [bold]{escape(point.id)}[/], {old} ago{behind}.{proven}"
+
+
+def verify(
+    backup: BackupId = "latest",
+    all_: Annotated[bool, typer.Option("--all", help="Read and verify every backup in full.")] = False,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    json_: options.Json = False,
+) -> int:
+    """Verify the checksum of every copy of a backup.
+
+    Exits with 7 if a copy is damaged.
+    """
+    from kbootstrap.workflows.backups.operate import verify as workflow  # noqa: PLC0415
+
+    cluster = options.load(inventory)
+    with watching(Output(stderr=True), f"backup verify {cluster.name}") as emit:
+        found = workflow(cluster, None if all_ else backup, emit)
+    if json_:
+        typer.echo(json.dumps([asdict(verdict) for verdict in found]))
+    else:
+        show_verdicts(found, Output())
+    if not found:
+        raise InvalidInput(f"no copy of {backup} was found", hint="kbootstrap backup list")
+    return 0 if all(verdict.ok for verdict in found) else CheckFailed.exit_code
+
+
+def show_verdicts(found: "Sequence[Verdict]", console: Output) -> None:
+    """Print a row for each copy."""
+    table = Table("", "location", "backup", Column("result", prose=True))
+    for verdict in found:
+        mark = ("✓", "green") if verdict.ok else ("✗", "red")
+        table.row(mark, verdict.place, verdict.id, verdict.reason or "intact")
+    console.print(table)
+
+
+def prune(
+    plan: Annotated[bool, typer.Option("--plan", help="Dry run: show what would be deleted.")] = False,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    yes: options.Unasked = False,
+    json_: options.Json = False,
+) -> None:
+    """Delete backups outside the retention policy.
+
+    The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
+    """
+    from kbootstrap.workflows.backups.operate import prune as workflow  # noqa: PLC0415
+
+    cluster = options.load(inventory)
+    with watching(Output(stderr=True), f"backup prune {cluster.name}") as emit:
+        dropped = workflow(cluster, emit, only_plan=plan)
+    if json_:
+        typer.echo(json.dumps([{"place": place, "id": backup} for place, backup in dropped]))
+        return
+    table = Table("location", "backup")
+    for copy in dropped:
+        table.row(*copy)
+    if dropped:
+        Output().print(table)
+    typer.echo(f"{len(dropped)} {'would be deleted' if plan else 'deleted'}.")
+
+
+def schedule(
+    when: Annotated[str | None, typer.Argument(help="systemd ('*-*-* 00/6:00:00') or cron ('0 */6 * * *').")] = None,
+    off: Annotated[bool, typer.Option("--off", help="Remove the timer; back up only on demand.")] = False,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+) -> None:
+    """Show or change the backup schedule.
+
+    A change is written to the inventory and applied to the hosts.
+    """
+    from kbootstrap.workflows.backups import schedule as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.backups.overview import timers  # noqa: PLC0415
+    from kbootstrap.workflows.converge.converge import Goal, converge  # noqa: PLC0415
+    from kbootstrap.workflows.converge.playbooks import builtin  # noqa: PLC0415
+
+    if when is not None and off:
+        raise InvalidInput("specify a schedule or --off, not both")
+    if when is not None or off:
+        options.require_file(inventory)
+    cluster = options.load(inventory)
+    console = Output()
+    with watching(Output(stderr=True), f"backup schedule {cluster.name}") as emit:
+        if when is not None or off:
+            if when is not None:
+                console.print(f"Next: {escape(workflow.check(cluster, when, emit))}")
+            workflow.change(inventory, when)
+            cluster = options.load(inventory)
+            converge(cluster, Goal(builtin("backup")), emit, command="backup schedule")
+        next_runs = timers(cluster, emit)
+    console.print(f"Schedule: {escape(cluster.settings.backup.schedule or 'on demand only')}")
+    table = Table("host", "next")
+    for host, moment in next_runs.items():
+        table.row(host, moment or "no timer")
+    console.print(table)

@@ -1,0 +1,192 @@
+"""`bundle`: package everything a cluster needs in one file for air-gapped installs."""
+
+import json
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.bundle import Signer
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import InvalidInput
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.artifacts.bundles.contents import Contents, Item
+    from kbootstrap.model.versions import Version
+
+File = Annotated[Path, typer.Argument(metavar="BUNDLE", help="Bundle file.")]
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    group = typer.Typer(name="bundle", help="Manage bundles for air-gapped installs.", no_args_is_help=True)
+    add(group, create, exits=(8,))
+    add(group, show, exits=(8,))
+    add(group, verify, exits=(8,))
+    add(group, diff, exits=(CHANGES_PENDING, 8))
+    add(group, load, exits=(8,))
+    app.add_typer(group)
+
+
+def create(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    out: Annotated[Path | None, typer.Option("--out", help="Default: CLUSTER-VERSION.bundle.", metavar="FILE")] = None,
+    kubernetes: Annotated[
+        list[str] | None,
+        typer.Option("--kubernetes", "-k", metavar="VERSION", help="Also include this upgrade version (repeatable)."),
+    ] = None,
+    release: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--release",
+            metavar="CODENAME",
+            help="Debian or Ubuntu release of the hosts, e.g. trixie (repeatable). Default: this machine's.",
+        ),
+    ] = None,
+    since: Annotated[
+        Path | None, typer.Option("--since", metavar="BUNDLE", help="Omit files that are in this earlier bundle.")
+    ] = None,
+    sign: Annotated[
+        Path | None, typer.Option("--sign", metavar="KEY", help="SSH key to sign with, e.g. ~/.ssh/id_ed25519.")
+    ] = None,
+    json_: options.Json = False,
+) -> None:
+    """Create a bundle with everything the inventory needs.
+
+    The bundle contains kbootstrap and its Python dependencies, binaries, images, charts and OS packages.
+    """
+    from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.bundles import create as workflow  # noqa: PLC0415
+
+    cluster = options.load(inventory, local=False)  # the SSH keys are on the air-gapped side
+    versions = tuple(map(_version, kubernetes or ()))
+    order = workflow.Order(versions, tuple(release or ()), open_bundle(since) if since else None, sign)
+    target = out or Path(f"{cluster.name}-{max((cluster.kubernetes, *versions))}.bundle")
+    if not target.absolute().parent.is_dir():
+        raise InvalidInput(f"the output directory {target.parent} does not exist")
+    if sign is not None and not sign.is_file():
+        raise InvalidInput(f"the signing key {sign} does not exist")
+    with watching(Output(stderr=True), f"bundle create {target}", json_lines=json_) as emit:
+        contents = workflow.create(cluster, order, target, emit)
+    if json_:
+        typer.echo(contents.to_json().decode())
+        return
+    console = Output()
+    files, megabytes = counted(len(contents.items), "file"), target.stat().st_size / 1e6
+    console.print(f"{target}: {files}, {megabytes:,.0f} MB", markup=False)
+    console.print(f"To install: tar -xf {target.name} install.sh && sh install.sh {target.name}", markup=False)
+
+
+def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) -> None:
+    """List the contents of a bundle."""
+    from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
+
+    contents = open_bundle(bundle).contents
+    if json_:
+        typer.echo(contents.to_json().decode())
+        return
+    show_contents(contents, Output(), wide=wide)
+
+
+def verify(bundle: File, signer: Signer = None) -> None:
+    """Verify a bundle's signature and checksums."""
+    from kbootstrap.artifacts.bundles.signature import public_keys  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.bundles.use import judged  # noqa: PLC0415
+
+    trusted = public_keys(signer)
+    with watching(Output(stderr=True), f"bundle verify {bundle}") as emit:
+        found = judged(bundle, trusted, emit)
+        found.check(emit)
+    signed = "signed" if found.signature else "not signed"
+    files = counted(len(found.contents.items), "file")
+    Output().print(f"{bundle}: {files}, all intact; {signed}.", markup=False)
+
+
+def diff(old: File, new: File, json_: options.Json = False) -> int:
+    """Show the differences between two bundles.
+
+    Exits with 2 if they differ, like `plan`.
+    """
+    from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
+
+    before, after = (_files(open_bundle(path).contents) for path in (old, new))
+    places = sorted(place for place in {*before, *after} if before.get(place) != after.get(place))
+    rows = [(*place, *_difference(before.get(place, ()), after.get(place, ()))) for place in places]
+    if json_:
+        typer.echo(json.dumps([dict(zip(("kind", "name", "old", "new"), row, strict=True)) for row in rows]))
+    else:
+        show_difference(rows, Output())
+    return CHANGES_PENDING if rows else 0
+
+
+def load(bundle: File, signer: Signer = None) -> None:
+    """Load a bundle into the artifact cache.
+
+    Later runs then do not need `--bundle`.
+    """
+    from kbootstrap.artifacts.bundles.signature import public_keys  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.artifacts.store.cache import default_cache  # noqa: PLC0415
+    from kbootstrap.workflows.bundles.use import judged  # noqa: PLC0415
+
+    trusted = public_keys(signer)
+    with watching(Output(stderr=True), f"bundle load {bundle}") as emit:
+        judged(bundle, trusted, emit).load(default_cache(), emit)
+    Output().print(f"{bundle} is in the cache: `kbootstrap artifacts list` shows it.", markup=False)
+
+
+def show_contents(contents: "Contents", console: Output, *, wide: bool = False) -> None:
+    """Print a row for each file."""
+    versions, releases = ", ".join(contents.kubernetes), ", ".join(contents.releases)
+    console.print(f"Kubernetes {versions} for {contents.cluster}, on {releases} ({contents.arch}).", markup=False)
+    table = Table("file", "version", "kind", Column("MB", right=True), Column("licence", drop=1), wide=wide)
+    for item in contents.items:
+        table.row(item.name, item.version, item.kind, _megabytes(item), item.licence or "")
+    console.print(table)
+
+
+def show_difference(rows: Sequence[tuple[str, str, str, str]], console: Output) -> None:
+    """Print the differences between two bundles."""
+    if not rows:
+        console.print("The bundles contain the same files.")
+        return
+    table = Table("kind", "file", "old", "new")
+    for row in rows:
+        table.row(*row)
+    console.print(table)
+
+
+def _files(contents: "Contents") -> dict[tuple[str, str], tuple["Item", ...]]:
+    """Group files by kind and name, since there may be several versions. Skip the documents generated per bundle."""
+    found: dict[tuple[str, str], tuple[Item, ...]] = {}
+    for item in contents.items:
+        if item.kind != "document":
+            found[item.kind, item.name] = (*found.get((item.kind, item.name), ()), item)
+    return found
+
+
+def _difference(old: tuple["Item", ...], new: tuple["Item", ...]) -> tuple[str, str]:
+    """Return the old and new versions, with digest prefixes if the versions are equal."""
+    before, after = (", ".join(item.version for item in items) for items in (old, new))
+    if before == after:
+        before, after = (", ".join(f"{item.version} ({item.sha256[:8]})" for item in items) for items in (old, new))
+    return before, after
+
+
+def _megabytes(item: "Item") -> str:
+    """Format the packed size, or return "earlier" if the file is in an earlier bundle."""
+    return "earlier" if item.packed is None else f"{item.packed / 1e6:,.1f}"
+
+
+def _version(text: str) -> "Version":
+    from kbootstrap.model.versions import Version  # noqa: PLC0415
+
+    try:
+        return Version.parse(text)
+    except ValueError as error:
+        raise InvalidInput(f"--kubernetes: {error}") from error

@@ -1,0 +1,107 @@
+"""`certs`: check and renew the certificates on a cluster's hosts."""
+
+import json
+import time
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import CHANGING_HOSTS, add
+from kbootstrap.cli.commands.up import show_outcome
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.timing import timed
+from kbootstrap.errors import CheckFailed, Unreachable
+from kbootstrap.table import Cell, Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.certificates.check import Certificates, Judged
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    group = typer.Typer(name="certs", help="Check and renew certificates.", no_args_is_help=True)
+    add(group, check, exits=(4, 7))
+    add(group, renew, exits=CHANGING_HOSTS)
+    app.add_typer(group)
+
+
+def check(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    days: Annotated[
+        int | None,
+        typer.Option("--days", min=0, help="Flag certificates with fewer days left. Default: when `up` renews them."),
+    ] = None,
+    wide: options.Wide = False,
+    json_: options.Json = False,
+) -> int:
+    """Check the certificates on every host.
+
+    Exits with 7 if a certificate is expiring or was not issued by the cluster's CA.
+    """
+    from kbootstrap.workflows.certificates.check import check_certificates  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(inventory)
+    with watching(Output(stderr=True), f"certs check {cluster.name}"):
+        found = check_certificates(cluster, days)
+    if json_:
+        typer.echo(json.dumps({"good": not found.faulty, **asdict(found)}, default=str))
+    else:
+        show_certificates(found, Output(), wide=wide)
+    return CheckFailed.exit_code if found.faulty else Unreachable.exit_code if found.unread else 0
+
+
+def renew(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    everything: Annotated[bool, typer.Option("--all", help="Renew all, regardless of expiry.")] = False,
+    limit: options.Limit = None,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
+    yes: options.Unasked = False,
+    json_: options.Json = False,
+) -> None:
+    """Renew expiring certificates.
+
+    Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
+    """
+    from kbootstrap.workflows.certificates.renew import renew as workflow  # noqa: PLC0415 - heavy; not for --help
+
+    started = time.monotonic()
+    cluster = options.load(inventory)
+    console = Output()
+    with timed(console, f"certs renew {cluster.name}", json_lines=json_, verbose=verbose) as (emit, timings):
+        done = workflow(cluster, tuple(limit or ()), emit, everything=everything)
+    show_outcome(done, timings, time.monotonic() - started, console, json_=json_)
+
+
+def show_certificates(found: "Certificates", console: Output, *, wide: bool = False) -> None:
+    """Print the certificates, with next steps for those that need attention."""
+    columns = (
+        "",
+        "host",
+        Column("days", right=True),
+        "certificate",
+        Column("purpose", drop=1),
+        Column("issuer", drop=2),
+    )
+    table = Table(*columns, wide=wide)
+    for certificate in found.listed:
+        table.row(*_row(certificate))
+    console.print(table)
+    for host, unread in found.unread.items():
+        console.print(f"[red]✗[/] {escape(host)}: {escape(unread.why)}")
+    for certificate in found.faulty:
+        line = f"[red]✗[/] {escape(certificate.host)}: {certificate.path}: {escape('; '.join(certificate.faults))}"
+        console.print(line)
+        console.print(f"    [dim]next: {escape(certificate.next)}[/]")
+    need = "needs" if len(found.faulty) == 1 else "need"
+    console.print(f"{counted(len(found.listed), 'certificate')}, {len(found.faulty)} {need} attention.")
+
+
+def _row(certificate: "Judged") -> tuple[Cell, ...]:
+    left = "?" if certificate.days_left is None else str(certificate.days_left)
+    mark = ("✗", "red") if certificate.faults else ("✓", "green")
+    return mark, certificate.host, left, str(certificate.path), certificate.purpose, certificate.issuer

@@ -1,0 +1,207 @@
+"""`drill`: failover rehearsals with a measured outage."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.option_groups import with_fields
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.commands import drill_reports
+from kbootstrap.cli.commands.backup_proof import Identity
+from kbootstrap.cli.commands.drill_proof import verified_after, verified_before
+from kbootstrap.cli.commands.drill_reports import Files
+from kbootstrap.cli.commands.drill_schedule import Without, schedule
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import CheckFailed, PreflightFailed
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.drills.model.drill import Drill
+    from kbootstrap.drills.results.result import DrillResult
+    from kbootstrap.drills.run.runner import Order
+    from kbootstrap.model.cluster import Cluster
+
+Allowed = Annotated[
+    str | None,
+    typer.Option(
+        "--yes-break-production", metavar="CLUSTER", help="Name the production cluster to allow disrupting it."
+    ),
+]
+Rate = Annotated[
+    float | None,
+    typer.Option(
+        "--probe-rate", min=1, max=1000, help="Maximum requests per second per probe. Default: from the inventory."
+    ),
+]
+
+Names = Annotated[list[str], typer.Argument(metavar="DRILL", help="Drills to run, in order.")]
+Verify = Annotated[
+    bool | None,
+    typer.Option(
+        "--verify/--no-verify",
+        help="Run the `verify` tests before and after the drills. Default: only for `suite`.",
+        show_default=False,
+    ),
+]
+
+_EXITS = (4, 5, 7, 8, 9)
+"""No 6 (locked): a cluster with another run in progress is not in a steady state, so the drill is refused with 5."""
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    drill = typer.Typer(name="drill", help="Run failover drills and measure outages.", no_args_is_help=True)
+    add(drill, list_, "list")
+    add(drill, with_fields(run), exits=_EXITS)
+    add(drill, with_fields(suite), exits=_EXITS)
+    add(drill, drill_reports.history)
+    add(drill, drill_reports.report)
+    add(drill, schedule, exits=(4, 5))
+    app.add_typer(drill)
+
+
+def list_(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY, wide: options.Wide = False, json_: options.Json = False
+) -> None:
+    """List the drills and which this cluster supports.
+
+    Each drill has an outage budget: what may fail, and for how long (see --wide).
+    """
+    from kbootstrap.drills.catalogue import DRILLS  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(inventory)
+    if json_:
+        typer.echo(json.dumps([_value(drill, cluster) for drill in DRILLS]))
+        return
+    show_drills(cluster, Output(), wide=wide)
+
+
+def show_drills(cluster: "Cluster", console: Output, *, wide: bool = False) -> None:
+    """Print a row for each drill, and why some are unsupported."""
+    from kbootstrap.drills.catalogue import DRILLS  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.reports.words import allowed  # noqa: PLC0415
+
+    table = Table("drill", "here", Column("budget", drop=1), Column("what happens", prose=True), wide=wide)
+    impossible: dict[str, list[str]] = {}
+    for drill in DRILLS:
+        budget = ", ".join(f"{rule.limit.what}: {allowed(rule.limit)}" for rule in drill.budget(cluster))
+        reason = drill.needs(cluster)
+        table.row(drill.name, "yes" if reason is None else ("no", "yellow"), budget, drill.title)
+        if reason is not None:
+            impossible.setdefault(reason, []).append(drill.name)
+    console.print(table)
+    for reason, names in impossible.items():
+        console.print(f"not supported here: {', '.join(names)}: {reason}", style="yellow", markup=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """Options shared by `drill run` and `drill suite`."""
+
+    inventory: options.Inventory = options.DEFAULT_INVENTORY
+    allowed: Allowed = None
+    rate: Rate = None
+    identity: Identity = None
+    report: drill_reports.Html = None
+    junit: drill_reports.Junit = None
+    metrics: drill_reports.Metrics = None
+    verify: Verify = None
+    wide: options.Wide = False
+    json_: options.Json = False
+
+    @property
+    def files(self) -> Files:
+        return Files(self.report, self.junit, self.metrics)
+
+    @property
+    def order(self) -> "Order":
+        from kbootstrap.drills.run.runner import Order  # noqa: PLC0415 - heavy; not for --help
+
+        return Order(self.allowed, self.rate, self.identity and self.identity.expanduser().absolute())
+
+
+def run(asked: Asked, names: Names) -> int:
+    """Run drills in sequence.
+
+    A drill is refused if the cluster is not in a steady state.
+
+    Exits with 7 if a drill fails, or with 5 if one is refused. A refused drill changes nothing.
+    """
+    from kbootstrap.drills.catalogue import named  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(asked.inventory)
+    return _run(cluster, named(names), asked)
+
+
+def suite(
+    asked: Asked,
+    without: Without = None,
+) -> int:
+    """Run all drills that this cluster supports.
+
+    The `verify` tests run before and after them.
+    """
+    from kbootstrap.drills.catalogue import DRILLS, named  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(asked.inventory)
+    excluded = {drill.name for drill in named(without or [])}
+    chosen = []
+    for drill in DRILLS:
+        reason = "excluded with --without" if drill.name in excluded else drill.needs(cluster)
+        if reason is None:
+            chosen.append(drill)
+        else:
+            _report_skipped(drill.name, reason)
+    return _run(cluster, chosen, asked, suite=True)
+
+
+def _report_skipped(drill: str, reason: str) -> None:
+    Output(stderr=True).print(f"{drill} is skipped: {reason}", markup=False)
+
+
+def _run(cluster: "Cluster", drills: "Sequence[Drill]", asked: Asked, *, suite: bool = False) -> int:
+    from kbootstrap.drills.results.kept import keep  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.results.result import Verdict  # noqa: PLC0415
+    from kbootstrap.drills.run.runner import run_drill  # noqa: PLC0415
+
+    drill_reports.require_places(asked.files)
+    console, order = Output(), asked.order
+    results: list[DrillResult] = []
+    verify = suite if asked.verify is None else asked.verify
+    try:
+        with watching(console, f"drill {'suite' if suite else 'run'} {cluster.name}", json_lines=asked.json_) as emit:
+            before = verified_before(cluster, emit) if verify else None
+            for drill in drills:
+                result = run_drill(cluster, drill, order, emit)
+                if suite and not result.possible:
+                    _report_skipped(drill.name, "; ".join(result.problems))
+                    continue
+                results.append(replace(result, series=results[0].run if results else result.run))
+                keep(results[-1])
+                if results[-1].verdict is Verdict.CUT_SHORT:
+                    break
+            if before is not None and results:
+                results[-1] = verified_after(cluster, before, results[-1], emit)
+                keep(results[-1])
+    finally:
+        drill_reports.show(results, asked.files, console, wide=asked.wide, json_=asked.json_)
+    verdicts = {result.verdict for result in results}
+    if verdicts & {Verdict.FAILED, Verdict.NOT_MEASURED, Verdict.CUT_SHORT}:
+        return CheckFailed.exit_code
+    return PreflightFailed.exit_code if Verdict.REFUSED in verdicts else 0
+
+
+def _value(drill: "Drill", cluster: "Cluster") -> dict[str, object]:
+    limits = [rule.limit for rule in drill.budget(cluster)]
+    return {
+        "name": drill.name,
+        "title": drill.title,
+        "budget": [{"what": one.what, "seconds": one.seconds, "probes": list(one.probes)} for one in limits],
+        "alert": drill.alert,
+        "impossible": drill.needs(cluster),
+    }

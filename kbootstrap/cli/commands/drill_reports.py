@@ -1,0 +1,148 @@
+"""Drill results: display, report files and trends."""
+
+import json
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from kbootstrap.drills.results.history import Rates
+    from kbootstrap.drills.results.result import DrillResult
+
+Html = Annotated[Path | None, typer.Option("--report", help="Write the HTML report to this file.")]
+Junit = Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML to this file.")]
+Metrics = Annotated[
+    Path | None, typer.Option("--metrics", help="Write metrics to this file, for node_exporter's textfile collector.")
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Files:
+    """Paths of the report files. The HTML report defaults to the state directory."""
+
+    html: Path | None = None
+    junit: Path | None = None
+    metrics: Path | None = None
+
+
+def require_places(files: Files) -> None:
+    """Check up front that the report files can be written. Raises InvalidInput."""
+    for file in filter(None, (files.html, files.junit, files.metrics)):
+        if not os.access(file.parent, os.W_OK | os.X_OK):
+            raise InvalidInput(f"{file} cannot be written: the directory does not exist or is not writable")
+
+
+def show(results: "Sequence[DrillResult]", files: Files, console: Output, *, wide: bool = False, json_: bool) -> None:
+    """Print the results of one run and write its reports. The results are already stored (`kept.keep`)."""
+    from kbootstrap.drills.reports.junit import junit  # noqa: PLC0415
+    from kbootstrap.drills.reports.metrics import metrics  # noqa: PLC0415
+    from kbootstrap.drills.reports.page import html  # noqa: PLC0415
+    from kbootstrap.drills.reports.terminal import terminal  # noqa: PLC0415
+    from kbootstrap.drills.results import kept  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.results.folder import drills_folder  # noqa: PLC0415
+    from kbootstrap.drills.results.value import as_value  # noqa: PLC0415
+
+    if not results:
+        return
+    folder = drills_folder(results[0].cluster)
+    page = files.html or kept.page_file(folder, results)
+    options.write(page, html(results).decode())
+    if files.junit is not None:
+        options.write(files.junit, junit(results))
+    if files.metrics is not None:
+        options.write_whole(files.metrics, metrics(kept.kept(folder)))
+    if json_:
+        values = [as_value(result) for result in results]
+        typer.echo(json.dumps({"event": "Drills", "html": str(page), "results": values}))
+    else:
+        console.print(terminal(results, wide=wide))
+        console.print(f"Report: {escape(str(page))}")
+
+
+def report(
+    run: Annotated[str, typer.Argument(metavar="RUN|latest", help="Run ID.")] = "latest",
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    html: Html = None,
+    junit: Junit = None,
+    metrics: Metrics = None,
+    wide: options.Wide = False,
+    json_: options.Json = False,
+) -> None:
+    """Regenerate the reports of a past run.
+
+    Results are stored on the machine that ran the drills.
+    """
+    from kbootstrap.drills.results import kept  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.results.folder import drills_folder  # noqa: PLC0415
+
+    results = kept.of_run(drills_folder(options.load(inventory).name), run)
+    show(results, Files(html, junit, metrics), Output(), wide=wide, json_=json_)
+
+
+def history(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    faults: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--faults-per-year",
+            metavar="N|DRILL=N",
+            help="Expected faults per year, for every drill or for one (repeatable). Default: 1.",
+        ),
+    ] = None,
+    drill: Annotated[
+        list[str] | None, typer.Option("--drill", metavar="DRILL", help="Show only this drill (repeatable).")
+    ] = None,
+    wide: options.Wide = False,
+    json_: options.Json = False,
+) -> None:
+    """Compare past drills and estimate availability.
+
+    Results are stored on the machine that ran the drills.
+    """
+    from kbootstrap.drills.reports.trends import as_value, terminal  # noqa: PLC0415
+    from kbootstrap.drills.results import kept  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.results.folder import drills_folder  # noqa: PLC0415
+    from kbootstrap.drills.results.history import histories  # noqa: PLC0415
+
+    rates = fault_rates(faults or [])
+    results = kept.kept(drills_folder(options.load(inventory).name))
+    found = [one for one in histories(results) if not drill or one.drill in drill]
+    if json_:
+        typer.echo(json.dumps(as_value(found, rates)))
+    elif found:
+        Output().print(terminal(found, rates, wide=wide))
+    else:
+        typer.echo("No drill results on this machine. Run kbootstrap drill run, or drill suite.")
+
+
+def fault_rates(words: Sequence[str]) -> "Rates":
+    """Parse `--faults-per-year`: N for every drill, DRILL=N for one. Raises InvalidInput."""
+    from kbootstrap.drills.catalogue import named  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.results.history import Rates  # noqa: PLC0415
+
+    each, by_drill = Rates().each, {}
+    for word in words:
+        drill, _, number = word.rpartition("=")
+        try:
+            rate = float(number)
+        except ValueError:
+            rate = 0.0
+        if not 0 < rate < float("inf"):
+            raise InvalidInput(
+                f"--faults-per-year: {word!r} is not a positive number", hint="e.g. 4, or vip-holder-power-off=12"
+            )
+        if drill:
+            named([drill])
+            by_drill[drill] = rate
+        else:
+            each = rate
+    return Rates(each, by_drill)

@@ -1,0 +1,154 @@
+"""`drill schedule`: run the drill suite periodically."""
+
+from enum import StrEnum
+from pathlib import PurePosixPath
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from kbootstrap.drills.schedule import Suite
+    from kbootstrap.model.cluster import Cluster
+    from kbootstrap.workflows.timers import Systemd
+
+Without = Annotated[list[str] | None, typer.Option("--without", metavar="DRILL", help="Skip this drill (repeatable).")]
+
+
+class Every(StrEnum):
+    """Predefined schedules."""
+
+    DAY = "day"
+    WEEK = "week"
+    MONTH = "month"
+
+
+CALENDARS = {Every.DAY: "*-*-* 04:00:00", Every.WEEK: "Sun *-*-* 04:00:00", Every.MONTH: "*-*-01 04:00:00"}
+CRON = {Every.DAY: "0 4 * * *", Every.WEEK: "0 4 * * 0", Every.MONTH: "0 4 1 * *"}
+
+
+class Printed(StrEnum):
+    """Formats that can be printed instead of installing the schedule."""
+
+    UNITS = "units"
+    CRONJOB = "cronjob"
+
+
+def schedule(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    every: Annotated[
+        Every | None, typer.Option("--every", help="Run at 04:00: daily, on Sundays, or on the 1st of the month.")
+    ] = None,
+    calendar: Annotated[
+        str | None, typer.Option("--on-calendar", metavar="EVENT", help="systemd calendar event, e.g. 'Sat 05:30'.")
+    ] = None,
+    cron: Annotated[str | None, typer.Option("--cron", help="Schedule of the CronJob, e.g. '30 5 * * 6'.")] = None,
+    off: Annotated[bool, typer.Option("--off", help="Remove the schedule.")] = False,
+    host: Annotated[
+        str | None,
+        typer.Option("--host", metavar="[USER@]HOST[:PORT]", help="Host that runs the drills. Default: this machine."),
+    ] = None,
+    inventory_there: Annotated[
+        str | None, typer.Option("--inventory-there", help="Inventory path on that host. Default: the local path.")
+    ] = None,
+    without: Without = None,
+    allowed: Annotated[
+        str | None,
+        typer.Option(
+            "--yes-break-production", metavar="CLUSTER", help="Name the production cluster to allow disrupting it."
+        ),
+    ] = None,
+    identity: Annotated[
+        str | None,
+        typer.Option("--identity", help="Absolute path of the backups' private key on that host."),
+    ] = None,
+    metrics: Annotated[
+        str | None, typer.Option("--metrics", help="Write metrics to this absolute path after each suite.")
+    ] = None,
+    on_failure: Annotated[
+        list[str] | None, typer.Option("--on-failure", metavar="UNIT", help="Also start this unit when a suite fails.")
+    ] = None,
+    print_: Annotated[Printed | None, typer.Option("--print", help="Print instead of installing.")] = None,
+    image: Annotated[str | None, typer.Option("--image", help="CronJob image that contains kbootstrap.")] = None,
+) -> None:
+    """Run the drill suite on a schedule.
+
+    Installs a systemd timer on an operations host, or prints a CronJob to apply elsewhere. If no time is given, shows
+    the current schedule.
+    """
+    from kbootstrap.drills import schedule as drills  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows import timers  # noqa: PLC0415
+
+    if every or calendar or cron or print_:
+        options.require_file(inventory)
+    cluster = options.load(inventory)
+    files = {"--identity": identity, "--metrics": metrics}
+    if print_ is Printed.CRONJOB:
+        arguments = suite_options(cluster, without or [], allowed, files)
+        typer.echo(_cronjob(drills.here(cluster.name, inventory.absolute(), arguments), every, cron, image).rstrip())
+        return
+    when = _when(every, calendar, off=off)
+    if when is None and print_ is None:
+        with drills.operations_host(cluster, host) as systemd:
+            if off:
+                timers.remove(drills.unit(cluster.name), systemd)
+            _show(cluster, systemd)
+        return
+    if when is None:
+        raise InvalidInput("a schedule is required", hint="--every week, or --on-calendar 'Sat 05:30'")
+    arguments = suite_options(cluster, without or [], allowed, files)
+    if print_ is Printed.UNITS:
+        suite = drills.here(cluster.name, inventory.absolute(), arguments)
+        for name, content in timers.units(drills.job(suite, when, tuple(on_failure or ()))).items():
+            typer.echo(f"# {name}\n{content.decode()}")
+        return
+    with drills.operations_host(cluster, host) as systemd:
+        place = PurePosixPath(inventory_there or inventory.absolute())
+        suite = drills.suite_of(cluster.name, place, arguments, systemd)
+        timers.install(drills.job(suite, when, tuple(on_failure or ())), systemd)
+        _show(cluster, systemd)
+
+
+def suite_options(
+    cluster: "Cluster", without: list[str], allowed: str | None, files: "Mapping[str, str | None]"
+) -> tuple[str, ...]:
+    """Build the arguments of `drill suite`. Raises InvalidInput, or Refused if every run would be refused."""
+    from kbootstrap.drills.catalogue import named  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.run.guards import require_permission  # noqa: PLC0415
+
+    require_permission(cluster, allowed)
+    arguments = [word for drill in named(without) for word in ("--without", drill.name)]
+    arguments += ["--yes-break-production", allowed] if allowed else []
+    for option, path in files.items():
+        if path is not None and not PurePosixPath(path).is_absolute():
+            raise InvalidInput(f"{option}: {path} is not an absolute path")
+        arguments += [option, path] if path else []
+    return tuple(arguments)
+
+
+def _when(every: Every | None, calendar: str | None, *, off: bool) -> str | None:
+    if sum((every is not None, calendar is not None, off)) > 1:
+        raise InvalidInput("specify only one of --every, --on-calendar, --off")
+    return calendar if every is None else CALENDARS[every]
+
+
+def _cronjob(suite: "Suite", every: Every | None, cron: str | None, image: str | None) -> str:
+    from kbootstrap.drills.schedule import cronjob  # noqa: PLC0415
+
+    if (every is None) == (cron is None):
+        raise InvalidInput("a CronJob needs either --every or --cron", hint="--every week, or --cron '30 5 * * 6'")
+    if image is None:
+        raise InvalidInput("a CronJob needs an image", hint="--image NAME: an image with kbootstrap installed")
+    return cronjob(suite, CRON[every] if every else cron or "", image)
+
+
+def _show(cluster: "Cluster", systemd: "Systemd") -> None:
+    from kbootstrap.drills.schedule import unit  # noqa: PLC0415
+    from kbootstrap.workflows.timers import next_time  # noqa: PLC0415
+
+    Output().print(next_time(unit(cluster.name), systemd) or "No drills are scheduled.", markup=False)

@@ -1,0 +1,46 @@
+"""The `help`, `version` and `completion` commands."""
+
+import os
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+import kbootstrap
+from kbootstrap.cli.arguments.registration import add
+
+
+class Shell(StrEnum):
+    """Shells with completion support."""
+
+    BASH = "bash"
+    ZSH = "zsh"
+    FISH = "fish"
+    POWERSHELL = "powershell"
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands. `app` must already have all the others."""
+
+    def help_(
+        words: Annotated[list[str] | None, typer.Argument(metavar="COMMAND", help="e.g. node replace")] = None,
+    ) -> None:
+        """Show help for a command."""
+        app([*(words or ()), "--help"], prog_name="kbootstrap", standalone_mode=False)
+
+    def completion(shell: Annotated[Shell, typer.Argument(help="Shell to generate the script for.")]) -> None:
+        """Print a shell completion script.
+
+        source <(kbootstrap completion bash)
+        """
+        os.environ["_KBOOTSTRAP_COMPLETE"] = f"source_{shell}"
+        app([], prog_name="kbootstrap")
+
+    add(app, help_, "help")
+    add(app, version)
+    add(app, completion)
+
+
+def version() -> None:
+    """Print the version."""
+    typer.echo(f"kbootstrap {kbootstrap.__version__}")

@@ -1,0 +1,112 @@
+"""`history` and `unlock`."""
+
+import json
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from kbootstrap.workflows.history import History, PastRun
+
+STYLES = {"ok": "green", "failed": "red", "interrupted": "yellow", "cut short": "yellow"}
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    add(app, history)
+    add(app, unlock)
+
+
+def history(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    count: Annotated[int, typer.Option("--count", "-n", min=1, help="Number of recent runs to show.")] = 20,
+    wide: options.Wide = False,
+    json_: options.Json = False,
+) -> None:
+    """List past runs that changed the cluster.
+
+    Every host records them in its journal.
+    """
+    from kbootstrap.workflows.history import read_history  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(inventory)
+    with watching(Output(stderr=True), f"history {cluster.name}"):
+        past = read_history(cluster)
+    runs = past.runs[-count:]
+    if json_:
+        typer.echo(json.dumps({"runs": [asdict(run) for run in runs], "unread": sorted(past.unread)}))
+        return
+    console = Output()
+    if runs:
+        show(runs, console, wide=wide)
+    else:
+        console.print("No runs are recorded.")
+    _print_unread(past, console)
+
+
+def show(runs: "Sequence[PastRun]", console: Output, *, wide: bool = False) -> None:
+    """Print a row for each run."""
+    table = Table(
+        Column("started (UTC)", drop=4),
+        "run",
+        Column("user", drop=2),
+        "command",
+        "outcome",
+        Column("changes", drop=1, right=True),
+        Column("seconds", drop=3, right=True),
+        wide=wide,
+    )
+    for run in runs:
+        outcome = (run.outcome, STYLES.get(run.outcome, ""))
+        seconds = f"{run.seconds:.1f}" if run.outcome != "cut short" else "-"
+        began = run.at.removesuffix("+00:00").replace("T", " ")
+        table.row(began, run.run, run.who, run.command, outcome, str(run.changes), seconds)
+    console.print(table)
+    for run in runs:
+        if run.error:
+            console.print(f"[red]✗[/] {escape(run.run)}: {escape(run.error)}")
+
+
+def _print_unread(past: "History", console: Output) -> None:
+    for name, error in past.unread.items():
+        console.print(f"[yellow]![/] {escape(name)}: {escape(error.message)}")
+
+
+def unlock(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY, yes: options.Yes = False, json_: options.Json = False
+) -> None:
+    """Release the lock of a stuck run.
+
+    This does not stop the run. If it is still alive, stop it first.
+    """
+    from kbootstrap.workflows.history import age_text, lock_owners, release  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.hosts.access import reached  # noqa: PLC0415
+
+    cluster = options.load(inventory, asks=not yes)
+    console = Output(stderr=json_)
+    with reached(cluster) as (connections, failures):
+        owners = lock_owners(connections)
+        for owner in sorted(set(owners.values()), key=lambda owner: owner.since):
+            hosts = ", ".join(name for name, held in owners.items() if held == owner)
+            text = f"{owner.who} runs `{owner.command}` since {age_text(owner)} (run {owner.run}) on {hosts}"
+            console.print(escape(text))
+        if owners and not yes:
+            typer.confirm("Release its lock? This does not stop the run", abort=True, err=json_)
+        responses = release(connections)
+    released = [name for name, response in responses.items() if response.startswith("released")]
+    if json_:
+        typer.echo(json.dumps({"released": released, "unreachable": sorted(failures)}))
+        return
+    console.print(f"Released: {', '.join(released)}." if released else "Nothing is locked.", markup=False)
+    for name, error in failures.items():
+        console.print(f"[yellow]![/] {escape(name)}: {escape(error.message)}")

@@ -1,0 +1,235 @@
+"""`init`, `validate`, `schema` and `inventory import`: inventory commands that contact no host."""
+
+import json
+import os
+from pathlib import Path
+from textwrap import shorten
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import InvalidInput
+from kbootstrap.events import Event, Note
+from kbootstrap.model.reference.topologies import TOPOLOGIES, Choices, Topology, inventory_text
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
+
+FILE_MODE = 0o644
+LONGEST_NOTE = 600
+"""Maximum length of a note on the terminal, in characters."""
+_EXAMPLE = Choices()
+
+Force = Annotated[bool, typer.Option("--force", "-f", help="Replace the file if it exists.")]
+Kubernetes = Annotated[str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest.")]
+Addresses = Annotated[
+    list[str] | None, typer.Option(metavar="ADDRESS", help="Address of a host with this role (repeatable).")
+]
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    add(app, init)
+    add(app, validate)
+    add(app, schema)
+    inventory_app = typer.Typer(name="inventory", help="Import inventories from other tools.", no_args_is_help=True)
+    inventory_app.callback()(_inventory)
+    add(inventory_app, import_, "import")
+    app.add_typer(inventory_app)
+
+
+def init(
+    inventory: options.NewInventory = options.DEFAULT_INVENTORY,
+    topology: Annotated[str, typer.Option("--topology", "-t", help=", ".join(TOPOLOGIES))] = "ha-workers",
+    name: Annotated[str, typer.Option(help="Cluster name.")] = _EXAMPLE.name,
+    kubernetes: Kubernetes = None,
+    vip: Annotated[str, typer.Option(help="Virtual IP address.")] = _EXAMPLE.vip,
+    load_balancer: Annotated[
+        str, typer.Option(help="Name or address of an existing load balancer.")
+    ] = _EXAMPLE.load_balancer,
+    user: Annotated[str, typer.Option(help="SSH user.")] = _EXAMPLE.user,
+    identity_file: Annotated[str | None, typer.Option(help="SSH private key file.")] = None,
+    control_plane: Addresses = None,
+    worker: Addresses = None,
+    etcd: Addresses = None,
+    director: Addresses = None,
+    force: Force = False,
+) -> None:
+    """Create a commented starter inventory."""
+    text = inventory_text(
+        _topology(topology),
+        Choices(
+            name=name,
+            kubernetes=kubernetes or str(load_catalogue().newest()),
+            vip=vip,
+            load_balancer=load_balancer,
+            user=user,
+            identity_file=identity_file,
+            control_planes=control_plane or (),
+            workers=worker or (),
+            etcd=etcd or (),
+            load_balancers=director or (),
+        ),
+    )
+    cluster = _read_text(text, inventory)
+    _write(inventory, text, force=force)
+    to_output = inventory == options.STANDARD
+    if not to_output:
+        Output().print(f"{escape(str(inventory))}: {_summary(cluster)}")
+    Output(stderr=to_output, aside=True).print("next: add your hosts' addresses, then run kbootstrap validate")
+
+
+def validate(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    local: Annotated[
+        bool,
+        typer.Option(help="Also check the keys, passwords and variables it references on this machine."),
+    ] = True,
+    json_: options.Json = False,
+) -> None:
+    """Validate an inventory without contacting any host."""
+    warnings: list[str] = []
+    console = Output(stderr=True, aside=True)
+
+    def collect_warning(event: Event) -> None:
+        if isinstance(event, Note):
+            warnings.append(event.text)
+            if not json_:
+                console.print(f"[yellow]warning:[/] {escape(event.text)}")
+
+    cluster = options.interpreted(inventory, local=local, emit=collect_warning)
+    if json_:
+        typer.echo(json.dumps({"valid": True, "warnings": warnings, **_as_value(cluster)}))
+    else:
+        Output().print(f"{escape(options.name_of(inventory))} is valid: {_summary(cluster)}")
+
+
+def schema(
+    markdown: Annotated[bool, typer.Option("--markdown", help="Print Markdown tables instead.")] = False,
+) -> None:
+    """Print the inventory's JSON Schema, for editors."""
+    from kbootstrap.model.reference.markdown import reference  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.reference.schema import inventory_schema  # noqa: PLC0415
+
+    typer.echo(reference() if markdown else json.dumps(inventory_schema(), indent=2), nl=not markdown)
+
+
+def _inventory() -> None:
+    """Import inventories from other tools."""
+
+
+def import_(
+    file: Annotated[
+        Path,
+        typer.Argument(help="Ansible inventory, or the output of `ansible-inventory --list`; - for standard input."),
+    ],
+    inventory: options.NewInventory = options.DEFAULT_INVENTORY,
+    name: Annotated[str, typer.Option(help="Cluster name.")] = _EXAMPLE.name,
+    kubernetes: Annotated[
+        str | None,
+        typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the inventory's, or the newest."),
+    ] = None,
+    limit: Annotated[str | None, typer.Option(help="Ansible host pattern to import, e.g. '!databases'.")] = None,
+    vault_password_file: Annotated[
+        Path | None, typer.Option(envvar="ANSIBLE_VAULT_PASSWORD_FILE", help="Password file for ansible-vault.")
+    ] = None,
+    vault_id: Annotated[
+        list[str] | None, typer.Option(metavar="LABEL@FILE", help="Password file for a labeled vault (repeatable).")
+    ] = None,
+    force: Force = False,
+    json_: options.Json = False,
+) -> None:
+    """Create an inventory from an Ansible inventory.
+
+    Recognizes the groups of kubespray, kubeasz, k3s-ansible, rke2-ansible and kubeadm playbooks."""
+    from kbootstrap.model.ansible.read import import_ansible  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.ansible.settings import Versions  # noqa: PLC0415
+    from kbootstrap.model.ansible.source import MAX_BYTES, Source  # noqa: PLC0415
+
+    to_output = inventory == options.STANDARD
+    if to_output and json_:
+        raise InvalidInput("cannot write both the inventory and JSON to standard output")
+    vaults = [f"--vault-id={vault}" for vault in vault_id or ()]
+    if vault_password_file is not None:
+        vaults.append(f"--vault-password-file={vault_password_file}")
+    piped = options.standard_input(MAX_BYTES) if file == options.STANDARD else None
+    source = Source(file, piped, tuple(vaults), limit)
+    if not to_output and source.reads(inventory):
+        raise InvalidInput(f"{inventory} is the Ansible inventory itself", hint="choose another output file with -i")
+    catalogue = load_catalogue()
+    versions = Versions(kubernetes, str(catalogue.newest()), tuple(catalogue.releases))
+    imported = import_ansible(source, name=name, versions=versions)
+    _write(inventory, imported.text, force=force)
+    if json_:
+        typer.echo(json.dumps({"inventory": str(inventory), "notes": imported.notes}))
+        return
+    console = Output(stderr=to_output)
+    for note in imported.notes:
+        shown = shorten(note, LONGEST_NOTE, placeholder=" … (--json shows all)")
+        console.print(f"[yellow]note:[/] {escape(shown)}")
+    if not to_output:
+        console.print(f"Wrote {escape(str(inventory))}; next: kbootstrap validate -i {escape(str(inventory))}")
+
+
+def _topology(name: str) -> Topology:
+    from kbootstrap.model.validation.schema_errors import did_you_mean  # noqa: PLC0415 - heavy; not for --help
+
+    if name in TOPOLOGIES:
+        return TOPOLOGIES[name]
+    suggestion = did_you_mean(name, TOPOLOGIES)
+    hint = f"did you mean {suggestion!r}?" if suggestion else f"choose from: {', '.join(TOPOLOGIES)}"
+    raise InvalidInput(f"unknown topology {name!r}", hint=hint)
+
+
+def _read_text(text: str, path: Path) -> "Cluster":
+    """Parse inventory text that has not been written yet. Raises InvalidInput."""
+    from kbootstrap.events import ignore  # noqa: PLC0415
+    from kbootstrap.model.load import interpret  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415
+
+    known = tuple(load_catalogue().releases)
+    return interpret(parse_document(text, path), environ=os.environ, known=known, local=False, emit=ignore)
+
+
+def _write(path: Path, text: str, *, force: bool) -> None:
+    """Create the file, or replace it if `force` is set. Raises InvalidInput."""
+    if path == options.STANDARD:
+        typer.echo(text, nl=False)
+        return
+    target = path.with_name(f".{path.name}.new") if force else path
+    flags = os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if force else os.O_EXCL)
+    try:
+        with os.fdopen(os.open(target, flags, FILE_MODE), "w", encoding="utf-8") as file:
+            file.write(text)
+        target.replace(path)
+    except FileExistsError:
+        raise InvalidInput(f"{path} already exists", hint="pass another name with -i, or --force to replace") from None
+    except OSError as error:
+        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from None
+
+
+def _summary(cluster: "Cluster") -> str:
+    endpoint = cluster.settings.endpoint
+    workers = sum(host.is_worker for host in cluster.hosts)
+    return (
+        f"cluster {cluster.name}, Kubernetes {cluster.kubernetes}, {counted(len(cluster.hosts), 'host')} "
+        f"(control plane {len(cluster.control_planes)}, etcd {len(cluster.etcd_members)}, workers {workers}), "
+        f"endpoint {endpoint.mode} {cluster.endpoint_host}:{endpoint.port}"
+    )
+
+
+def _as_value(cluster: "Cluster") -> dict[str, object]:
+    return {
+        "cluster": cluster.name,
+        "kubernetes": str(cluster.kubernetes),
+        "endpoint": {"mode": cluster.settings.endpoint.mode, "host": cluster.endpoint_host},
+        "hosts": [
+            {"name": host.name, "address": str(host.address), "roles": sorted(host.roles)} for host in cluster.hosts
+        ],
+    }

@@ -1,0 +1,170 @@
+"""`lab`: test hosts on this machine."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+from ipaddress import IPv4Network
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.lab.lab import HostStatus
+
+Name = Annotated[str, typer.Option("--name", help="Lab name; several labs can run side by side.")]
+Host = Annotated[str, typer.Argument(help="Host name.")]
+DEFAULT_NAME = "lab"
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    lab = typer.Typer(name="lab", help="Manage test hosts on this machine.", no_args_is_help=True)
+    add(lab, up)
+    add(lab, down)
+    add(lab, status)
+    add(lab, power_off)
+    add(lab, power_on)
+    add(lab, reinstall)
+    app.add_typer(lab)
+
+
+def up(
+    file: Annotated[Path | None, typer.Option("--file", "-f", help="Lab spec file; overrides the host counts.")] = None,
+    name: Name = DEFAULT_NAME,
+    subnet: Annotated[
+        IPv4Network | None,
+        typer.Option(parser=IPv4Network, metavar="NETWORK", help="CIDR within 198.18.0.0/15. Default: its first /24."),
+    ] = None,
+    control_planes: Annotated[int, typer.Option(min=0, help="Number of control-plane hosts.")] = 3,
+    workers: Annotated[int, typer.Option(min=0, help="Number of workers.")] = 2,
+    etcd: Annotated[int, typer.Option(min=0, help="Number of dedicated etcd hosts.")] = 0,
+    load_balancers: Annotated[int, typer.Option(min=0, help="Number of load balancers for the virtual IP.")] = 0,
+    bare: Annotated[int, typer.Option(min=0, help="Number of hosts without a role, not in the inventory.")] = 0,
+    vm: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="HOST|ROLE", help="Run these hosts as virtual machines with their own kernel (repeatable)."
+        ),
+    ] = None,
+    like: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="[HOST|ROLE=]KIND",
+            help="Initial state to simulate: clean, cloud, installer or used (repeatable).",
+        ),
+    ] = None,
+    release: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="[HOST|ROLE=]NAME",
+            help="Debian release codename, e.g. trixie (repeatable). Default: this machine's.",
+        ),
+    ] = None,
+    inventory: Annotated[Path | None, typer.Option(help="Write an inventory of the hosts to this file.")] = None,
+) -> None:
+    """Create the lab's hosts, or boot those that are off.
+
+    Waits until all hosts accept SSH logins.
+    """
+    from kbootstrap.lab import inventory as inventories  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.lab import spec as specs  # noqa: PLC0415
+    from kbootstrap.lab.lab import Lab  # noqa: PLC0415
+
+    console = Output()
+    spec = (
+        specs.read(file)
+        if file
+        else specs.standard(
+            name=name,
+            subnet=subnet or specs.DEFAULT_SUBNET,
+            control_planes=control_planes,
+            workers=workers,
+            etcd=etcd,
+            load_balancers=load_balancers,
+            bare=bare,
+            vm=vm or (),
+            like=like or (),
+            release=release or (),
+        )
+    )
+    if inventory:
+        inventories.inventory(spec)  # fail early if no inventory can be generated
+    with watching(console, "lab up") as emit:
+        lab = Lab.up(spec, emit)
+    if inventory:
+        options.write(inventory, inventories.inventory(spec, emulated=lab.emulates()))
+    first = next(iter(spec.hosts))
+    console.print(f"{counted(len(spec.hosts), 'host')} reached: ssh -F {lab.ssh_config} {first}", markup=False)
+
+
+def down(name: Name = DEFAULT_NAME, yes: options.Unasked = False) -> None:
+    """Delete the lab and everything in it.
+
+    Also cleans up after a run that was killed.
+    """
+    from kbootstrap.lab.lab import Lab  # noqa: PLC0415
+
+    with watching(Output(), "lab down") as emit:
+        Lab(name).down(emit)
+
+
+def status(name: Name = DEFAULT_NAME, wide: options.Wide = False, json_: options.Json = False) -> None:
+    """Show each host's power and SSH status."""
+    from kbootstrap.lab.lab import Lab  # noqa: PLC0415
+
+    hosts = Lab(name).status()
+    if json_:
+        typer.echo(json.dumps([asdict(host) for host in hosts]))
+    else:
+        show(hosts, Output(), wide=wide)
+
+
+def power_off(host: Host, name: Name = DEFAULT_NAME) -> None:
+    """Cut a host's power without a shutdown."""
+    from kbootstrap.lab.lab import Lab  # noqa: PLC0415
+
+    Lab(name).power_off(host)
+
+
+def power_on(host: Host, name: Name = DEFAULT_NAME) -> None:
+    """Boot a host and wait for SSH."""
+    from kbootstrap.lab.lab import Lab  # noqa: PLC0415
+
+    lab = Lab(name)
+    lab.power_on(host)
+    lab.wait_ssh([host])
+
+
+def reinstall(host: Host, name: Name = DEFAULT_NAME) -> None:
+    """Replace a host with a freshly installed machine.
+
+    All data on the host is lost. Waits until the new machine accepts SSH logins.
+    """
+    from kbootstrap.lab.lab import Lab  # noqa: PLC0415
+
+    lab = Lab(name)
+    lab.reinstall(host)
+    lab.wait_ssh([host])
+
+
+def show(hosts: Sequence["HostStatus"], console: Output, *, wide: bool = False) -> None:
+    """Print a row for each host."""
+    table = Table("host", "address", Column("roles", drop=1), Column("kind", drop=2), "power", "ssh", wide=wide)
+    for host in hosts:
+        table.row(
+            host.name,
+            host.address,
+            ", ".join(host.roles),
+            "virtual machine" if host.vm else "container",
+            ("on", "green") if host.on else ("off", "red"),
+            ("reachable", "green") if host.ssh else ("unreachable", "red"),
+        )
+    console.print(table)

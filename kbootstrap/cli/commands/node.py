@@ -1,0 +1,205 @@
+"""`node`: replace hosts or remove them permanently."""
+
+import os
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.bundle import Supply
+from kbootstrap.cli.arguments.option_groups import with_fields
+from kbootstrap.cli.arguments.registration import CHANGING_HOSTS, add, instead
+from kbootstrap.cli.commands.up import show_outcome
+from kbootstrap.cli.commands.verify import verified
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.timing import timed
+from kbootstrap.errors import CheckFailed, InvalidInput
+from kbootstrap.events import ignore
+
+if TYPE_CHECKING:
+    from kbootstrap.engine.plan import Plan
+    from kbootstrap.events import Sink
+    from kbootstrap.model.cluster import Cluster
+    from kbootstrap.workflows.nodes.judgement import Case, Order
+
+Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.")]
+Verify = Annotated[bool, typer.Option("--verify/--no-verify", help="Verify the hosts and the cluster afterward.")]
+Verbose = Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")]
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    node = typer.Typer(name="node", help="Replace or remove hosts.", no_args_is_help=True)
+    add(node, with_fields(replace), exits=CHANGING_HOSTS)
+    add(node, remove, exits=CHANGING_HOSTS)
+    instead(node, "add", "add the host to the inventory, then run `kbootstrap up`")
+    instead(node, "delete", "`kbootstrap node remove` removes a host from the cluster")
+    app.add_typer(node)
+
+
+def replace(
+    supply: Supply,
+    names: Names,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    force: Annotated[
+        bool, typer.Option("--force", help="Also replace a running host: it is removed and wiped first.")
+    ] = False,
+    delete_emptydir_data: options.DeleteEmptydirData = False,
+    yes: options.Yes = False,
+    verify: Verify = True,
+    verbose: Verbose = False,
+    json_: options.Json = False,
+) -> int:
+    """Replace a lost host with a fresh machine.
+
+    The host's etcd member is also replaced. After a failure, run it again to resume.
+    """
+    from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.nodes.judgement import Order  # noqa: PLC0415
+    from kbootstrap.workflows.nodes.replace import replace as workflow  # noqa: PLC0415
+
+    cluster = supply.of(options.load(inventory, asks=not yes))
+    order = Order(tuple(dict.fromkeys(names)), force=force, allowed=Losses(force, delete_emptydir_data))
+    _Screen(json_=json_, verbose=verbose, ask=not yes).run(cluster, order, workflow)
+    return 0 if not verify or verified(cluster, json_=json_) else CheckFailed.exit_code
+
+
+def remove(
+    names: Names,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    gone: Annotated[bool, typer.Option("--gone", help="The host is permanently lost: do not wait for it.")] = False,
+    keep_inventory: Annotated[
+        bool, typer.Option("--keep-inventory", help="Do not remove the hosts from the inventory afterward.")
+    ] = False,
+    force: options.Force = False,
+    delete_emptydir_data: options.DeleteEmptydirData = False,
+    yes: options.Yes = False,
+    verify: Verify = True,
+    verbose: Verbose = False,
+    json_: options.Json = False,
+) -> int:
+    """Remove hosts from the cluster and reset them.
+
+    The hosts are also removed from etcd and the inventory. After a failure, run it again to resume.
+    """
+    from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.nodes.judgement import Order  # noqa: PLC0415
+    from kbootstrap.workflows.nodes.remove import remove as workflow  # noqa: PLC0415
+
+    if not keep_inventory:
+        options.require_file(inventory, options.KEEP)
+    cluster = options.load(inventory, asks=not yes)
+    order = Order(tuple(dict.fromkeys(names)), removes=True, gone=gone, allowed=Losses(force, delete_emptydir_data))
+    rest = order.rest(cluster)
+    written = tuple(host.name for host in order.hosts(cluster))
+    text = None if inventory == options.STANDARD else _inventory_without(inventory, written)
+    screen = _Screen(json_=json_, verbose=verbose, ask=not yes)
+    screen.run(cluster, order, workflow)
+    if written and not keep_inventory:
+        _write(inventory, text, written, screen)
+    return 0 if not verify or verified(rest, json_=json_) else CheckFailed.exit_code
+
+
+class _Screen:
+    """Prompts for confirmation and shows progress."""
+
+    def __init__(self, *, json_: bool, verbose: bool, ask: bool) -> None:
+        self._console = Output()
+        self._json = json_
+        self._verbose = verbose
+        self._ask = ask
+
+    def run(self, cluster: "Cluster", order: "Order", workflow: "Callable[[Cluster, Case, Sink], Plan]") -> None:
+        """Validate the request, ask for confirmation and run the workflow."""
+        from kbootstrap.workflows.nodes.judgement import examined  # noqa: PLC0415 - heavy; not for --help
+
+        names = ", ".join(order.names)
+        with watching(Output(stderr=True), f"looking at {cluster.name}"):
+            case = examined(cluster, order).require()
+        self._show(cluster, case)
+        if self._ask:
+            typer.confirm("Continue?", abort=True, err=self._json)
+        started = time.monotonic()
+        with timed(
+            self._console,
+            f"node {'remove' if order.removes else 'replace'} {names}",
+            json_lines=self._json,
+            verbose=self._verbose,
+        ) as (emit, timings):
+            done = workflow(cluster, case, emit)
+        show_outcome(done, timings, time.monotonic() - started, self._console, json_=self._json)
+
+    def say(self, text: str) -> None:
+        """Print a line, unless the output is JSON."""
+        if not self._json:
+            self._console.print(text)
+
+    def _show(self, cluster: "Cluster", case: "Case") -> None:
+        addresses = {host.name: str(host.address) for host in cluster.hosts}
+        if (stacked := case.order.after_etcd_move(cluster)) is not cluster:
+            self.say(f"First, etcd moves to {escape(', '.join(host.name for host in stacked.etcd_members))}.")
+        for name in case.order.names:
+            where = addresses.get(name, "not in the inventory")
+            self.say(f"[bold]{escape(name)}[/] ({where}): {'; '.join(_steps(cluster, case, name))}.")
+        for lost in case.lost:
+            self.say(f"[yellow]Warning: {escape(str(lost))}.[/]")
+        for name, reason in case.left_out.items():
+            self.say(f"[yellow]{escape(name)} is skipped: {escape(reason)}[/]")
+
+
+def _steps(cluster: "Cluster", case: "Case", name: str) -> list[str]:
+    """Describe what will be done to a host."""
+    order = case.order
+    steps = []
+    if name in case.alive and not order.gone:
+        steps += ["its clients and pods are moved to other hosts"]
+    steps += [f"etcd member {member.id:x} is removed" for member in case.leaving if member.host == name]
+    if name in case.alive:
+        steps += ["everything kbootstrap installed is removed"]
+    if name in case.forgotten(cluster):
+        steps += ["its node is deleted"]
+    return [*steps, "the cluster continues without it" if order.removes else "the machine at its address replaces it"]
+
+
+def _inventory_without(inventory: Path, names: tuple[str, ...]) -> str | None:
+    """Return the inventory text without these hosts, or None if the user has to edit it manually.
+
+    Raises InvalidInput if the remaining inventory is invalid.
+    """
+    from kbootstrap.model.load import interpret  # noqa: PLC0415
+    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.yaml.edit_hosts import without_hosts  # noqa: PLC0415
+
+    try:
+        text = without_hosts(inventory, names)
+    except InvalidInput:
+        return None
+    try:
+        interpret(parse_document(text, inventory), environ=os.environ, known=None, local=False, emit=ignore)
+    except InvalidInput as error:
+        raise InvalidInput(
+            f"without {', '.join(names)} the inventory would not be valid; nothing was changed",
+            error.problems,
+            hint="remove more hosts in the same command, or replace a lost host: `kbootstrap node replace`",
+        ) from error
+    return text
+
+
+def _write(inventory: Path, text: str | None, names: tuple[str, ...], screen: _Screen) -> None:
+    """Write the text to the inventory. A failure is only a warning, since the cluster is already changed."""
+    from kbootstrap.model.yaml.edit_hosts import write_hosts  # noqa: PLC0415
+
+    gone = ", ".join(names)
+    try:
+        if text is None:
+            raise InvalidInput(f"{inventory} does not list {gone} on separate lines")
+        write_hosts(inventory, text)
+    except InvalidInput as error:
+        Output(stderr=True).print(f"warning: {error}; remove {gone} from it manually", markup=False)
+        return
+    screen.say(f"Removed {escape(gone)} from {escape(str(inventory))}.")

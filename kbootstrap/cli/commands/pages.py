@@ -1,0 +1,93 @@
+"""`open`."""
+
+import json
+from contextlib import suppress
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.events import Event, Note
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
+    from kbootstrap.workflows.pages.forwarding import OpenPage
+
+
+def register(app: typer.Typer) -> None:
+    """Register the command."""
+    add(app, open_, "open", exits=(4, 7))
+
+
+def open_(
+    page: Annotated[str | None, typer.Argument(help="Page to open; omit it to list the pages.")] = None,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    port: Annotated[
+        int | None,
+        typer.Option(min=0, max=65535, help="Local port; 0 picks a free one. [default: the Service's, if it is free]"),
+    ] = None,
+    admin: Annotated[
+        bool, typer.Option("--admin", help="Log in to the console as cluster-admin instead of read-only.")
+    ] = False,
+    as_json: options.Json = False,
+) -> None:
+    """Open an add-on's web page over SSH.
+
+    Forwards a port on 127.0.0.1 through a node, prints the address, and runs until Ctrl-C. Only the console needs the
+    Kubernetes API.
+    """
+    from kbootstrap.workflows.pages.catalogue import find_page  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.pages.forwarding import open_page  # noqa: PLC0415
+
+    cluster = options.load(inventory)
+    if page is None:
+        _list_pages(cluster, as_json=as_json)
+        return
+    target = find_page(cluster, page)
+    with open_page(cluster, target, port=port, admin=admin, emit=_report) as opened, suppress(KeyboardInterrupt):
+        if as_json:
+            typer.echo(json.dumps({"url": opened.url, "node": opened.service.node.name, "token": opened.token}))
+        else:
+            _show(opened, admin=admin)
+        opened.watch(_report)
+
+
+def _show(opened: "OpenPage", *, admin: bool) -> None:
+    from kbootstrap.workflows.pages.login import TOKEN_MINUTES  # noqa: PLC0415
+
+    typer.echo(opened.url)
+    aside = Output(stderr=True, aside=True)
+    if opened.token:
+        aside.print(f"Log in with this token ({'cluster-admin' if admin else 'read-only'}, {TOKEN_MINUTES} minutes):")
+        typer.echo(opened.token)
+    aside.print(f"Forwarding through {opened.service.node.name}. Press Ctrl-C to stop.")
+
+
+def _list_pages(cluster: "Cluster", *, as_json: bool) -> None:
+    from kbootstrap.workflows.pages.catalogue import known_pages  # noqa: PLC0415
+
+    pages = known_pages()
+    if as_json:
+        rows = [
+            {
+                "name": name,
+                "addon": entry.addon.name,
+                "enabled": entry.is_enabled(cluster),
+                "description": entry.page.description,
+            }
+            for name, entry in pages.items()
+        ]
+        typer.echo(json.dumps({"pages": rows}))
+        return
+    table = Table("page", "add-on", "enabled", Column("description", prose=True))
+    for name, entry in pages.items():
+        table.row(name, entry.addon.name, "yes" if entry.is_enabled(cluster) else "no", entry.page.description)
+    Output().print(table)
+
+
+def _report(event: Event) -> None:
+    if isinstance(event, Note):
+        Output(stderr=True, aside=True).print(f"{event.level}: {event.text}", markup=False)

@@ -1,0 +1,136 @@
+"""`preflight`."""
+
+import json
+from dataclasses import asdict, replace
+from typing import TYPE_CHECKING
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import PreflightFailed
+from kbootstrap.grouping import MOST_LINES, grouped, named
+from kbootstrap.table import Cell, Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.preflight.finding import Finding
+    from kbootstrap.workflows.preflight.inspection import Inspected, Report
+
+
+def register(app: typer.Typer) -> None:
+    """Register the command."""
+    add(app, preflight, exits=(5,))
+
+
+def preflight(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    wide: options.Wide = False,
+    all_pairs: options.AllPairs = False,
+    json_: options.Json = False,
+) -> int:
+    """Check that the hosts meet the requirements.
+
+    Checks the OS, clock, disks, ports and network, and changes nothing. Exits with 5 if a check fails.
+    """
+    from kbootstrap.workflows.preflight.inspection import deep_preflight  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = replace(options.load(inventory), all_pairs=all_pairs)
+    with watching(Output(stderr=True), f"preflight {cluster.name}") as emit:
+        report = deep_preflight(cluster, emit)
+    if json_:
+        typer.echo(json.dumps(_value(report)))
+    else:
+        show(report, Output(), wide=wide)
+    return PreflightFailed.exit_code if report.errors else 0
+
+
+def show(report: "Report", console: Output, *, wide: bool = False) -> None:
+    """Print a row for each host, then the findings. In large clusters, identical hosts share a row unless `wide`."""
+    brief = len(report.hosts) > MOST_LINES and not wide
+    table = Table(
+        "host",
+        "result",
+        Column("system", drop=1),
+        Column("kernel", drop=4),
+        Column("cpus", drop=3, right=True),
+        Column("memory", drop=2, right=True),
+        wide=wide,
+    )
+    for first, *alike in grouped(
+        report.hosts, lambda one: (_verdict(one), _machine(one)) if brief else one.host
+    ).values():
+        table.row(f"{first.host} and {len(alike)} more" if alike else first.host, _verdict(first), *_machine(first))
+    console.print(table)
+    _print_findings(report, console, brief=brief)
+
+
+def _verdict(host: "Inspected") -> Cell:
+    """Summarize a host's findings by topic, errors first."""
+    errors = dict.fromkeys(finding.topic for finding in host.findings if finding.stops)
+    warnings = dict.fromkeys(finding.topic for finding in host.findings if finding.topic not in errors)
+    marked = [f"{mark} {', '.join(topics)}" for mark, topics in (("✗", errors), ("!", warnings)) if topics]
+    return " ".join(marked) or "✓ passed", "red" if errors else "yellow" if warnings else "green"
+
+
+def _machine(host: "Inspected") -> tuple[str, str, str, str]:
+    identity = host.identity
+    if identity is None:
+        return "unknown", "-", "-", "-"
+    memory = f"{identity.memory_bytes / 2**30:.1f} GiB"
+    return f"{identity.os} {identity.os_version}", identity.kernel, str(identity.cpus), memory
+
+
+def _print_findings(report: "Report", console: Output, *, brief: bool) -> None:
+    """Print the findings, grouping identical ones across hosts."""
+    groups = grouped((finding for host in report.hosts for finding in host.findings), _group)
+    for (passes, message, hint), same in sorted(groups.items(), key=lambda group: group[0][0]):
+        hosts = [finding.host for finding in same]
+        mark = "[yellow]![/]" if passes else "[red]✗[/]"
+        line = f"{mark} [bold]{escape(named(hosts) if brief else ', '.join(hosts))}[/]: {escape(message)}"
+        console.print(line)
+        console.print(f"    [dim]{escape(hint)}[/]")
+    verdict = "failed" if report.errors else "passed"
+    console.print(
+        f"{counted(len(report.hosts), 'host')}: {verdict}, {counted(report.errors, 'error')}, "
+        f"{counted(report.warnings, 'warning')} ({report.seconds:.1f} s).",
+    )
+
+
+def _group(finding: "Finding") -> tuple[bool, str, str]:
+    return not finding.stops, finding.message, finding.hint
+
+
+def _value(report: "Report") -> dict[str, object]:
+    return {
+        "fit": not report.errors,
+        "errors": report.errors,
+        "warnings": report.warnings,
+        "seconds": round(report.seconds, 3),
+        "hosts": [
+            {
+                "host": host.host,
+                "identity": _identity(host),
+                "findings": [asdict(finding) for finding in host.findings],
+            }
+            for host in report.hosts
+        ],
+    }
+
+
+def _identity(host: "Inspected") -> dict[str, object] | None:
+    if host.identity is None:
+        return None
+    identity = host.identity
+    return {
+        "os": identity.os,
+        "os_version": identity.os_version,
+        "kernel": identity.kernel,
+        "arch": identity.arch,
+        "cpus": identity.cpus,
+        "memory_bytes": identity.memory_bytes,
+        "machine_id": identity.machine_id,
+    }

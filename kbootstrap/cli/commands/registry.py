@@ -1,0 +1,71 @@
+"""`kbootstrap registry`: maintain the cluster's built-in image registry."""
+
+import json
+from datetime import UTC, datetime, timedelta
+from typing import Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.timing import timed
+from kbootstrap.errors import InvalidInput
+from kbootstrap.model.cluster import Cluster
+
+
+def register(app: typer.Typer) -> None:
+    """Register the commands."""
+    group = typer.Typer(name="registry", help="Maintain the built-in image registry.", no_args_is_help=True)
+    add(group, clean, exits=(4, 6, 7))
+    add(group, restore, exits=(4, 6))
+    app.add_typer(group)
+
+
+def clean(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    untagged: Annotated[
+        int | None,
+        typer.Option("--untagged", metavar="DAYS", min=0, help="Also delete untagged images older than this."),
+    ] = None,
+    json_: options.Json = False,
+) -> None:
+    """Reclaim the space of deleted or replaced images.
+
+    While this runs, images can be pulled but not pushed.
+    """
+    from kbootstrap.workflows.registry.clean import clean as workflow  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = _with_registry(options.load(inventory))
+    console = Output(stderr=json_)
+    with timed(console, f"registry clean {cluster.name}") as (emit, _):
+        freed = workflow(cluster, emit, datetime.now(UTC), None if untagged is None else timedelta(days=untagged))
+    if json_:
+        typer.echo(json.dumps({"freed_bytes": freed}))
+    else:
+        console.print(f"Freed {freed / 1e6:,.1f} MB on each control-plane host.")
+
+
+def restore(
+    target: Annotated[str, typer.Argument(metavar="TARGET", help="Name of a `backup` target in the inventory.")],
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+) -> None:
+    """Restore images from a backup target.
+
+    Newer images in the registry are kept.
+    """
+    from kbootstrap.workflows.registry.restore import restore as workflow  # noqa: PLC0415
+
+    cluster = _with_registry(options.load(inventory))
+    console = Output()
+    with timed(console, f"registry restore {cluster.name}") as (emit, _):
+        workflow(cluster, target, emit)
+    console.print("Images restored; they are now replicating to the other control-plane hosts.")
+
+
+def _with_registry(cluster: Cluster) -> Cluster:
+    if not cluster.settings.registry.on:
+        raise InvalidInput(
+            "the inventory has no registry", hint="add registry: {users: {NAME: {file: PATH}}}, then run kbootstrap up"
+        )
+    return cluster

@@ -1,0 +1,90 @@
+"""`reset`."""
+
+import json
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.events import ignore
+from kbootstrap.grouping import grouped
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.reset.reset import Done, Ready
+
+
+def register(app: typer.Typer) -> None:
+    """Register the command."""
+    add(app, reset, exits=(4, 5, 6, 7))
+
+
+def reset(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    limit: options.Limit = None,
+    keep_data: Annotated[
+        bool,
+        typer.Option(
+            "--keep-data",
+            help="Move data, keys and backups to /var/backups/kbootstrap.",
+        ),
+    ] = False,
+    packages: Annotated[
+        bool, typer.Option("--packages", help="Also remove the OS packages that kbootstrap installed.")
+    ] = False,
+    yes: options.Yes = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
+    json_: options.Json = False,
+) -> None:
+    """Remove the cluster and all its data from the hosts.
+
+    Asks for confirmation first, and reports anything left behind.
+    """
+    from kbootstrap.engine.lock import new_owner  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.engine.selectors import limited  # noqa: PLC0415
+    from kbootstrap.workflows.converge.apply import Run  # noqa: PLC0415
+    from kbootstrap.workflows.converge.playbooks import builtin  # noqa: PLC0415
+    from kbootstrap.workflows.reset import reset as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.reset.steps import KEPT, Removal  # noqa: PLC0415
+
+    cluster = options.load(inventory, asks=not yes)
+    hosts = limited(cluster, limit or ())
+    console = Output(stderr=json_)
+    run = Run(new_owner("reset"), ignore)
+    removal = Removal(KEPT / run.owner.run if keep_data else None, packages)
+    with workflow.prepared(cluster, hosts, builtin("reset"), removal, run) as ready:
+        if ready.plan.changes and not yes:
+            _confirm(ready, keep_data=keep_data, whole=len(hosts) == len(cluster.hosts), console=console)
+        with watching(console, f"reset {cluster.name}", json_lines=json_, verbose=verbose) as emit:
+            run.emit = emit
+            done = workflow.take_off(ready)
+    if json_:
+        value = {"changes": done.changes, "untouched": ready.untouched, "left": done.left}
+        typer.echo(json.dumps(value))
+    else:
+        _print_outcome(ready, done, console)
+
+
+def _confirm(ready: "Ready", *, keep_data: bool, whole: bool, console: Output) -> None:
+    name = ready.cluster.name
+    touched = [host for host in ready.connections if host not in ready.untouched]
+    console.print(f"This removes the cluster [bold]{escape(name)}[/] from {escape(', '.join(touched))}.")
+    if not keep_data:
+        console.print("[bold red]All its data will be lost[/], unless you pass --keep-data.")
+    if not whole:
+        console.print("The rest of the cluster will still list these hosts as nodes and etcd members.")
+    if typer.prompt(f"Type the cluster's name ({name}) to continue", default="", show_default=False) != name:
+        raise typer.Abort
+
+
+def _print_outcome(ready: "Ready", done: "Done", console: Output) -> None:
+    if ready.untouched:
+        console.print(f"Nothing to remove on {', '.join(ready.untouched)}.", markup=False)
+    console.print(f"{counted(done.changes, 'change')}.")
+    for leftovers, hosts in grouped(done.left, lambda host: done.left[host]).items():
+        if leftovers:
+            console.print(f"Left on {', '.join(hosts)}: {'; '.join(leftovers)}.", markup=False)

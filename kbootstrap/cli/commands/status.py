@@ -1,0 +1,338 @@
+"""`status`."""
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import asdict
+from datetime import datetime
+from itertools import chain, repeat
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+from rich.text import Text
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.commands import many
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import age, counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.symbols import BAD, GOOD, UNKNOWN
+from kbootstrap.errors import CheckFailed
+from kbootstrap.grouping import named
+from kbootstrap.model.sections.addons import is_service
+
+if TYPE_CHECKING:
+    from kbootstrap.drills.results.result import DrillResult
+    from kbootstrap.workflows.status.status import Part, Status
+    from kbootstrap.workflows.status.trouble import Trouble
+
+INDENT = 15
+_WORD = re.compile(r"([✓✗?] )?\S+")
+
+
+def register(app: typer.Typer) -> None:
+    """Register the command."""
+    add(app, status, exits=(7,))
+
+
+def status(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    wide: Annotated[bool, typer.Option("--wide", help="Show a line per host, even in large clusters.")] = False,
+    json_: options.Json = False,
+) -> int:
+    """Show cluster health and suggested next steps."""
+    from kbootstrap.workflows.status.diagnosis import troubles  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
+
+    cluster = options.load(inventory)
+    with watching(Output(stderr=True), f"status {cluster.name}"):
+        found = read_status(cluster)
+    wrong = troubles(found, cluster.settings)
+    drilled = _newest_drills(cluster.name)
+    if json_:
+        value = {
+            "healthy": not wrong,
+            "problems": [asdict(problem) for problem in wrong],
+            "status": asdict(found),
+            "drills": [_drilled_value(result) for result in drilled],
+            "recovery_point": _recovery_point(found),
+        }
+        typer.echo(json.dumps(value, default=str))
+    else:
+        console = Output()
+        show_status(found, console, drilled, wide=wide)
+        show_troubles(wrong if wide or not many.are_many(found) else many.together(wrong, found.hosts), console)
+    return CheckFailed.exit_code if wrong else 0
+
+
+def _newest_drills(cluster: str) -> "Sequence[DrillResult]":
+    from kbootstrap.drills.results.folder import drills_folder  # noqa: PLC0415 - heavy; not for --help
+
+    folder = drills_folder(cluster)
+    if not folder.is_dir():
+        return ()
+    from kbootstrap.drills.results.kept import latest  # noqa: PLC0415 - takes 0.1 s; only needed if there are results
+
+    return latest(folder)
+
+
+def show_status(found: "Status", console: Output, drilled: "Sequence[DrillResult]" = (), *, wide: bool = False) -> None:
+    """Print the status. `drilled` holds the latest drill results stored on this machine.
+
+    Large clusters get a line per host only if `wide` is set.
+    """
+    brief = many.are_many(found) and not wide
+    console.print(f"[bold]{escape(found.cluster)}[/]  Kubernetes {escape(found.version)}")
+    for title, lines in (
+        ("endpoint", _endpoint(found, brief=brief)),
+        ("etcd", _etcd(found)),
+        ("control plane", _control_plane(found, brief=brief)),
+        ("nodes", _nodes(found, brief=brief)),
+        ("add-ons", _addons(found)),
+        ("charts", _charts(found)),
+        ("certificates", _certificates(found)),
+        ("backups", _backups(found)),
+        ("drills", _drills(found, drilled)),
+        ("last run", _last_run(found)),
+        ("unreachable", many.unreachable(found) if brief else _unreachable(found)),
+    ):
+        titles = chain([title], repeat(""))
+        for line in lines:
+            for part in _wrapped(Text.from_markup(line, emoji=False), console.width - INDENT):
+                console.print(Text.assemble((f"{next(titles):<{INDENT}}", "dim"), part))
+
+
+def _wrapped(text: Text, width: int) -> Iterator[Text]:
+    """Wrap text to the width, without splitting a name or separating it from its status symbol."""
+    began, breaks = 0, []
+    for word in _WORD.finditer(text.plain):
+        if began < word.start() and word.end() - began > width:
+            began = word.start()
+            breaks.append(began)
+    for line in text.divide(breaks):
+        line.rstrip()
+        yield line
+
+
+def show_troubles(wrong: "list[Trouble]", console: Output) -> None:
+    """Print the problems and their next steps."""
+    if not wrong:
+        console.print("[green]healthy[/]")
+        return
+    console.print("[bold red]problems:[/]")
+    for problem in wrong:
+        line = f"  {BAD} [bold]{escape(problem.where)}[/]: {escape(problem.what)}"
+        console.print(line)
+        console.print(f"    [dim]next: {escape(problem.next)}[/]")
+
+
+def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:
+    endpoint = found.endpoint
+    total = len(endpoint.answered) + len(endpoint.failed)
+    if not found.hosts_read:
+        yield f"{UNKNOWN} {escape(endpoint.address)}: no host can be queried"
+    elif endpoint.seconds is None:
+        yield f"{BAD} {escape(endpoint.address)} responds to none of {total} hosts"
+    else:
+        ratio = f"{len(endpoint.answered)} of {total} hosts"
+        mark = BAD if endpoint.failed else GOOD
+        yield f"{mark} {escape(endpoint.address)} responds to {ratio} in {endpoint.seconds * 1000:.0f} ms"
+    if found.vip is not None:
+        holders = ", ".join(found.vip_holders)
+        mark = GOOD if len(found.vip_holders) == 1 else UNKNOWN if found.unreachable and not holders else BAD
+        yield f"{mark} VIP {escape(found.vip)} on {escape(holders) or 'none of the reachable hosts'}"
+    for director in found.forwarding:
+        table = director.server
+        servers = ", ".join(f"{server.address} ({server.weight})" for server in table.servers) if table else ""
+        how = f"{table.scheduler}, {table.servers[0].method}" if table and table.servers else "no real server"
+        line = f"{director.host} forwards {director.address} ({how}) to {servers or 'no backend'}"
+        yield f"{GOOD if servers else BAD} {escape(line)}"
+    for server in found.passed_over:
+        proxies = named(server.hosts) if brief else ", ".join(server.hosts)
+        line = f"apiserver {server.server} is {server.state} for the proxies of {proxies}: {server.reason}"
+        yield f"{UNKNOWN} {escape(line)}"
+
+
+def _etcd(found: "Status") -> Iterator[str]:
+    width = _width(found.members)
+    newest = max((member.raft_index for member in found.members.values() if member), default=0)
+    for host, member in found.members.items():
+        if member is None:
+            yield f"{_down_mark(found, host)} {escape(host):<{width}} unknown: {_down_reason(found, host)}"
+            continue
+        role = "leader" if member.member == member.leader else "learner" if member.learner else "member"
+        alarms = f"  [red]{escape('; '.join(member.alarms))}[/]" if member.alarms else ""
+        size = f"{member.db_bytes / 2**20:.1f} MiB ({member.db_used_bytes / 2**20:.1f} used)"
+        lag = newest - member.raft_index
+        yield f"{GOOD} {escape(host):<{width}} {role:<7} {size}, {lag} entries behind, {escape(member.version)}{alarms}"
+
+
+def _control_plane(found: "Status", *, brief: bool) -> Iterator[str]:
+    """Yield a line per component. With `brief`, healthy non-leaders are only counted."""
+    for unit in dict.fromkeys(part.unit for part in found.parts):
+        parts = [part for part in found.parts if part.unit == unit]
+        shown = [part for part in parts if not brief or part.leads or _mark(part) != GOOD]
+        others = [f"{GOOD} {counted(len(parts) - len(shown), 'host')}"] if len(shown) < len(parts) else []
+        yield f"{escape(unit.removesuffix('.service')):<24} {'  '.join((*others, *map(_part, shown)))}"
+
+
+def _part(part: "Part") -> str:
+    return f"{_mark(part)} {escape(part.host)}{' (leader)' if part.leads else ''}"
+
+
+def _mark(part: "Part") -> str:
+    return UNKNOWN if part.health is None else GOOD if part.active == "active" and part.health.ok else BAD
+
+
+def _unreachable(found: "Status") -> Iterator[str]:
+    return (f"{BAD} {escape(host)}: {escape(unread.why)}" for host, unread in found.unreachable.items())
+
+
+def _nodes(found: "Status", *, brief: bool) -> Iterator[str]:
+    if found.api is None:
+        yield f"{UNKNOWN} unknown: the API returned no node list"
+        return
+    width = _width([*(node.name for node in found.api.nodes), *found.missing_nodes])
+    ready = sum(node.ready == "True" for node in found.api.nodes)
+    more = " (--wide lists each node)" if brief else ""
+    yield f"{GOOD if ready == len(found.api.nodes) else BAD} {ready} of {len(found.api.nodes)} Ready{more}"
+    if brief:
+        yield from many.nodes(found, found.api.nodes)
+        return
+    for node in found.api.nodes:
+        days = (found.seen_at - node.created).days
+        mark, state = many.node_state(found, node)
+        more = "" if node.schedulable else ", cordoned"
+        yield f"{mark} {escape(node.name):<{width}} {state:<8} {escape(node.version)}, {days} d{more}"
+    for name in found.missing_nodes:
+        yield f"{BAD} {escape(name):<{width}} missing"
+
+
+def _addons(found: "Status") -> Iterator[str]:
+    for name, pods in found.addons.items():
+        if found.api is None:
+            yield f"{UNKNOWN} {escape(name)}: unknown"
+        elif pods is None:
+            yield f"{BAD} {escape(name)}: missing"
+        else:
+            mark = GOOD if pods.ready >= pods.wanted else BAD
+            what = "nodes have it" if is_service(name) else "pods are ready"
+            yield f"{mark} {escape(name)}: {pods.ready} of {pods.wanted} {what}"
+
+
+def _charts(found: "Status") -> Iterator[str]:
+    for name, state in found.charts.items():
+        mark = UNKNOWN if found.api is None else GOOD if state == "deployed" else BAD
+        yield f"{mark} {escape(name)}: {'unknown' if found.api is None else state or 'missing'}"
+
+
+def _certificates(found: "Status") -> Iterator[str]:
+    known = [(expiry, host) for host, expiry in found.certificates.items() if expiry is not None]
+    if not known:
+        yield f"{UNKNOWN} unknown: none could be read"
+        return
+    first, host = min(known, key=lambda pair: pair[0].not_after)
+    yield escape(f"{first.days_left(found.seen_at)} days left: {first.path} on {host} is the first to expire")
+
+
+def _backups(found: "Status") -> Iterator[str]:
+    if found.backups is None:
+        yield "disabled: the inventory has no backup recipients"
+        return
+    point = found.backups.recovery_point
+    if point is None:
+        yield f"{UNKNOWN if found.unreachable else BAD} no valid backup is known"
+    else:
+        proven = "proven" if point.proven else "unproven"
+        old = age((found.seen_at - point.made).total_seconds())
+        late = ", [red]overdue[/]" if found.backups.overdue else ""
+        mark = BAD if found.backups.overdue else GOOD
+        yield f"{mark} last good {old} ago: {escape(point.id)} on {escape(', '.join(point.good))} ({proven}){late}"
+    for host, last in found.backups.runs.items():
+        if not last.ok:
+            yield f"{BAD} {escape(host):<10} the last backup failed"
+
+
+def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
+    for host, mark in found.drills.items():
+        if found.lock is not None and found.lock.run == mark.run:
+            yield f"[yellow]in progress[/]: {escape(mark.drill)} on {escape(host)} since {escape(mark.since)}"
+            continue
+        healed = f"the host reverted the fault at {mark.undone}" if mark.undone else "the fault is not reverted yet"
+        yield f"{BAD} {escape(host):<10} {escape(mark.drill)} by {escape(mark.who)} was cut short: {escape(healed)}"
+    elsewhere = [*_drilled_elsewhere(found, drilled)]
+    yield from elsewhere
+    if not drilled:
+        if not elsewhere:
+            yield "no results"
+        return
+    old = age((found.seen_at - drilled[-1].began).total_seconds())
+    failed = [result for result in drilled if result.verdict != "passed"]
+    passed = len(drilled) - len(failed)
+    yield f"{BAD if failed else GOOD} {passed} of {len(drilled)} passed, {old} ago: run {escape(drilled[0].run)}"
+    for result in failed:
+        reason = next(iter(result.problems), "").partition("\n")[0]
+        yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {reason}' if reason else '')}"
+
+
+def _drilled_elsewhere(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
+    """Yield the drills in the hosts' journals that are newer than the results on this machine.
+
+    Unfinished drills are skipped; they are reported from their marker files.
+    """
+    from kbootstrap.workflows.history import CUT_SHORT  # noqa: PLC0415 - heavy; not for --help
+
+    known = drilled[-1].began.isoformat(timespec="seconds") if drilled else ""
+    ours = {result.run for result in drilled}
+    for run in found.drilled:
+        if run.at <= known or run.run in ours or run.outcome == CUT_SHORT:
+            continue
+        old = age((found.seen_at - datetime.fromisoformat(run.at)).total_seconds())
+        passed = run.outcome == "ok"
+        ended = "passed" if passed else run.outcome
+        what = f"{run.drill} {ended}, {old} ago by {run.who}"
+        yield f"{GOOD if passed else BAD} {escape(': '.join(filter(None, (what, run.error))))}"
+
+
+def _recovery_point(found: "Status") -> dict[str, object] | None:
+    """Return the last good backup shown in the status, as a JSON value."""
+    point = found.backups.recovery_point if found.backups else None
+    if found.backups is None or point is None:
+        return None
+    return {"id": point.id, "made": point.made, "proven": point.proven, "overdue": found.backups.overdue}
+
+
+def _drilled_value(result: "DrillResult") -> dict[str, object]:
+    return {
+        "drill": result.drill,
+        "run": result.run,
+        "began": result.began.isoformat(timespec="seconds"),
+        "verdict": result.verdict,
+        "problems": list(result.problems),
+    }
+
+
+def _last_run(found: "Status") -> Iterator[str]:
+    if found.lock is not None:
+        yield f"[yellow]in progress[/]: {escape(f'{found.lock.command} by {found.lock.who} since {found.lock.since}')}"
+        return
+    run = found.last_run
+    if run is not None:
+        yield escape(f"{run.command} by {run.who}, {run.at}: {run.outcome}, {counted(run.changes, 'change')}")
+    else:
+        yield "none recorded" if found.hosts_read else f"{UNKNOWN} unknown: no host can be queried"
+
+
+def _width(names: Iterable[str]) -> int:
+    """Return the column width that aligns the text after these names."""
+    return max([10, *map(len, names)])
+
+
+def _down_mark(found: "Status", host: str) -> str:
+    return UNKNOWN if host in found.unreachable else BAD
+
+
+def _down_reason(found: "Status", host: str) -> str:
+    return "the host is unreachable" if host in found.unreachable else "the member does not respond"

@@ -1,0 +1,22 @@
+"""Hints for users who try the command names of other tools."""
+
+import typer
+
+from kbootstrap.cli.arguments.registration import instead
+
+UP = "`kbootstrap up` applies the inventory to the hosts"
+RESET = "`kbootstrap reset` removes the cluster from its hosts"
+ANSWERS = {
+    "apply": UP,
+    "install": UP,
+    "create": "`kbootstrap init` writes an inventory, and `kbootstrap up` creates the cluster",
+    "destroy": RESET,
+    "uninstall": RESET,
+    "delete": f"{RESET}, and `kbootstrap node remove` removes one host",
+}
+
+
+def register(app: typer.Typer) -> None:
+    """Register the hints as hidden commands."""
+    for word, answer in ANSWERS.items():
+        instead(app, word, answer)

@@ -1,0 +1,228 @@
+"""`upgrade`."""
+
+import json
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.bundle import Supply
+from kbootstrap.cli.arguments.option_groups import with_fields
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING, CHANGING_HOSTS, add
+from kbootstrap.cli.commands.probe_report import show_report
+from kbootstrap.cli.commands.up import amount, plan_value, show_outcome
+from kbootstrap.cli.commands.verify import verified
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.formatting import counted
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.cli.terminal.timing import timed
+from kbootstrap.errors import CheckFailed, InvalidInput
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
+    from kbootstrap.model.versions import Version
+    from kbootstrap.probes.recording import Observation
+    from kbootstrap.probes.reports.report import Report
+    from kbootstrap.workflows.upgrade.upgrade import Order, Rollout, Upgraded
+
+
+def register(app: typer.Typer) -> None:
+    """Register the command."""
+    add(app, with_fields(upgrade), exits=(CHANGES_PENDING, *CHANGING_HOSTS))
+
+
+def upgrade(
+    supply: Supply,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    to: Annotated[str | None, typer.Option("--to", help="Target version. Default: the inventory's.")] = None,
+    back: Annotated[bool, typer.Option("--back", help="Roll back to the previous version.")] = False,
+    only_plan: Annotated[bool, typer.Option("--plan", help="Dry run: show what would change on each host.")] = False,
+    batch: options.Batch = None,
+    drain: Annotated[
+        bool, typer.Option("--drain/--no-drain", help="Remove each host from the proxies and evict its pods first.")
+    ] = True,
+    force: options.Force = False,
+    delete_emptydir_data: options.DeleteEmptydirData = False,
+    accept_removed_apis: Annotated[
+        bool, typer.Option("--accept-removed-apis", help="Continue even if removed API versions are in use.")
+    ] = False,
+    probes: Annotated[
+        bool, typer.Option("--probes/--no-probes", help="Continuously measure the impact on clients.")
+    ] = True,
+    probe_rate: Annotated[
+        float | None, typer.Option("--probe-rate", min=1, max=1000, help="Maximum requests per second per probe.")
+    ] = None,
+    verify: Annotated[bool, typer.Option("--verify/--no-verify", help="Verify hosts and cluster afterward.")] = True,
+    report: Annotated[
+        Path | None, typer.Option("--report", help="Write the HTML report to this file, and JSON next to it.")
+    ] = None,
+    keep_inventory: Annotated[
+        bool, typer.Option("--keep-inventory", help="Do not update the version in the inventory afterward.")
+    ] = False,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")] = False,
+    wide: options.Wide = False,
+    yes: options.Unasked = False,
+    json_: options.Json = False,
+) -> int:
+    """Upgrade or roll back Kubernetes, one host at a time.
+
+    After a failure, run it again to resume.
+
+    Exits with 7 if the upgrade completed but clients were affected or verification failed.
+    """
+    from kbootstrap.engine.journal import state_folder  # noqa: PLC0415
+    from kbootstrap.workflows.guards.obstacles import Losses  # noqa: PLC0415
+    from kbootstrap.workflows.upgrade import upgrade as workflow  # noqa: PLC0415 - heavy; not for --help
+
+    if not (only_plan or keep_inventory):
+        options.require_file(inventory, options.KEEP)
+    cluster = options.in_batches(supply.of(options.load(inventory)), batch)
+    order = replace(
+        _order(to, back),
+        drain=drain,
+        allowed=Losses(force, delete_emptydir_data),
+        probes=probes,
+        rate=probe_rate,
+        removed_apis=accept_removed_apis,
+    )
+    if only_plan:
+        with watching(Output(stderr=True), f"plan {cluster.name}") as emit:
+            rollout = workflow.plan_upgrade(cluster, order, emit)
+        if json_:
+            typer.echo(json.dumps({**plan_value(rollout.plan), **_rollout_value(rollout)}))
+        else:
+            show_rollout(rollout, Output(), wide=wide)
+        return CHANGES_PENDING if rollout.plan.changes else 0
+    if report is not None:
+        options.write(report, "")  # fail before changing anything if the report cannot be written
+    started = time.monotonic()
+    console = Output()
+    with timed(console, f"upgrade {cluster.name}", json_lines=json_, verbose=verbose) as (emit, timings):
+        done = workflow.upgrade(cluster, order, emit)
+    unnoticed = True
+    if done.seen is not None:
+        seen = _report(cluster, done, done.seen)
+        unnoticed = seen.summary.unnoticed
+        show_report(seen, report or state_folder(cluster.name) / f"{done.run}.html", console, json_=json_)
+    if done.failure is not None:
+        raise done.failure
+    show_outcome(done.rollout.plan, timings, time.monotonic() - started, console, json_=json_)
+    target = done.rollout.route.target
+    if not json_:
+        console.print(f"Cluster [bold]{escape(cluster.name)}[/] runs Kubernetes {target}.")
+    if not keep_inventory:
+        _write_version(inventory, target, console, json_=json_)
+    healthy = not verify or verified(replace(cluster, kubernetes=target), json_=json_)
+    return 0 if unnoticed and healthy else CheckFailed.exit_code
+
+
+def _report(cluster: "Cluster", done: "Upgraded", seen: "Observation") -> "Report":
+    from kbootstrap.probes.reports.report import Report  # noqa: PLC0415
+
+    route = done.rollout.route
+    facts = (
+        ("cluster", cluster.name),
+        ("Kubernetes", f"{route.origin} -> {route.target}"),
+        ("hosts", f"{counted(len(cluster.control_planes), 'control plane')}, {counted(len(cluster.nodes), 'node')}"),
+        ("run", done.run),
+        ("outcome", str(done.failure) if done.failure else "done"),
+    )
+    return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, seen)
+
+
+def _order(to: str | None, back: bool) -> "Order":
+    from kbootstrap.model.versions import Version  # noqa: PLC0415
+    from kbootstrap.workflows.upgrade.upgrade import Order  # noqa: PLC0415
+
+    if to is not None and back:
+        raise InvalidInput("specify --to or --back, not both")
+    try:
+        target = None if to is None else Version.parse(to)
+    except ValueError as error:
+        raise InvalidInput(f"--to: {error}") from error
+    return Order(target, back)
+
+
+def _write_version(inventory: Path, target: "Version", console: Output, *, json_: bool) -> None:
+    """Write the version to the inventory. A failure is only a warning, since the cluster is already upgraded."""
+    from kbootstrap.model.yaml.edit import set_version  # noqa: PLC0415
+
+    try:
+        changed = set_version(inventory, target)
+    except InvalidInput as error:
+        Output(stderr=True).print(f"warning: {error}; set kubernetes: {target} in it manually", markup=False)
+        return
+    if changed and not json_:
+        console.print(f"Set kubernetes: {target} in {escape(str(inventory))}.")
+
+
+def show_rollout(rollout: "Rollout", console: Output, *, wide: bool = False) -> None:
+    """Print the planned changes and the version skew during the rollout."""
+    route = rollout.route
+    console.print(f"Kubernetes [bold]{route.origin} -> {route.target}[/]")
+    console.print(_changes_table(rollout, wide=wide))
+    if rollout.stages:
+        console.print(_skew_table(rollout, wide=wide))
+    console.print(f"[bold]{amount(rollout.plan)}.[/]")
+
+
+def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
+    """Build a table with a row for each phase that has changes."""
+    table = Table(
+        "phase",
+        Column("changes", right=True),
+        Column("interrupts", drop=1),
+        Column("hosts, in this order", prose=True),
+        wide=wide,
+    )
+    for phase in rollout.plan.playbook.phases:
+        tasks = [task for task in rollout.plan.tasks if task.phase == phase.phase and task.changes]
+        if not tasks:
+            continue
+        titles = dict.fromkeys(change.title for task in tasks for change in task.changes if change.disrupts)
+        table.row(
+            phase.phase,
+            str(sum(len(task.changes) for task in tasks)),
+            ", ".join(titles) or "-",
+            (", " if not phase.rolling else " -> ").join(task.host for task in tasks),
+        )
+    return table
+
+
+def _skew_table(rollout: "Rollout", *, wide: bool = False) -> Table:
+    """Build a table of the versions installed after each stage."""
+    from kbootstrap.model.policy.skew import APISERVER, PARTS  # noqa: PLC0415
+
+    # On a narrow terminal, the components that lag the API servers most are dropped last.
+    parts = (Column(part, drop=0 if part == APISERVER else len(PARTS) - number) for number, part in enumerate(PARTS))
+    table = Table("after", "hosts", *parts, wide=wide)
+    for stage in rollout.stages:
+        seen = {
+            part: sorted({str(parts[part]) for parts in stage.installed.values() if part in parts}) for part in PARTS
+        }
+        table.row(stage.phase, ", ".join(stage.hosts), *(" ".join(seen[part]) for part in PARTS))
+    return table
+
+
+def _rollout_value(rollout: "Rollout") -> dict[str, object]:
+    return {
+        "from": str(rollout.route.origin),
+        "to": str(rollout.route.target),
+        "stages": [
+            {
+                "phase": stage.phase,
+                "hosts": list(stage.hosts),
+                "parts": list(stage.parts),
+                "installed": {
+                    host: {part: str(version) for part, version in parts.items()}
+                    for host, parts in stage.installed.items()
+                },
+            }
+            for stage in rollout.stages
+        ],
+    }

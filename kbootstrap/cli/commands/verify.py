@@ -1,0 +1,73 @@
+"""`verify`."""
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add
+from kbootstrap.cli.terminal.console import watching
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import CheckFailed
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
+    from kbootstrap.verify.reports.report import Report
+
+
+def register(app: typer.Typer) -> None:
+    """Register the command."""
+    add(app, verify, exits=(4, 7))
+
+
+def verify(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    limit: options.Limit = None,
+    junit: Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML to this file.")] = None,
+    hosts_only: Annotated[bool, typer.Option("--hosts-only", help="Skip the tests that start pods.")] = False,
+    live_only: Annotated[bool, typer.Option("--live-only", help="Run only the tests that start pods.")] = False,
+    minimum_days: Annotated[int, typer.Option(min=0, help="Minimum days of certificate validity remaining.")] = 14,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every test.")] = False,
+    all_pairs: options.AllPairs = False,
+    json_: options.Json = False,
+) -> int:
+    """Verify that hosts and cluster match the inventory."""
+    from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.verify.reports.junit import junit as as_junit  # noqa: PLC0415
+
+    verification.prepare()
+    cluster = replace(options.load(inventory), all_pairs=all_pairs)
+    scope = verification.scope(
+        cluster, tuple(limit or ()), hosts=not live_only, live=not hosts_only, minimum_days=minimum_days
+    )
+    with watching(Output(stderr=True), f"verify {cluster.name}") as emit:
+        report = verification.verify_cluster(cluster, scope, emit)
+    if junit is not None:
+        options.write(junit, as_junit(report))
+    _show(report, json_=json_, verbose=verbose)
+    return 0 if report.ok else CheckFailed.exit_code
+
+
+def verified(cluster: "Cluster", *, json_: bool) -> bool:
+    """Verify the hosts and the cluster after another command, print the report and return whether it passed."""
+    from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
+
+    verification.prepare()
+    with watching(Output(stderr=True), f"verify {cluster.name}") as emit:
+        report = verification.verify_cluster(cluster, verification.scope(cluster, ()), emit)
+    _show(report, json_=json_, verbose=False)
+    return report.ok
+
+
+def _show(report: "Report", *, json_: bool, verbose: bool) -> None:
+    from kbootstrap.verify.reports.summary import summary  # noqa: PLC0415
+
+    if json_:
+        typer.echo(json.dumps(report.as_json()))
+        return
+    console = Output()
+    for line in summary(report, verbose=verbose):
+        console.print(line)

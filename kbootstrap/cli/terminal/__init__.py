@@ -1,0 +1,1 @@
+"""Terminal output: progress, errors, timing and formatting."""

@@ -1,0 +1,194 @@
+"""Event sinks: live progress on a terminal, plain lines without one, or JSON lines."""
+
+import json
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass
+from itertools import chain, repeat
+
+from rich.console import Group, RenderableType
+from rich.live import Live
+from rich.markup import escape
+from rich.text import Text
+
+from kbootstrap.cli.terminal.formatting import age, counted
+from kbootstrap.cli.terminal.output import QUIET, Output
+from kbootstrap.cli.terminal.usual import FETCHING, note, usual
+from kbootstrap.events import ChangeMade, Event, Note, PhaseFinished, PhaseStarted, Progress, Sink
+from kbootstrap.table import Column, Table
+
+REFRESH_PER_SECOND = 8
+PAUSES = (2, 15, 30, 60)
+"""Seconds between progress lines when there is no terminal. The last interval repeats."""
+
+
+def as_json(event: Event) -> str:
+    """Serialize an event as one line of JSON."""
+    return json.dumps({"event": type(event).__name__, **asdict(event)})
+
+
+@contextmanager
+def watching(console: Output, doing: str = "", *, json_lines: bool = False, verbose: bool = False) -> Iterator[Sink]:
+    """Yield the sink that suits the console. `doing` names the operation and its target, e.g. "verify demo"."""
+    if QUIET.get():
+        console = Output(aside=True)  # --quiet suppresses progress
+    if json_lines:
+        lock = threading.Lock()
+
+        def print_json(event: Event) -> None:
+            with lock:
+                console.out(as_json(event))
+
+        yield print_json
+        return
+    began = time.monotonic()
+    screen = _Screen(console, verbose, doing)
+    with _live(console, screen) if console.file.isatty() else _periodic_progress(console, screen):
+        yield screen.show
+    if doing:
+        note(screen.kind, time.monotonic() - began)
+
+
+def _live(console: Output, screen: "_Screen") -> Live:
+    live = Live(get_renderable=screen.now, console=console, refresh_per_second=REFRESH_PER_SECOND, transient=True)
+    console.live = live
+    return live
+
+
+@contextmanager
+def _periodic_progress(console: Output, screen: "_Screen") -> Iterator[None]:
+    """Print progress lines periodically during a long operation."""
+    finished = threading.Event()
+
+    def print_progress() -> None:
+        for pause in chain(PAUSES, repeat(PAUSES[-1])):
+            if finished.wait(pause):
+                return
+            for line in screen.lines():
+                console.print(line, style="dim", markup=False)
+
+    thread = threading.Thread(target=print_progress, name="now-and-then", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        finished.set()
+        thread.join()
+
+
+class _Screen:
+    """Progress display: running phases in a table, finished ones as lines above it."""
+
+    def __init__(self, console: Output, verbose: bool, doing: str) -> None:
+        self._console = console
+        self._verbose = verbose
+        self._doing = doing
+        self._began = time.monotonic()
+        self.kind = doing
+        """Key under which the duration is recorded."""
+        self._lock = threading.Lock()
+        self._running: dict[tuple[str, str], tuple[float, str]] = {}
+        self._progress: dict[str, _Task] = {}
+
+    def show(self, event: Event) -> None:
+        """Handle an event. Thread-safe."""
+        with self._lock:
+            line = self._handle(event)
+        if line is not None:
+            self._console.print(line)
+
+    def _handle(self, event: Event) -> str | None:
+        match event:
+            case PhaseStarted(phase, host):
+                self._running[(phase, host)] = (time.monotonic(), "")
+            case ChangeMade(phase, host, title):
+                self._running[(phase, host)] = (self._running[(phase, host)][0], title)
+                if self._verbose:
+                    return f"[dim]{escape(host):>12} {phase}: {escape(title)}[/]"
+            case PhaseFinished():
+                self._running.pop((event.phase, event.host), None)
+                return _finished_line(event)
+            case Progress():
+                self._advance(event)
+            case Note(text, host, level):
+                style = "yellow" if level == "warning" else "dim"
+                return f"[{style}]{escape(host + ': ' if host else '')}{escape(text)}[/]"
+        return None
+
+    def _advance(self, event: Progress) -> None:
+        known = self._progress.get(event.subject)
+        if event.total is None or event.done < event.total:
+            advance = _Task(event, known.began if known else time.monotonic())
+            self._progress[event.subject] = advance
+            self.kind = FETCHING if advance.name else self.kind
+        elif known:
+            del self._progress[event.subject]
+            if known.name:
+                note(known.name, time.monotonic() - known.began)
+
+    def lines(self) -> Iterator[str]:
+        """Yield the current progress as plain lines, for logs."""
+        with self._lock:
+            running = [f"{host} {phase}" for phase, host in self._running]
+            tasks = [*self._progress.values()]
+        if self._doing or running:
+            yield f"… {': '.join(filter(None, (self._head(), ', '.join(running))))}"
+        for task in tasks:
+            yield f"… {task.event.subject}: {task}"
+
+    def _head(self) -> str:
+        return f"{self._doing}, {_spent(time.monotonic() - self._began, usual(self.kind))}" if self._doing else ""
+
+    def now(self) -> Group:
+        """Render the current progress for a terminal, truncating long lines."""
+        shown: list[RenderableType] = []
+        if self._doing and time.monotonic() - self._began > 1:
+            shown.append(Text(self._head(), "dim"))
+        table = Table("host", "phase", Column("time", right=True), "change", wide=True)
+        with self._lock:
+            for (phase, host), (since, title) in self._running.items():
+                table.row((host, "cyan"), phase, f"{time.monotonic() - since:.1f} s", (title, "dim"))
+            if self._running:
+                shown.append(table)
+            shown += [Text(f"{task.event.subject}: {task}") for task in self._progress.values()]
+        return Group(*shown)
+
+
+@dataclass(frozen=True, slots=True)
+class _Task:
+    """The progress and start time of a long-running task."""
+
+    event: Progress
+    began: float
+
+    @property
+    def name(self) -> str:
+        """Key under which a build's duration is recorded, or "" for other tasks. Builds count progress in steps."""
+        return f"building {self.event.subject}" if self.event.unit == "steps" and self.event.total else ""
+
+    def __str__(self) -> str:
+        spent = time.monotonic() - self.began
+        if self.name:
+            return f"building, {_spent(spent, usual(self.name))}, {_amount(self.event)} packages"
+        return f"{_amount(self.event)}, {age(spent)}" if self.event.done else age(spent)
+
+
+def _spent(seconds: float, usually: float | None) -> str:
+    if usually is None:
+        return age(seconds)
+    return f"{age(seconds)} {'of about' if seconds <= usually else 'so far, usually'} {age(usually)}"
+
+
+def _finished_line(event: PhaseFinished) -> str:
+    mark = "[red]✗[/]" if event.error else "[green]✓[/]"
+    outcome = f"[red]{escape(event.error)}[/]" if event.error else counted(event.changes, "change")
+    return f"{mark} {escape(event.host):<12} {event.phase:<14} {event.seconds:6.1f} s  {outcome}"
+
+
+def _amount(progress: Progress) -> str:
+    if progress.unit == "bytes":
+        total = f" / {progress.total / 1e6:,.0f} MB" if progress.total else " MB"
+        return f"{progress.done / 1e6:,.0f}{total}"
+    return f"{progress.done:.0f}" + (f" / {progress.total:.0f}" if progress.total else "")

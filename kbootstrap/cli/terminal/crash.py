@@ -1,0 +1,117 @@
+"""Handling of unexpected exceptions: an error message and a crash report that is safe to share."""
+
+import os
+import platform
+import re
+import sys
+import threading
+import traceback
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from importlib import metadata
+from pathlib import Path
+
+import kbootstrap
+from kbootstrap.cli.terminal.failures import show_failure
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import KbootstrapError, Unexpected
+
+PLAIN = (AttributeError, ImportError, IndexError, NameError, OSError, TypeError)
+"""Exceptions whose built-in messages contain only identifiers and paths. Other messages may contain any value."""
+MASKED = "***"
+_OPTION = re.compile(r"--[a-z-]+|-[a-zA-Z]")
+_HARMLESS = re.compile(rf"{_OPTION.pattern}|\d+(\.\d+){{0,2}}[%smhd]?")
+"""Names of options, numbers, versions, durations."""
+_COMMAND = re.compile(r"[a-z]+(-[a-z]+)*")
+
+
+def reported(error: BaseException, arguments: Sequence[str]) -> Unexpected:
+    """Write a crash report for an exception and return the error to show."""
+    where = traceback.extract_tb(error.__traceback__)[-1:]
+    place = "".join(f" in {Path(frame.filename).name}, line {frame.lineno}" for frame in where)
+    message = f"internal error: {_describe(error)}{place}"
+    text = "\n".join(_report(error, arguments)) + "\n"
+    try:
+        file = _write(text)
+    except (OSError, RuntimeError) as write_error:  # RuntimeError: the home directory is unknown
+        return Unexpected(message, output=text, hint=f"cannot write a crash report ({write_error}): keep this output")
+    return Unexpected(
+        message,
+        hint=f"attach {file} to your bug report; it contains no secrets. Run the same command again to resume",
+    )
+
+
+def watch(arguments: Sequence[str]) -> None:
+    """Report exceptions that cannot be caught: those raised in threads and finalizers."""
+
+    def show(error: BaseException | None) -> None:
+        if error is not None and not isinstance(error, SystemExit | KeyboardInterrupt):
+            show_failure(reported(error, arguments), Output(stderr=True))
+
+    threading.excepthook = lambda hook_args: show(hook_args.exc_value)
+    sys.unraisablehook = lambda hook_args: show(hook_args.exc_value)
+
+
+def _write(text: str) -> Path:
+    """Append the report to this process's crash file in the state directory and return its path."""
+    from kbootstrap.engine.journal import state_folder  # noqa: PLC0415 - heavy; not for --help
+
+    folder = state_folder("")
+    folder.mkdir(parents=True, exist_ok=True)
+    file = folder / f"crash-{datetime.now(UTC):%Y%m%d}-{os.getpid()}.txt"
+    with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600), "w") as out:
+        out.write(text)
+    return file
+
+
+def _report(error: BaseException, arguments: Sequence[str]) -> Iterator[str]:
+    yield f"kbootstrap {kbootstrap.__version__}, Python {platform.python_version()}, {platform.platform()}"
+    yield ", ".join(_dependencies())
+    yield f"command: {' '.join(['kbootstrap', *masked(arguments)])}"
+    for one in _chain(error):
+        yield f"\n{_describe(one)}"
+        yield from (_format_frame(frame) for frame in traceback.extract_tb(one.__traceback__))
+
+
+def masked(arguments: Sequence[str]) -> Iterator[str]:
+    """Yield the command line with its values masked, since they may be names, addresses or secrets."""
+    for number, word in enumerate(arguments):
+        option, equals, _ = word.partition("=")
+        if _HARMLESS.fullmatch(word) or (number < 2 and all(map(_COMMAND.fullmatch, arguments[: number + 1]))):
+            yield word
+        else:
+            yield f"{option}={MASKED}" if equals and _OPTION.fullmatch(option) else MASKED
+
+
+def _dependencies() -> Iterator[str]:
+    """Yield the name and version of each installed dependency."""
+    try:
+        wanted = metadata.requires("kbootstrap") or []
+    except metadata.PackageNotFoundError:
+        wanted = []
+    for one in sorted(wanted):
+        name = re.split(r"[^\w.-]", one, maxsplit=1)[0]
+        with suppress(metadata.PackageNotFoundError):
+            yield f"{name} {metadata.version(name)}"
+
+
+def _chain(error: BaseException) -> Iterator[BaseException]:
+    """Yield the causes of an exception, oldest first, then the exception itself."""
+    before = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+    if before is not None:
+        yield from _chain(before)
+    yield error
+
+
+def _describe(error: BaseException) -> str:
+    """Return the exception type, plus the message if it cannot contain secrets: ours, or a built-in one in `PLAIN`."""
+    raised = any((frame.line or "").startswith("raise") for frame in traceback.extract_tb(error.__traceback__)[-1:])
+    plain = isinstance(error, PLAIN) and type(error).__module__ == "builtins" and not raised
+    return f"{type(error).__name__}{f': {error}' if plain or isinstance(error, KbootstrapError) else ''}"
+
+
+def _format_frame(frame: traceback.FrameSummary) -> str:
+    """Format a frame. Only Python source lines are included, since a user's template may contain secrets."""
+    line = f"\n    {frame.line}" if frame.filename.endswith(".py") else ""
+    return f"  {frame.filename}:{frame.lineno}, {frame.name}{line}"

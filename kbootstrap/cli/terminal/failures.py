@@ -1,0 +1,75 @@
+"""Display of expected errors: what happened, where, which command ran, and what to do next."""
+
+import json
+from collections.abc import Iterator
+
+from rich.markup import escape
+
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import HostsFailed, InvalidInput, KbootstrapError, PreflightFailed, Problem, Unhealthy
+
+SHOWN_OUTPUT_LINES = 40
+
+
+def show_failure(error: KbootstrapError, console: Output) -> None:
+    """Print an error in human-readable form."""
+    for line in _lines(error):
+        console.print(line)
+
+
+def failure_as_json(error: KbootstrapError) -> str:
+    """Serialize an error as JSON."""
+    return json.dumps({"error": _value(error)})
+
+
+def _lines(error: KbootstrapError) -> Iterator[str]:
+    yield f"[bold red]error:[/] {escape(str(error))}"
+    if isinstance(error, HostsFailed):
+        for failure in error.failures:
+            yield from (f"  {line}" for line in _lines(failure))
+    problems = error.problems if isinstance(error, InvalidInput | PreflightFailed | Unhealthy) else ()
+    for number, problem in enumerate(problems, 1):
+        yield from _problem_lines(number, problem)
+    if error.command:
+        yield f"  [dim]command:[/] {escape(error.command)}"
+    if error.output and error.output.strip():
+        lines = error.output.strip().splitlines()
+        yield "  [dim]output:[/]"
+        yield from (f"    {escape(line)}" for line in lines[-SHOWN_OUTPUT_LINES:])
+    if error.hint and error.hint not in [problem.hint for problem in problems]:
+        yield f"  [bold]next:[/] {escape(error.hint)}"
+
+
+def _problem_lines(number: int, problem: Problem) -> Iterator[str]:
+    place = f"{problem.place}: " if problem.place else ""
+    yield f"  {number}. {escape(place)}{escape(problem.message)}"
+    if problem.excerpt:
+        yield from (f"     [dim]{escape(line)}[/]" for line in problem.excerpt.splitlines())
+    if problem.hint:
+        yield f"     {escape(problem.hint)}"
+
+
+def _value(error: KbootstrapError) -> dict[str, object]:
+    value: dict[str, object] = {
+        "type": type(error).__name__,
+        "message": error.message,
+        "host": error.host,
+        "command": error.command,
+        "output": error.output,
+        "hint": error.hint,
+        "exit_code": error.exit_code,
+    }
+    if isinstance(error, HostsFailed):
+        value["failures"] = [_value(failure) for failure in error.failures]
+    if isinstance(error, InvalidInput | PreflightFailed | Unhealthy):
+        value["problems"] = [
+            {
+                "message": problem.message,
+                "file": problem.file,
+                "line": problem.line,
+                "column": problem.column,
+                "hint": problem.hint,
+            }
+            for problem in error.problems
+        ]
+    return value
