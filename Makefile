@@ -43,34 +43,34 @@ test-packages:
 installed: test-packages $(VENV)/.installed
 	@scripts/make-installed $(INSTALLED) $(abspath $(BIN))/pip
 
-demo: lab-packages $(VENV)/.installed ## Five test hosts on this machine, a highly available cluster on them, verified and drilled
+demo: lab-packages $(VENV)/.installed ## Create an HA cluster on five local test hosts, verify it and run a failover drill
 	@$(FETCH) $(KUBERNETES)
 	@$(KBOOTSTRAP) lab up
 	@$(KBOOTSTRAP) up -i $(INVENTORY)
 	@$(KBOOTSTRAP) status -i $(INVENTORY)
 	@$(KBOOTSTRAP) verify -i $(INVENTORY)
 	@$(KBOOTSTRAP) drill run etcd-leader-kill -i $(INVENTORY)
-	@echo "Look around: ssh -F $${XDG_CACHE_HOME:-~/.cache}/kbootstrap/lab/lab/ssh_config cp1 kubectl get pods -A"
-	@echo "make demo-down takes it all away."
+	@echo "Explore the cluster: ssh -F $${XDG_CACHE_HOME:-~/.cache}/kbootstrap/lab/lab/ssh_config cp1 kubectl get pods -A"
+	@echo "To delete the demo, run: make demo-down"
 
-demo-down: $(VENV)/.installed ## Take the demo's hosts away again
+demo-down: $(VENV)/.installed ## Delete the demo hosts
 	@$(KBOOTSTRAP) lab down
 
-quick: $(VENV)/.installed ## Lint, types, layers, golden and pure unit tests; without root
+quick: $(VENV)/.installed ## Run lint, type and layer checks, golden and fast unit tests (no root needed)
 	@$(MAKE) --jobs=2 check unit UNIT='$(UNIT) -m "not slow"'
 
-test: test-packages $(VENV)/.installed ## All of that, all unit and contract tests, and one cluster's lifecycle (as root)
+test: test-packages $(VENV)/.installed ## Run the checks, all unit and contract tests, and the cluster lifecycle suite (as root)
 	@$(MAKE) --jobs=4 check unit binaries installed
 	@$(MAKE) contracts
 	@$(SUITES) lifecycle
 
-check: $(VENV)/.installed ## Lint, types, layers
+check: $(VENV)/.installed ## Run lint, type and layer checks
 	@$(BIN)/ruff check .
 	@$(BIN)/ruff format --check .
 	@$(BIN)/mypy
 	@$(BIN)/lint-imports
 
-unit: $(VENV)/.installed ## All unit and golden tests
+unit: $(VENV)/.installed ## Run all unit and golden tests
 	@$(UNIT)
 
 binaries: lab-packages $(VENV)/.installed
@@ -78,20 +78,20 @@ binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH) $(NEWER)
 	@chrt --idle 0 $(FETCH) $(KUBERNETES) helm crane
 
-contracts: test-packages binaries ## What kbootstrap relies on in other programs, tried with them
+contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
 	@$(BIN)/pytest --numprocesses=auto tests/unit/contracts
 
 suites: $(VENV)/.installed ## List the end-to-end suites
 	@$(SUITES)
 
-test-%: installed ## One end-to-end suite (as root); test-long runs them all, for many hours
+test-%: installed ## Run one end-to-end suite (as root); test-long runs them all and takes many hours
 	@$(SUITES) $*
 
-bench: lab-packages $(VENV)/.installed ## Speed, as ratios to the same work done by other means; writes docs/benchmarks.md
+bench: lab-packages $(VENV)/.installed ## Benchmark against other ways to do the same work; writes docs/benchmarks.md
 	@$(BIN)/python benchmarks/run.py --page
 
-lock: ## Write requirements.lock anew from pyproject.toml
+lock: ## Regenerate requirements.lock from pyproject.toml
 	@scripts/make-lock
 
-clean: ## Remove what the targets made in this folder
+clean: ## Remove generated files from this directory
 	@rm -rf $(VENV) $(INSTALLED) .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache dist build

@@ -1,4 +1,4 @@
-# What `kbootstrap backup schedule` does: what hosts need to make backups, and when they make them. `up` does it too.
+# The phases of `kbootstrap backup schedule`: install the backup tools and schedule on the hosts. `up` does this too.
 name: backup
 description: backups of etcd as the inventory says
 phases:

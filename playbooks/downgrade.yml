@@ -1,13 +1,13 @@
-# What `kbootstrap upgrade` does when the version is an older one (`--back`): the phases of upgrade.yml, and what must not
-# be newer than an apiserver goes back before the apiservers do. etcd goes last, where the inventory says another version.
+# The phases of `kbootstrap upgrade` for a rollback (`--back`): those of upgrade.yml, but components that must not be
+# newer than an apiserver are downgraded before the apiservers. etcd is last, if the inventory changes its version.
 name: downgrade
 description: back to an earlier version of Kubernetes, without a failed request
 phases:
-  - phase: leftovers            # of a run that was cut short
+  - phase: leftovers            # clean up after an interrupted run
     hosts: first-control-plane
     components: [registrations, cordons]
 
-  - phase: well                 # what is not well now is not made better by an upgrade
+  - phase: well                 # health check: an upgrade does not fix an unhealthy cluster
     hosts: control-plane
     checks: [etcd-in-step, apiserver-well]
     always: true
@@ -25,7 +25,7 @@ phases:
     rolling: true
     around: [out-of-lvs]
 
-  - phase: deliver-control-plane # to all hosts at once; nothing uses it yet
+  - phase: deliver-control-plane # binaries, to all hosts at once; not used yet
     hosts: control-plane
     components: [control-plane-binaries]
     gentle: true
@@ -35,7 +35,7 @@ phases:
     components: [node-binaries]
     gentle: true
 
-  - phase: workers              # kubelets first: none may be newer than an apiserver
+  - phase: workers              # kubelets first: a kubelet must not be newer than an apiserver
     hosts: plain-worker
     components: [containerd, images, kubelet, kube-proxy, flannel]
     rolling: true
@@ -43,7 +43,7 @@ phases:
     around: [no-new-failures, drained]
     gates: [kubelet-healthy, node-ready]
 
-  - phase: control-plane-nodes  # the same
+  - phase: control-plane-nodes  # kubelets here too, before the apiservers
     hosts: control-plane
     components: [containerd, images, kubelet, kube-proxy, flannel]
     rolling: true
@@ -65,7 +65,7 @@ phases:
     checks: [apiserver-ready]
     gates: [etcd-in-step]
 
-  - phase: etcd                 # where its version changes
+  - phase: etcd                 # if its version changes
     hosts: etcd
     components: [etcd]
     rolling: true
@@ -74,14 +74,14 @@ phases:
     checks: [etcd-healthy]
     gates: [etcd-in-step]
 
-  - phase: returns              # of apiservers that a run before this one left out of proxies
+  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
     components: [returned-apiservers]
 
-  - phase: cluster              # objects in the cluster: rights, DNS, labels
+  - phase: cluster              # cluster objects: RBAC, DNS, labels
     hosts: first-control-plane
     components: [rbac, coredns, node-labels]
 
-  - phase: backups              # what they are made with, and of which version they say they are
+  - phase: backups              # update the backup tools and the version that backups record
     hosts: etcd
     components: [backup]
 
@@ -90,7 +90,7 @@ phases:
     checks: [endpoint-ready, nodes-ready, dns-ready]
     always: true
 
-  - phase: addons               # what the inventory adds to the cluster
+  - phase: addons               # the inventory's add-ons
     hosts: first-control-plane
     components: [inventory-objects, charts, custom-objects]
     checks: [addons-ready]

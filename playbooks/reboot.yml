@@ -1,11 +1,11 @@
-# What `kbootstrap reboot` does, top to bottom: hosts are booted anew one after another (workers as many at a time as
-# `--batch` says), each without pods and virtual IPs, on the control plane out of the proxies; the next one goes only
-# when the one before serves again. Due are hosts that the run has marked, and those whose
-# packages ask for a boot.
+# The phases of `kbootstrap reboot`, in order. Hosts reboot one at a time (workers in batches of `--batch`). Each is
+# first drained, releases its VIPs and, on the control plane, is removed from the proxies. The next host reboots only
+# after the previous one is serving again. A host is rebooted if the run has marked it, or if its
+# packages require a reboot.
 name: reboot
 description: boots hosts anew, so that nobody notices
 phases:
-  - phase: leftovers            # of a run that was cut short
+  - phase: leftovers            # clean up after an interrupted run
     hosts: first-control-plane
     components: [registrations, cordons]
 
@@ -14,7 +14,7 @@ phases:
     checks: [etcd-in-step, apiserver-ready]
     always: true
 
-  - phase: returns              # of apiservers that a run before this one left out of proxies
+  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
     components: [returned-apiservers]
 
   - phase: etcd-hosts
@@ -42,7 +42,7 @@ phases:
     around: [no-new-failures, drained]
     gates: [kubelet-healthy, boot-known, node-ready]
 
-  - phase: load-balancers       # each hands its virtual IPs over before it goes
+  - phase: load-balancers       # each hands over its VIPs before it reboots
     hosts: load-balancer
     components: [reboot]
     rolling: true

@@ -1,18 +1,18 @@
-# What `kbootstrap reset` does, top to bottom, on all hosts side by side. Every phase may be repeated; what tells
-# that a host is kbootstrap's goes last, so that a reset that was cut short goes on when it is run again.
+# The phases of `kbootstrap reset`, in order, on all hosts in parallel. Every phase is idempotent. The markers that
+# identify a host as managed by kbootstrap are removed last, so that an interrupted reset resumes when rerun.
 name: reset
 description: takes everything off the hosts again
 phases:
-  - phase: services             # kubelet, control plane, etcd: stopped and no longer started at boot
+  - phase: services             # stop and disable the kubelet, the control plane and etcd
   - phase: workloads            # containers and their mounts
     after: [services]
   - phase: network              # interfaces, firewall rules, routes, the VIP
     after: [workloads]
-  - phase: state                # etcd's data, images, logs
+  - phase: state                # etcd data, images, logs
     after: [workloads]
   - phase: programs             # units, configuration, keys, binaries
     after: [network, state]
-  - phase: system               # kernel parameters, name resolution, packages if wanted
+  - phase: system               # kernel parameters, name resolution, packages if requested
     after: [programs]
-  - phase: marks                # our own folder
+  - phase: marks                # kbootstrap's own directory
     after: [system]

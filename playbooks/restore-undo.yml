@@ -1,4 +1,4 @@
-# What `kbootstrap restore --undo` does: etcd's data from before the restore are put back, then `up` starts the rest.
+# The phases of `kbootstrap restore --undo`: reinstate the etcd data from before the restore. `up` then starts the rest.
 name: restore-undo
 description: etcd as it was before a restore
 phases:

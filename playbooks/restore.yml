@@ -1,21 +1,21 @@
-# What `kbootstrap restore` does to the data, top to bottom; every phase waits for all hosts to have ended those above
-# it. Before it: the backup is decrypted and checked, the hosts are judged, the snapshot is sent to every member. After
-# it: `up` starts everything that was stopped, and CoreDNS is restarted. Every phase may be repeated.
+# The data phases of `kbootstrap restore`, in order. Each is idempotent and waits for all hosts to finish the earlier
+# ones. Beforehand, the backup is decrypted and verified, the hosts are checked, and the snapshot is sent to every
+# member. Afterward, `up` starts everything that was stopped, and CoreDNS is restarted.
 name: restore
 description: etcd as it was when a backup was made
 phases:
-  - phase: keys                 # on bare hosts those of the backup
+  - phase: keys                 # bare hosts get the keys from the backup
     components: [authorities]
 
   - phase: prepare
     components: [host]
 
-  - phase: fence                # apiservers and all that caches: stopped, also for the next boot
+  - phase: fence                # stop and disable the apiservers and everything that caches their data
 
-  - phase: aside                # etcd stopped, its old data kept
+  - phase: aside                # stop etcd and keep its old data
     hosts: etcd
 
-  - phase: etcd                 # all members from the same file, as a new cluster
+  - phase: etcd                 # restore all members from the same snapshot, as a new cluster
     hosts: etcd
     checks: [etcd-healthy]
 

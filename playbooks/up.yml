@@ -1,14 +1,14 @@
-# What `kbootstrap up` does, top to bottom. A phase starts on a host as soon as that host has finished `after`
-# and all hosts have finished `after_all`; phases that do not wait for each other run side by side. Where a `rolling`
-# phase meets hosts that serve, it goes host by host, inside the guards of `around` and through the `gates`.
+# The phases of `kbootstrap up`, in order. A phase starts on a host as soon as that host has finished `after` and all
+# hosts have finished `after_all`; independent phases run in parallel. On hosts that are already serving, a `rolling`
+# phase runs one host at a time, inside the guards in `around`, and each host must pass the `gates`.
 name: up
 description: from whatever the hosts are to the cluster of the inventory
 phases:
-  - phase: keys                 # first of all: what signs everything else must be safe on every control-plane host
+  - phase: keys                 # first: the signing keys must be safely stored on every control-plane host
     components: [authorities]
     after_all: []
 
-  - phase: leftovers            # nodes that a run before this one took out, and did not put back
+  - phase: leftovers            # nodes that an earlier run left out of service
     hosts: first-control-plane
     components: [registrations]
     after_all: []
@@ -17,7 +17,7 @@ phases:
     components: [host]
     after_all: [keys]
 
-  - phase: etcd-failed          # unhealthy members on hosts without the etcd role: they would keep new ones out
+  - phase: etcd-failed          # unhealthy members on hosts without the etcd role: they would block new members
     components: [failed-etcd-member]
     after_all: []
     rolling: true
@@ -40,16 +40,16 @@ phases:
     after_all: [etcd]
     checks: [etcd-healthy]
 
-  - phase: packages             # before the binaries of nodes: dpkg waits for the disk at every step
+  - phase: packages             # before the node binaries: dpkg syncs to disk at every step
     components: [packages]
     after: [prepare]
 
-  - phase: backup               # of etcd and the keys, where the inventory wants it
+  - phase: backup               # of etcd and the keys, if enabled in the inventory
     hosts: etcd
     components: [backup]
     after: [etcd, packages]
 
-  - phase: deliver-control-plane # its binaries, beside etcd and the packages
+  - phase: deliver-control-plane # control-plane binaries, in parallel with etcd and the packages
     hosts: control-plane
     components: [control-plane-binaries]
     after: [prepare]
@@ -64,7 +64,7 @@ phases:
     checks: [apiserver-ready]
     gates: [etcd-in-step]
 
-  - phase: token-issuer         # of a new domain, and a new encryption key: when every apiserver accepts them
+  - phase: token-issuer         # switch to a new domain's issuer or a new encryption key once all apiservers accept it
     hosts: control-plane
     components: [token-issuer]
     after_all: [apiservers]
@@ -73,7 +73,7 @@ phases:
     checks: [apiserver-ready]
     gates: [etcd-in-step]
 
-  - phase: etcd-former          # the other members on hosts without the role, once no apiserver uses them
+  - phase: etcd-former          # remaining members on hosts without the etcd role, once no apiserver uses them
     components: [former-etcd-member]
     after_all: [backup, apiservers, token-issuer]
     rolling: true
@@ -81,22 +81,22 @@ phases:
     around: [etcd-member-removed]
     checks: [etcd-in-step]
 
-  - phase: endpoint             # nginx, keepalived: the one address of the API
+  - phase: endpoint             # nginx, keepalived: the API endpoint
     hosts: node
     components: [nginx, keepalived, lvs]
     after: [packages]
     rolling: true
-    newcomers: last             # who holds the VIP must know them, or they would not hear of it and take it as well
-    last: vip-holder            # the VIP moves once, and does not come back
+    newcomers: last             # the VIP holder must know new peers first, or they would also claim the VIP
+    last: vip-holder            # so that the VIP moves only once
     around: [out-of-lvs]
 
-  - phase: registry             # for images, behind the endpoint
+  - phase: registry             # the image registry, behind the endpoint
     hosts: control-plane
     components: [registry]
     after: [packages, apiservers]
     rolling: true
 
-  - phase: load-balancers       # when those whom they forward to are ready for it
+  - phase: load-balancers       # once their upstreams are ready
     hosts: load-balancer
     components: [edge, nginx, keepalived, lvs]
     after: [packages]
@@ -105,27 +105,27 @@ phases:
     newcomers: last
     last: vip-holder
 
-  - phase: registry-images      # those of the inventory's manifests and charts that came in a bundle
+  - phase: registry-images      # bundled images for the inventory's manifests and charts
     hosts: first-control-plane
     components: [registry-images]
     after_all: [registry, endpoint, load-balancers]
 
-  - phase: returns              # of apiservers that a run before this one left out of proxies
+  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
     components: [returned-apiservers]
     after_all: [apiservers, endpoint, load-balancers]
 
-  - phase: release              # the VIP, where load balancers handed connections on unchanged and no longer do
+  - phase: release              # remove the VIP if the load balancers no longer forward connections unchanged
     hosts: control-plane
     components: [retired-address]
     after_all: [load-balancers]
 
-  - phase: vip                  # before nodes depend on it: a network may drop VRRP, or an address that moves
+  - phase: vip                  # before nodes depend on it: a network may block VRRP or a floating IP
     hosts: first-control-plane
     checks: [vip-held]
     when_changed: [endpoint, load-balancers, nodes]
     after_all: [apiservers, endpoint, load-balancers, release]
 
-  - phase: services             # to another range, when every apiserver has it and before pods are told of it
+  - phase: services             # switch the Service CIDR once every apiserver has it, before pods learn of it
     hosts: first-control-plane
     components: [service-ranges]
     after: [endpoint]
@@ -140,7 +140,7 @@ phases:
     last: controllers-leader
     gates: [controllers-healthy, controllers-led]
 
-  - phase: deliver              # binaries of the nodes: after those of the control plane, which has more to do
+  - phase: deliver              # node binaries: after those of the control plane, which has more to do
     hosts: node
     components: [node-binaries]
     after: [packages, deliver-control-plane]
@@ -155,7 +155,7 @@ phases:
     around: [no-new-failures]
     gates: [node-ready]
 
-  - phase: images               # on all nodes at once: nobody feels it
+  - phase: images               # on all nodes at once: not disruptive
     hosts: node
     components: [images]
     after: [runtime]
@@ -170,34 +170,34 @@ phases:
     around: [no-new-failures]
     gates: [kubelet-healthy, node-ready]
 
-  - phase: reports              # metrics and logs, to the add-ons that gather them
+  - phase: reports              # send metrics and logs to the add-ons that collect them
     components: [reports]
     after: [packages]
     after_all: [nodes]
 
-  - phase: retire               # what ran on a host by an earlier inventory, when no daemon goes through it any more
+  - phase: retire               # remove what an earlier inventory installed, once no daemon connects through it
     components: [retired-ways]
     after_all: [controllers, nodes]
 
-  - phase: cluster              # objects in the cluster: rights, DNS
+  - phase: cluster              # cluster objects: RBAC, DNS
     hosts: first-control-plane
     components: [rbac, coredns]
     after: [endpoint]
     after_all: [apiservers, release, services]
 
-  - phase: policies             # of the network, where the inventory has the add-on that enforces them
+  - phase: policies             # network policies, if the inventory has the add-on that enforces them
     hosts: node
     components: [network-policies]
     after_all: [nodes, cluster]
     checks: [policies-enforced]
 
-  - phase: labels               # roles, labels and taints, and an end to cordons, of nodes that are about to register
+  - phase: labels               # set roles, labels and taints of nodes that are about to register, and uncordon them
     hosts: first-control-plane
     components: [node-ranges, node-labels, cordons]
     after: [endpoint]
     after_all: [apiservers, release, nodes]
 
-  - phase: pods                 # their addresses, where the inventory has another range for them: nodes leave the former
+  - phase: pods                 # if the inventory changes the pod CIDR: migrate nodes off the old one
     hosts: node
     components: [new-range]
     after_all: [controllers, nodes, cluster, labels]
@@ -206,7 +206,7 @@ phases:
     around: [no-new-failures, drained, registered-anew]
     gates: [kubelet-healthy, node-ready]
 
-  - phase: own-network          # where the inventory has another pod network than flannel: nodes leave flannel
+  - phase: own-network          # if the inventory has a pod network other than flannel: migrate nodes off flannel
     hosts: node
     components: [own-network]
     after_all: [pods]
@@ -221,7 +221,7 @@ phases:
     after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, returns, pods, own-network]
     always: true
 
-  - phase: addons               # what the inventory adds to the cluster
+  - phase: addons               # the inventory's add-ons
     hosts: first-control-plane
     components: [inventory-objects, charts, custom-objects]
     checks: [addons-ready]

@@ -1,15 +1,15 @@
-# What `kbootstrap upgrade` does, top to bottom: every phase waits for everything above it. `rolling` phases go host by
-# host, each inside the guards of `around`, and the next host is touched only when the checks and the `gates` of the one
-# before have passed. The first that does not pass stops the run, and every other host goes on serving.
-# Beforehand, and before anything is touched: hosts fit, no minor skipped, no API in use that the version has removed.
+# The phases of `kbootstrap upgrade`, in order; each waits for all earlier ones. `rolling` phases run one host at a
+# time, inside the guards in `around`. The next host starts only after the previous one has passed its checks and
+# `gates`. The first failure stops the run, and all other hosts keep serving.
+# Checked before any change: hosts meet the requirements, no minor version is skipped, no removed API is in use.
 name: upgrade
 description: to another version of Kubernetes, without a failed request
 phases:
-  - phase: leftovers            # of a run that was cut short
+  - phase: leftovers            # clean up after an interrupted run
     hosts: first-control-plane
     components: [registrations, cordons]
 
-  - phase: well                 # what is not well now is not made better by an upgrade
+  - phase: well                 # health check: an upgrade does not fix an unhealthy cluster
     hosts: control-plane
     checks: [etcd-in-step, apiserver-well]
     always: true
@@ -27,7 +27,7 @@ phases:
     rolling: true
     around: [out-of-lvs]
 
-  - phase: deliver-control-plane # to all hosts at once; nothing uses it yet
+  - phase: deliver-control-plane # binaries, to all hosts at once; not used yet
     hosts: control-plane
     components: [control-plane-binaries]
     gentle: true
@@ -37,7 +37,7 @@ phases:
     components: [node-binaries]
     gentle: true
 
-  - phase: etcd                 # where its version changes
+  - phase: etcd                 # if its version changes
     hosts: etcd
     components: [etcd]
     rolling: true
@@ -54,7 +54,7 @@ phases:
     checks: [apiserver-ready]
     gates: [etcd-in-step]
 
-  - phase: returns              # of apiservers that a run before this one left out of proxies
+  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
     components: [returned-apiservers]
 
   - phase: controllers          # controller-manager and scheduler
@@ -71,7 +71,7 @@ phases:
     around: [no-new-failures, drained]
     gates: [kubelet-healthy, node-ready]
 
-  - phase: workers              # the same; as many at a time as `--batch` says
+  - phase: workers              # the same components, in batches of `--batch`
     hosts: plain-worker
     components: [containerd, images, kubelet, kube-proxy, flannel]
     rolling: true
@@ -79,11 +79,11 @@ phases:
     around: [no-new-failures, drained]
     gates: [kubelet-healthy, node-ready]
 
-  - phase: cluster              # objects in the cluster: rights, DNS, labels
+  - phase: cluster              # cluster objects: RBAC, DNS, labels
     hosts: first-control-plane
     components: [rbac, coredns, node-labels]
 
-  - phase: backups              # what they are made with, and of which version they say they are
+  - phase: backups              # update the backup tools and the version that backups record
     hosts: etcd
     components: [backup]
 
@@ -92,7 +92,7 @@ phases:
     checks: [endpoint-ready, nodes-ready, dns-ready]
     always: true
 
-  - phase: addons               # what the inventory adds to the cluster
+  - phase: addons               # the inventory's add-ons
     hosts: first-control-plane
     components: [inventory-objects, charts, custom-objects]
     checks: [addons-ready]
