@@ -1,6 +1,6 @@
 # What can be installed, which versions belong together, and how each project's files are had.
 # Placeholders in `download` and `stamp`: {version} without a leading v, {major}, {minor}, {arch} (amd64, arm64), {name};
-# in `download` also {machine}, the processor as some call it (x86_64, arm64).
+# in `download` also {machine}, another name of the architecture (x86_64, arm64).
 
 # Per Kubernetes minor: the newest tried patch, and the companions of every patch of that minor.
 # Each version here needs a record in publications.yml.
@@ -199,7 +199,7 @@ projects:
   traefik:
     optional: true
     licence: MIT
-    # Its makers' copy of docker.io/traefik, without the limits of Docker Hub.
+    # Upstream's copy of docker.io/traefik, without the limits of Docker Hub.
     image: {repository: ghcr.io/traefik/traefik, tag: "v{version}", user: "65532:65532", ca_certificates: true}
     go:
       module: github.com/traefik/traefik/v3
@@ -321,7 +321,7 @@ projects:
       module: github.com/prometheus/alertmanager
       commands:
         alertmanager: github.com/prometheus/alertmanager/cmd/alertmanager
-      # Its makers build its pages apart, and the module does not have them.
+      # Upstream builds the web UI separately, and the module does not contain it.
       missing:
         ui/app/dist/elm/index.html: &no-pages >
           This Alertmanager was built without its pages. The image that its makers publish has them; amtool needs none.
