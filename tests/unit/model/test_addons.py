@@ -195,7 +195,7 @@ def test_load_balancers_send_applications_to_traefik(desk: Desk) -> None:
     cluster = desk.load(f"{shop}addons: {{traefik: {{http_port: 30090}}}}\n", local=False)
     [config] = [step for step in edge(site(cluster, "lb1")) if isinstance(step, File) and step.path == CONFIG]
     assert b"server 198.18.0.21:30090 " in config.content
-    assert "there are: traefik" in (
+    assert "available: traefik" in (
         desk.problem(f"{shop}addons: {{traefik: }}\n".replace("ingress: traefik", "ingress: x"), local=False).hint or ""
     )
 

@@ -105,7 +105,7 @@ def test_the_host_journal_records_the_run(log: Log) -> None:
 def test_a_gate_that_is_not_passed_is_in_the_journal(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(apply, "CHECKS", {name: log.check(name, passes=name != "node-ready") for name in CHECKS})
     journal = []
-    with pytest.raises(CheckFailed, match="node-ready was not reached"), monkeypatch.context() as patch:
+    with pytest.raises(CheckFailed, match="node-ready did not pass"), monkeypatch.context() as patch:
         patch.setattr(apply, "record", lambda _connections, entry: journal.append(entry))
         run(Task("nodes", "w1", (RESTART,), serving=True))
     assert [entry.outcome for entry in journal] == ["started", "failed"]

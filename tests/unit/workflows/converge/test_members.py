@@ -107,7 +107,7 @@ def test_no_member_leaves_without_a_quorum(monkeypatch: pytest.MonkeyPatch) -> N
     short = world()
     short.well.remove("cp3")
     etcd = Etcd(short, monkeypatch)
-    with pytest.raises(PreflightFailed, match="without cp1 1 of 2"):
+    with pytest.raises(PreflightFailed, match="without cp1, 1 of 2"):
         take_out(THREE, etcd.hosts, {"cp1"}, ignore)
     assert etcd.ran == []
 

@@ -49,7 +49,7 @@ def test_no_member_joins_while_another_is_unreachable() -> None:
     silent.well.remove("cp3")
     with pytest.raises(PreflightFailed, match="cp4 cannot join etcd now") as caught:
         joining(silent, FOUR)
-    assert "cp3 does not answer" in caught.value.problems[0].message
+    assert "cp3 is unreachable" in caught.value.problems[0].message
 
 
 def test_one_of_five_may_be_unreachable_and_another_unknown() -> None:

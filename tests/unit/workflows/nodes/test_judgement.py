@@ -193,7 +193,7 @@ def test_a_dead_host_can_be_removed_when_it_is_said_to_be_gone(monkeypatch: pyte
 def test_etcd_keeps_its_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
     etcd = world()
     etcd.well.remove("cp2")
-    assert "without cp3 1 of 2 etcd members would be well" in said(Hosts(monkeypatch, etcd).judge(REMOVE))
+    assert "without cp3, 1 of 2 etcd members would be healthy" in said(Hosts(monkeypatch, etcd).judge(REMOVE))
 
 
 def test_a_dead_host_goes_before_a_living_one_whatever_was_named_first(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -209,7 +209,7 @@ def test_every_member_that_goes_is_judged_and_not_only_the_first(monkeypatch: py
     etcd = world(count=4)
     etcd.well.remove("cp1")
     case = Hosts(monkeypatch, etcd, cluster=site(4, 0)).judge(Order(("cp4", "cp3"), removes=True))
-    assert "1 of 2 etcd members would be well" in said(case)
+    assert "1 of 2 etcd members would be healthy" in said(case)
 
 
 def test_a_member_and_a_node_that_have_left_the_inventory(monkeypatch: pytest.MonkeyPatch) -> None:
