@@ -70,7 +70,7 @@ def test_a_missing_bucket_is_no_empty_one(
     if code == 0:
         assert list(here.names()) == []
     else:
-        with pytest.raises(CommandFailed, match="its bucket is gone"):
+        with pytest.raises(CommandFailed, match="its bucket does not exist"):
             here.names()
 
 
