@@ -18,7 +18,7 @@ VIP, LOCAL = TOPOLOGIES["vip"], TOPOLOGIES["local"]
 READY = "curl .*https://198.18.0.1[123]:6443/readyz"
 PROGRAM = "/opt/kbootstrap/libexec/kube-endpoint"
 SERVERS = "/etc/kbootstrap/nginx-apiservers.conf"
-USABLE = f"[ -x {PROGRAM} ] && grep -qF -e ' 198.18.0.12:' -e ' 198.18.0.13:' {SERVERS}"
+USABLE = f"[ -x {PROGRAM} ] && {{ grep -qsF -e ' 198.18.0.12:' -e ' 198.18.0.13:' {SERVERS} || [ $? != 1 ]; }}"
 OUT = f"if {USABLE}; then {PROGRAM} out 198.18.0.11 900; fi"
 IN = f"if {USABLE}; then {PROGRAM} in 198.18.0.11 120; fi"
 RELEASED = f"if {USABLE}; then {PROGRAM} in 198.18.0.11 2; fi"
@@ -194,12 +194,13 @@ def test_an_apiserver_with_external_etcd_keeps_running(name: str) -> None:
     assert stage.ran == {}
 
 
-@pytest.mark.parametrize(("known", "called"), [((11,), False), ((11, 120), False), ((11, 13), True)])
+@pytest.mark.parametrize(("known", "called"), [((11,), False), ((11, 120), False), ((11, 13), True), (None, True)])
 def test_a_proxy_without_another_apiserver_is_skipped(known, called, tmp_path):
     """A single control-plane host gets peers, as after the restore of a lost quorum."""
     script, servers = tmp_path / "kube-endpoint", tmp_path / "servers"
     script.write_text("#!/bin/sh\necho called\n")
     script.chmod(0o755)
-    servers.write_text("".join(f"server 198.18.0.{last}:6443 max_fails=1;\n" for last in known))
+    if known:  # a missing list is for the script to report
+        servers.write_text("".join(f"server 198.18.0.{last}:6443 max_fails=1;\n" for last in known))
     result = shell(OUT.replace(PROGRAM, str(script)).replace(SERVERS, str(servers)))
     assert (result.ok, result.stdout) == (True, b"called\n" if called else b"")
