@@ -1,7 +1,5 @@
 """Each host records the kbootstrap version that last changed it, so that an older one does not undo its work."""
 
-from contextlib import suppress
-
 from kbootstrap import __version__
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.installed.runs import LastLines
@@ -22,10 +20,16 @@ def require_not_newer(host: str, recorded: str) -> None:
     Hosts that are new, or were last changed by 0.1.0, have no record.
     """
     recorded = recorded.strip()
-    with suppress(ValueError):
+    delete = f"delete {PATH} on every host and review `plan`"
+    try:
         if not recorded or Version.parse(recorded) <= Version.parse(__version__):
             return
+    except ValueError:
+        raise PreflightFailed(
+            f"{PATH} on {host} should hold the kbootstrap version that last changed it, but holds {recorded[:40]!r}",
+            hint=f"if no kbootstrap newer than {__version__} has changed this cluster, {delete}",
+        ) from None
     raise PreflightFailed(
         f"{host} was last changed by kbootstrap {recorded[:40]!r}, and this is {__version__}",
-        hint=f"upgrade kbootstrap; to use this version anyway, delete {PATH} on every host and review `plan`",
+        hint=f"upgrade kbootstrap; to use this version anyway, {delete}",
     )

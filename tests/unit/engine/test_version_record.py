@@ -18,11 +18,17 @@ def test_the_same_an_older_or_no_version_is_accepted(recorded):
     require_not_newer("cp1", recorded)
 
 
-@pytest.mark.parametrize("recorded", ["0.100.0", "99.0.0", "1.0.0rc1", "garbage"])
-def test_a_newer_or_unknown_version_is_refused(recorded):
+@pytest.mark.parametrize("recorded", ["0.100.0", "99.0.0"])
+def test_a_newer_version_is_refused(recorded):
     with pytest.raises(PreflightFailed, match=f"last changed by kbootstrap '{recorded}'") as caught:
         require_not_newer("cp1", recorded)
     assert PATH in caught.value.hint
+
+
+@pytest.mark.parametrize("recorded", ["1.0.0rc1", "garbage"])
+def test_a_malformed_record_is_refused_and_shown(recorded):
+    with pytest.raises(PreflightFailed, match=f"{PATH} on cp1 should hold .* but holds '{recorded}'"):
+        require_not_newer("cp1", recorded)
 
 
 def test_the_lock_refuses_if_one_host_has_a_newer_version():
