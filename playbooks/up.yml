@@ -1,6 +1,6 @@
 # The phases of `kbootstrap up`, in order. A phase starts on a host as soon as that host has finished `after` and all
 # hosts have finished `after_all`; independent phases run in parallel. On hosts that are already serving, a `rolling`
-# phase runs one host at a time, inside the guards in `around`, and each host must pass the `gates`.
+# phase runs one host at a time, inside the `guards`, and each host must pass the `gates`.
 name: up
 description: from whatever the hosts are to the cluster of the inventory
 phases:

@@ -1,4 +1,4 @@
-"""The content of configuration files: templates, merging with the inventory's overrides, and YAML output."""
+"""The content of configuration files: merging with the inventory's overrides and YAML output."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -8,15 +8,8 @@ from typing import Any
 import yaml
 
 from kbootstrap.model.objects.manifests import resolve_scalar
-from kbootstrap.render.renderer import render_in
-from kbootstrap.resources import directory
 
 HEADER = "# Written by kbootstrap; changes here are overwritten.\n"
-
-
-def render_file(template: str, /, **values: object) -> bytes:
-    """Render a template under templates/ with these variables."""
-    return render_in(directory("templates"), template, **values).encode()
 
 
 def deep_merge(base: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:

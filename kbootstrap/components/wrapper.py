@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LOCAL_BIN
-from kbootstrap.components.objects import render_file
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import File
 
 

@@ -118,7 +118,11 @@ def _lock_error(host: str, response: str) -> Exception:
     note = parse_owner_file(rest)
     if note is None:
         return Locked("another run is about to change this cluster", host=host, hint="try again in a moment")
-    owner = note[1]
+    return locked_error(host, note[1])
+
+
+def locked_error(host: str, owner: LockOwner) -> Locked:
+    """Return the error that says who holds the lock on a host."""
     age = int(owner.age(datetime.now(UTC)).total_seconds())
     return Locked(
         f"{owner.who} is running `{owner.command}` on this cluster, started {age} s ago (run {owner.run})",

@@ -57,6 +57,11 @@ def render(template: str, context: "DataclassInstance") -> bytes:
     return _environment(directory("templates")).get_template(template).render(fields).encode()
 
 
+def render_file(template: str, /, **values: object) -> bytes:
+    """Render a template (a path under templates/) with these variables."""
+    return render_in(directory("templates"), template, **values).encode()
+
+
 def template_names(templates: Path) -> list[str]:
     """List the templates in a directory."""
     return _environment(templates).list_templates(extensions=["j2"])

@@ -15,6 +15,7 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.timing import timed_progress
 from kbootstrap.errors import CheckFailed, InvalidInput
 from kbootstrap.formats import to_value
+from kbootstrap.model.yaml.edit import set_schedule
 from kbootstrap.table import Cell, Column, Table
 
 if TYPE_CHECKING:
@@ -219,7 +220,7 @@ def schedule(
         if when is not None or off:
             if when is not None:
                 console.print(f"Next: {escape(workflow.check_schedule(cluster, when, emit))}")
-            workflow.write_schedule(inventory, when)
+            set_schedule(inventory, when)
             cluster = options.load(inventory)
             converge(cluster, PlaybookRequest(builtin_playbook("backup")), emit, command="backup schedule")
         next_runs = next_backup_times(cluster, emit)

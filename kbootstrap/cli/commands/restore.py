@@ -134,7 +134,7 @@ def _show(ready: "PreparedRestore", screen: Screen) -> None:
         f" {manifest.db_bytes / 1e6:.1f} MB, etcd {manifest.etcd}, Kubernetes {manifest.kubernetes}."
     )
     if ready.resumed:
-        screen.print(f"Resuming the restore of this backup that started at {ready.restoration.record.began}.")
+        screen.print(f"Resuming the restore of this backup that started at {ready.record.began}.")
     elif ready.fresh:
         screen.print("The hosts have no etcd data: they will be set up with the keys from the backup.")
     elif lost.revisions is not None:
@@ -146,7 +146,7 @@ def _show(ready: "PreparedRestore", screen: Screen) -> None:
     for warning in ready.volume_warnings:
         screen.print(f"[yellow]{escape(warning)}[/]")
     if not ready.fresh:
-        screen.print(f"The old data stays on the hosts, in {ready.restoration.record.aside}; --undo restores it.")
+        screen.print(f"The old data stays on the hosts, in {ready.record.aside}; --undo restores it.")
     if ready.without:
         screen.print(
             f"Abandoned: {escape(', '.join(ready.without))}. Wipe them before they rejoin the network:"
@@ -155,7 +155,7 @@ def _show(ready: "PreparedRestore", screen: Screen) -> None:
 
 
 def _show_undo(ready: "PreparedUndo", screen: Screen) -> None:
-    record = ready.restoration.record
+    record = ready.record
     screen.print(f"This rolls etcd back to before the restore of {escape(record.backup)} ({record.began}).")
     if ready.ended:
         screen.print("[bold red]All writes since the restore will be lost[/]; a copy is kept next to the data.")

@@ -13,11 +13,10 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.kube_apiserver import KUBELET_CLIENT_USER
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
-from kbootstrap.components.objects import render_file
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import enforce_policies
-from kbootstrap.render.renderer import render
+from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.step import Step
 
 DNS_REPLICAS = 2

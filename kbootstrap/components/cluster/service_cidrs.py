@@ -4,7 +4,6 @@ from kbootstrap.components.cluster.core_addons import dns_service, is_first_cont
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import APPLY_SECONDS, apply_command
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.objects import render_file
 from kbootstrap.facts.fact import scaled
 from kbootstrap.facts.kubernetes.service_cidrs import (
     DEFAULT,
@@ -14,6 +13,7 @@ from kbootstrap.facts.kubernetes.service_cidrs import (
     ServiceCidrState,
 )
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 

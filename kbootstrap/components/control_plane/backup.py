@@ -11,14 +11,13 @@ from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import STRICT_SANDBOX, unit_path, unit_word
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.backup import Backup, Target
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
-from kbootstrap.render.renderer import render
+from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.step import Step

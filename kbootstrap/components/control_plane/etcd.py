@@ -7,7 +7,6 @@ from kbootstrap.components.binaries import ETCD, LIBEXEC, LOCAL_BIN
 from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import system_user
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, STRICT_SANDBOX, Service, flags, unit_path
 from kbootstrap.components.wrapper import wrapper
 from kbootstrap.facts.installed.etcd import EtcdStatus
@@ -17,6 +16,7 @@ from kbootstrap.model.reference import ports
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Directory, File, Link
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit

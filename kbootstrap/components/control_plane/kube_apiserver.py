@@ -11,7 +11,6 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.pki import final_encryption
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.reporting import USER as REPORTER
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, STRICT_SANDBOX, Service, flags, unit_path
 from kbootstrap.components.tls import TLS_FLAGS
@@ -19,6 +18,7 @@ from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit

@@ -7,12 +7,12 @@ from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.controllers import client_flags
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER_UNIT
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, HTTP2_PING, STRICT_SANDBOX, Service, flags, unit_path
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.pki import paths
 from kbootstrap.pki.pem import PEM, certificates
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Step
 

@@ -3,8 +3,8 @@
 from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.snapshot import snapshot
-from kbootstrap.components.objects import render_file
 from kbootstrap.model.versions import Version
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 

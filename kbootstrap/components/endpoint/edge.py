@@ -11,13 +11,12 @@ from pathlib import Path, PurePosixPath
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint.nginx import http_service
 from kbootstrap.components.host.packages import NGINX_USER
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR
 from kbootstrap.model.cluster import Cluster, has_application_proxy
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
-from kbootstrap.render.renderer import render
+from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import REPLACED, Step

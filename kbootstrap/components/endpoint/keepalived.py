@@ -10,7 +10,6 @@ from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint.handover import drain_vips
 from kbootstrap.components.host.system import CONFIG_DIR
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import NETWORK_SANDBOX, NODE_OOM_SCORE, Service, unit_path
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.network.vrrp import VirtualAddress, VrrpStates
@@ -19,7 +18,7 @@ from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_p
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.pki import paths
-from kbootstrap.render.renderer import render
+from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Step

@@ -11,7 +11,6 @@ from typing import Any
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.ipvs import RealServer, VirtualServer, VirtualServers
@@ -19,6 +18,7 @@ from kbootstrap.facts.system.units import UnitState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.load_balancer import Lvs
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint

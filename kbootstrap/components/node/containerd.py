@@ -6,8 +6,8 @@ from kbootstrap.components.binaries import CNI_PLUGINS, CONTAINERD, CRICTL, LOCA
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, registries
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import NODE_OOM_SCORE, Service
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.step import Step

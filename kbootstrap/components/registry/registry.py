@@ -14,7 +14,6 @@ from kbootstrap.components.endpoint.edge import CIPHERS
 from kbootstrap.components.endpoint.nginx import http_service
 from kbootstrap.components.host.packages import NGINX_USER
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE, system_user
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.registry.replication import DATA, DISK_FULL_MARKER, USER, replication
 from kbootstrap.components.registry.replication import PROGRAM as COPIES_PROGRAM
 from kbootstrap.components.registry.replication import UNIT as COPIES_UNIT
@@ -22,7 +21,7 @@ from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.derived import derive_secret, htpasswd
-from kbootstrap.render.renderer import render
+from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit

@@ -10,11 +10,10 @@ from pathlib import PurePosixPath
 from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
-from kbootstrap.components.objects import render_file
 from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service
 from kbootstrap.model.reference import ports
 from kbootstrap.pki.derived import Device, derive_device, derive_secret
-from kbootstrap.render.renderer import render
+from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 

@@ -1,11 +1,8 @@
 """`backup schedule`: when hosts take backups."""
 
-from pathlib import Path
-
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.yaml.edit import set_schedule
 from kbootstrap.steps.step import quote
 from kbootstrap.workflows.backups.hosts import etcd_hosts
 from kbootstrap.workflows.timers import calendar_expression
@@ -22,8 +19,3 @@ def check_schedule(cluster: Cluster, schedule: str, emit: Sink) -> str:
     if not result.ok:
         raise InvalidInput(f"{schedule!r} is not a calendar event: {result.errors}", hint="see man systemd.time")
     return next((line.strip().removeprefix(_NEXT) for line in result.text.splitlines() if _NEXT in line), "never")
-
-
-def write_schedule(inventory: Path, schedule: str | None) -> bool:
-    """Write the backup schedule to the inventory and return whether the file changed. Raises InvalidInput."""
-    return set_schedule(inventory, schedule)

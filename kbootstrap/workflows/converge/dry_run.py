@@ -6,11 +6,10 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from kbootstrap.checks.catalogue import CheckContext
-from kbootstrap.engine.lock import OWNER_FILE, LockOwner, new_owner, parse_owner_file
+from kbootstrap.engine.lock import OWNER_FILE, LockOwner, locked_error, new_owner, parse_owner_file
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import Locked
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.runs import LockOwnerFile
@@ -83,12 +82,10 @@ def start_run(
 
 def require_unlocked(connections: Mapping[str, Connection]) -> None:
     """Raise Locked if another run holds the lock on one of the hosts. Does not acquire it."""
-    for host, note in on_all(
-        connections, lambda _name, host: parse_owner_file(read_facts(host, (LOCK,))[LOCK])
-    ).items():
+    notes = on_all(connections, lambda _name, host: parse_owner_file(read_facts(host, (LOCK,))[LOCK]))
+    for host, note in notes.items():
         if note is not None:
-            message = f"{note[1].who} is running `{note[1].command}` on this cluster"
-            raise Locked(message, host=host, hint="wait for it to finish: it is changing what a dry run would read")
+            raise locked_error(host, note[1])
 
 
 def require_initial_checks(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan) -> None:

@@ -2,15 +2,15 @@
 
 from pathlib import Path
 
-from pydantic import ValidationError
+from pydantic import AliasChoices, ValidationError
 
 from kbootstrap.checks.catalogue import CHECKS
 from kbootstrap.components.catalogue import COMPONENTS
-from kbootstrap.engine.playbook import Playbook
+from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import SELECTORS, unknown_selectors
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.yaml.document import Document, read_document
+from kbootstrap.model.yaml.document import Document, Location, read_document
 from kbootstrap.resources import directory
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.hosts.leaders import LEADERS
@@ -39,16 +39,17 @@ def _unknown_names(playbook: Playbook, document: Document, cluster: Cluster | No
     problems = []
     for number, phase in enumerate(playbook.phases):
         place = ("phases", number)
-        has_former_key = document.position((*place, "around")) != document.position(place)
         for kind, key, names, known in (
             ("component", "components", phase.components, COMPONENTS),
             ("check", "checks", phase.checks, CHECKS),
             ("check", "gates", phase.gates, CHECKS),
-            ("guard", "around" if has_former_key else "guards", phase.guards, GUARDS),
+            ("guard", "guards", phase.guards, GUARDS),
             ("order", "last", (phase.last,) if phase.last else (), LEADERS),
         ):
             problems += [
-                document.problem((*place, key), f"there is no {kind} {name!r}", f"known: {', '.join(known)}")
+                document.problem(
+                    _location(document, place, key), f"there is no {kind} {name!r}", f"known: {', '.join(known)}"
+                )
                 for name in names
                 if name not in known
             ]
@@ -62,3 +63,10 @@ def _unknown_names(playbook: Playbook, document: Document, cluster: Cluster | No
                 for word in unknown_selectors(phase.hosts, cluster)
             ]
     return problems
+
+
+def _location(document: Document, phase: Location, field: str) -> Location:
+    """Return the location of a phase's field, under the alias that the file uses for it."""
+    alias = Phase.model_fields[field].validation_alias
+    keys = [str(key) for key in alias.choices] if isinstance(alias, AliasChoices) else []
+    return (*phase, next((key for key in keys if document.position((*phase, key)) != document.position(phase)), field))

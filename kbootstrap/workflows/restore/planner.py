@@ -12,7 +12,8 @@ from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan
-from kbootstrap.workflows.restore.steps import PHASES, Restoration
+from kbootstrap.workflows.restore.record import RestoreRecord
+from kbootstrap.workflows.restore.steps import PHASES
 
 
 class RestoreInputs(Protocol):
@@ -27,7 +28,7 @@ class RestoreInputs(Protocol):
     @property
     def pki(self) -> Pki: ...
     @property
-    def restoration(self) -> Restoration: ...
+    def record(self) -> RestoreRecord: ...
     @property
     def run(self) -> Run: ...
 
@@ -36,7 +37,7 @@ def plan_restore(ready: RestoreInputs, playbook: Playbook) -> PlanContext:
     """Plan the restore or undo playbook for all hosts, reading further facts from them."""
 
     def restore_steps(phase: Phase, ctx: HostContext) -> Sequence[Step]:
-        return PHASES[phase.phase](ctx, ready.restoration) if phase.phase in PHASES else ()
+        return PHASES[phase.phase](ctx, ready.record) if phase.phase in PHASES else ()
 
     return build_plan(
         ready.cluster,

@@ -49,7 +49,7 @@ from kbootstrap.workflows.rehearsal.scratch import LocalScratch, ScratchEnvironm
 from kbootstrap.workflows.restore.keys import restored_keys
 from kbootstrap.workflows.restore.planner import plan_restore
 from kbootstrap.workflows.restore.record import RestoreRecord
-from kbootstrap.workflows.restore.steps import FINISHED, SNAPSHOT, STAGE, Restoration
+from kbootstrap.workflows.restore.steps import FINISHED, SNAPSHOT, STAGE
 from kbootstrap.workflows.restore.validation import (
     ETCD_FACTS,
     SPARE_BYTES,
@@ -100,7 +100,7 @@ class PreparedRestore:
     connections: Mapping[str, Connection]
     looks: Mapping[str, InitialFacts]
     pki: Pki
-    restoration: Restoration
+    record: RestoreRecord
     loss: Loss
     fresh: bool
     """Whether all hosts are without etcd data, so that there is nothing to move aside or lose."""
@@ -232,7 +232,7 @@ def _validate(
         connections=connections,
         looks=looks,
         pki=pki,
-        restoration=Restoration(record or RestoreRecord(backup=manifest.id, run=run.owner.run, began=current_time())),
+        record=record or RestoreRecord(backup=manifest.id, run=run.owner.run, began=current_time()),
         loss=estimate_loss(manifest, seen, cluster, moment),
         fresh=not data,
         resumed=record is not None,

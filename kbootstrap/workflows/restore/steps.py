@@ -4,7 +4,6 @@ Every script checks the current state, because it may run a second time. Old dat
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import PurePosixPath
 from types import MappingProxyType
 
@@ -56,23 +55,12 @@ _START_ETCD = Command("start etcd", f"systemctl start --no-block {etcd.UNIT}", u
 """etcd was running at planning time and has been stopped since, so its Unit step would not start it."""
 
 
-@dataclass(frozen=True, slots=True)
-class Restoration:
-    """The restore that is being run or undone."""
-
-    record: RestoreRecord
-
-    def token(self, ctx: HostContext) -> str:
-        """The etcd cluster token, which distinguishes the new cluster's members from those of earlier ones."""
-        return f"{ctx.cluster.name}-{self.record.run}"
-
-
-def fence(ctx: HostContext, restoration: Restoration) -> list[Step]:
+def fence(ctx: HostContext, record: RestoreRecord) -> list[Step]:
     """Return the steps that stop the API server and keep it down until the restore finishes, even across a reboot."""
     units = " ".join(STOPPED_UNITS)
     steps: list[Step] = []
     if ctx.host.is_control_plane or ctx.host.is_etcd:
-        steps.append(File(IN_PROGRESS, restoration.record.model_dump_json().encode(), 0o600))
+        steps.append(File(IN_PROGRESS, record.model_dump_json().encode(), 0o600))
     if ctx.host.is_control_plane:
         text = f"# Written by kbootstrap: a restore is under way.\n[Unit]\nAssertPathExists=!{IN_PROGRESS}\n"
         steps.append(
@@ -92,9 +80,9 @@ done"""
     return [*steps, Command("stop the services that use the API", stop, unless=f"! {active}")]
 
 
-def move_data_aside(ctx: HostContext, restoration: Restoration) -> list[Step]:
+def move_data_aside(ctx: HostContext, record: RestoreRecord) -> list[Step]:
     """Return the step that stops the host's etcd member and moves its data aside, where an undo finds it."""
-    directory = restoration.record.aside
+    directory = record.aside
     script = f"""\
 {_STOP_ETCD}
 umask 077; mkdir -p {directory}
@@ -104,28 +92,29 @@ touch {directory}/moved"""
     return [Command(f"move etcd's data to {directory}", script, unless=f"[ -e {directory}/moved ]")]
 
 
-def restore_member(ctx: HostContext, restoration: Restoration) -> list[Step]:
+def restore_member(ctx: HostContext, record: RestoreRecord) -> list[Step]:
     """Return the steps that configure etcd from the inventory, restore the snapshot, and start the member."""
     steps = etcd.etcd(ctx)
     return [
         *(step for step in steps if not isinstance(step, Unit)),
-        _restore_snapshot(ctx, restoration),
+        _restore_snapshot(ctx, record),
         _skip_corruption_check(),
         *(step for step in steps if isinstance(step, Unit)),
         _START_ETCD,
     ]
 
 
-def _restore_snapshot(ctx: HostContext, restoration: Restoration) -> Step:
+def _restore_snapshot(ctx: HostContext, record: RestoreRecord) -> Step:
     host, data = ctx.host, etcd.DATA
     work = data / ".restoring"
     members = ",".join(f"{other.name}={etcd.peer_url(other)}" for other in ctx.cluster.etcd_members)
+    token = f"{ctx.cluster.name}-{record.run}"  # distinguishes the new cluster's members from earlier ones
     script = f"""\
 if [ -d {data}/member ]; then exit 0; fi
 rm -rf {work}
 {ETCD.path("etcdutl")} snapshot restore {SNAPSHOT} --data-dir={work} --name={host.name} \\
   --initial-cluster={quote(members)} --initial-advertise-peer-urls={etcd.peer_url(host)} \\
-  --initial-cluster-token={quote(restoration.token(ctx))} \\
+  --initial-cluster-token={quote(token)} \\
   --bump-revision={BUMP_REVISION} --mark-compacted >/dev/null
 chown -R {etcd.USER}:{etcd.USER} {work}
 sync {work}/member/snap/db
@@ -133,9 +122,9 @@ mv -T {work}/member {data}/member
 rm -rf {work}
 sync {data}"""
     return Command(
-        f"restore {restoration.record.backup}",
+        f"restore {record.backup}",
         script,
-        unless=f"[ -e {restoration.record.aside}/moved ] && [ -d {data}/member ]",
+        unless=f"[ -e {record.aside}/moved ] && [ -d {data}/member ]",
     )
 
 
@@ -155,9 +144,9 @@ systemctl daemon-reload"""
     return Command("start etcd's members together", script, unless=ALWAYS)
 
 
-def move_data_back(ctx: HostContext, restoration: Restoration) -> list[Step]:
+def move_data_back(ctx: HostContext, record: RestoreRecord) -> list[Step]:
     """Return the steps that put back etcd's data from before the restore, and keep the restored data aside."""
-    directory, data = restoration.record.aside, etcd.DATA
+    directory, data = record.aside, etcd.DATA
     script = f"""\
 {_STOP_ETCD}
 umask 077
@@ -174,7 +163,7 @@ fi"""
     ]
 
 
-def unfence(ctx: HostContext, restoration: Restoration) -> list[Step]:
+def unfence(ctx: HostContext, record: RestoreRecord) -> list[Step]:
     """Allow the API server to start, restore etcd's normal startup, and delete the unencrypted snapshot."""
     steps: list[Step] = [Command("remove the snapshot", f"rm -rf {STAGE}", unless=f"[ ! -e {STAGE} ]")]
     if ctx.host.is_etcd:
@@ -203,7 +192,7 @@ FINISHED = f"[ ! -e {IN_PROGRESS} ] || mv -fT {IN_PROGRESS} {DONE}"
 UNDONE = f"rm -f {IN_PROGRESS} {DONE}"
 """Shell command that removes the records of a restore."""
 
-PHASES: Mapping[str, Callable[[HostContext, Restoration], list[Step]]] = MappingProxyType(
+PHASES: Mapping[str, Callable[[HostContext, RestoreRecord], list[Step]]] = MappingProxyType(
     {"fence": fence, "aside": move_data_aside, "etcd": restore_member, "back": move_data_back, "unfence": unfence}
 )
 """Step builders by phase in playbooks/restore.yml and playbooks/restore-undo.yml. Their other phases use components."""

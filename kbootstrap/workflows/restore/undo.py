@@ -22,7 +22,7 @@ from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_f
 from kbootstrap.workflows.restore.planner import plan_restore
 from kbootstrap.workflows.restore.record import DONE, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
 from kbootstrap.workflows.restore.restore import delete_leader_leases, finish, restart_dns, start_cluster
-from kbootstrap.workflows.restore.steps import UNDONE, Restoration
+from kbootstrap.workflows.restore.steps import UNDONE
 
 STALE_WATCH_WARNING = (
     "pods that watch the API (operators, ingress controllers, metrics) may receive no updates until they"
@@ -41,7 +41,7 @@ class PreparedUndo:
     connections: Mapping[str, Connection]
     looks: Mapping[str, InitialFacts]
     pki: Pki
-    restoration: Restoration
+    record: RestoreRecord
     ended: bool
     """Whether the restore had finished, in which case everything written since is lost."""
     run: Run
@@ -58,7 +58,7 @@ def prepare_undo(cluster: Cluster, owner: LockOwner, emit: Sink, *, dry_run: boo
         pki = gather_pki(cluster, seen, datetime.now(UTC))
         if pki is None:
             raise PreflightFailed("cannot undo the restore: no host has the CA keys of the former cluster")
-        yield PreparedUndo(cluster, connections, looks, pki, Restoration(record), ended, run)
+        yield PreparedUndo(cluster, connections, looks, pki, record, ended, run)
 
 
 def _record(seen: Mapping[str, Facts]) -> tuple[RestoreRecord, bool]:

@@ -39,7 +39,6 @@ from kbootstrap.workflows.nodes import assessment, preview
 from kbootstrap.workflows.reset import reset
 from kbootstrap.workflows.restore import planner, restore, undo
 from kbootstrap.workflows.restore.record import RestoreRecord
-from kbootstrap.workflows.restore.steps import Restoration
 from kbootstrap.workflows.restore.validation import Loss
 from kbootstrap.workflows.upgrade import upgrade
 from tests.fakes import FakeConnection, UndeclaredCommand
@@ -191,9 +190,7 @@ def restorable(
 ) -> restore.PreparedRestore:
     keys: Any = Facts()
     lost = Loss(60, running=True, revisions=42)
-    return restore.PreparedRestore(
-        cluster, archive, where, hosts, looks, keys, Restoration(RECORD), lost, False, False, held
-    )
+    return restore.PreparedRestore(cluster, archive, where, hosts, looks, keys, RECORD, lost, False, False, held)
 
 
 @pytest.fixture

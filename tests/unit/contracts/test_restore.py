@@ -45,7 +45,7 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
             connections={"cp1": api},
             looks={"cp1": InitialFacts(read_facts(api, (RELEASES,)), 0.0)},
             pki=maker.pki,
-            restoration=Mock(),
+            record=Mock(),
             loss=Mock(),
             fresh=False,
             resumed=False,

@@ -10,7 +10,6 @@ from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from kbootstrap.workflows.restore import steps as module
 from kbootstrap.workflows.restore.record import RestoreRecord
-from kbootstrap.workflows.restore.steps import Restoration
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.local_host import due, shell
 from tests.unit.workflows.looks import cluster
@@ -80,18 +79,18 @@ def apply_steps(step: Step) -> bool:
 
 
 def aside(module: ModuleType = module) -> Step:
-    (step,) = module.move_data_aside(None, Restoration(RECORD))
+    (step,) = module.move_data_aside(None, RECORD)
     return step  # type: ignore[no-any-return]
 
 
 def back() -> Step:
-    return module.move_data_back(None, Restoration(RECORD))[0]  # type: ignore[arg-type]
+    return module.move_data_back(None, RECORD)[0]  # type: ignore[arg-type]
 
 
 def restored(world: World) -> Step:
     hosts = cluster()
     ctx = SimpleNamespace(cluster=hosts, host=hosts.host("cp2"))
-    return module._restore_snapshot(ctx, Restoration(RECORD))  # type: ignore[arg-type]
+    return module._restore_snapshot(ctx, RECORD)  # type: ignore[arg-type]
 
 
 def test_old_data_are_moved_not_deleted(world: World) -> None:
@@ -210,7 +209,7 @@ def test_stale_apiserver_leases_are_deleted_before_unfencing(world: World, monke
     monkeypatch.setattr(module, "STAGE", PurePosixPath(world.data / "stage"))
     monkeypatch.setattr(module, "FENCE", PurePosixPath(world.data / "fence.d" / "restore.conf"))
     monkeypatch.setattr(module, "_ETCD_DROP_IN", PurePosixPath(world.data / "run" / "restore.conf"))
-    for step in module.unfence(ctx(TOPOLOGIES["vip"], "cp2"), Restoration(RECORD)):
+    for step in module.unfence(ctx(TOPOLOGIES["vip"], "cp2"), RECORD):
         apply_steps(step)
     forgotten, *others = world.log.read_text().splitlines()
     assert forgotten == "etcdctl --command-timeout=10s del --prefix /registry/masterleases/"
