@@ -55,7 +55,7 @@ class NodeRequest:
 
     @property
     def command(self) -> str:
-        """The command line, for the journal and for hints to run it again."""
+        """The `node remove` or `node replace` command for this request, for the run journal and for retry hints."""
         options = {
             "--force": self.force or self.allowed.force,
             "--gone": self.gone,
@@ -119,7 +119,7 @@ class NodeAssessment:
         return tuple(name for name in names if name not in no_nodes)
 
     def limit(self, cluster: Cluster) -> tuple[str, ...]:
-        """Return the `--limit` for the `up` that follows: all hosts but unreachable workers; empty means all."""
+        """Return the `--limit` for `up` after the hosts are removed: all but unreachable workers; empty means all."""
         return (
             tuple(host.name for host in cluster.hosts if host.name not in self.skipped_workers)
             if self.skipped_workers

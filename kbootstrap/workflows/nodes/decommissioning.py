@@ -23,15 +23,15 @@ from kbootstrap.workflows.reset.steps import ResetOptions
 
 
 class _SkipCleanup(Exception):
-    """Raised to exit the guards without undoing their changes (e.g. uncordoning), for a host that does not return."""
+    """Raised to skip undoing a host's maintenance steps (e.g. not to uncordon it), because it leaves the cluster."""
 
 
 def decommission(ctx: GuardContext, connections: Mapping[str, Connection], *, graceful: bool = True) -> None:
     """Drain the host, remove it from proxies, virtual IPs and etcd, and uninstall everything that kbootstrap installed.
 
-    `ctx` has the serving hosts. `connections` also has those that lost their data, as etcd counts their members.
-    If a disruption budget blocks an eviction, the host is left unchanged. Safe to interrupt and run again. Without
-    `graceful`, the guards are skipped, so the host's pods and clients are not waited for.
+    `ctx` has connections to the hosts that are part of the cluster; `connections` also to those that lost their data,
+    as etcd counts their members. Without `graceful`, the host is not drained: its pods and clients are not waited for.
+    If a disruption budget blocks an eviction, the host is left unchanged. Safe to interrupt and run again.
     """
     require_keys_elsewhere(ctx.cluster, ctx.host, connections)
     with suppress(_SkipCleanup), ExitStack() as stack:

@@ -21,7 +21,7 @@ DELETION_SECONDS = 120
 
 @dataclass(frozen=True, slots=True)
 class LostClaim:
-    """A PersistentVolumeClaim whose data is lost. An add-on's is recreated empty; any other is left to its owner."""
+    """A PersistentVolumeClaim whose data is lost. It is recreated empty only if it belongs to an add-on."""
 
     volume: LocalVolume
     of_addon: bool

@@ -33,7 +33,7 @@ def find_page(cluster: Cluster, name: str) -> AddonPage:
         by_addon = {entry.addon.name: page for page, entry in reversed([*pages.items()])}
         suggestion = by_addon.get(name) or did_you_mean(name, pages)
         hint = f"did you mean {suggestion!r}?" if suggestion else f"the pages are: {', '.join(pages)}"
-        raise InvalidInput(f"there is no page {name!r}", hint=hint)
+        raise InvalidInput(f"there is no page {name!r} among the add-ons' web UIs", hint=hint)
     found = pages[name]
     if not found.is_enabled(cluster):
         raise InvalidInput(

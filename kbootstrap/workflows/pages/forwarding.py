@@ -51,7 +51,9 @@ class OpenPage:
                 return False
         except Unreachable as error:
             hint = "run the command again: it uses any node that is up"
-            raise Unreachable("the SSH connection was lost", host=node.name, hint=hint) from error
+            raise Unreachable(
+                "the SSH connection was lost while forwarding the web UI", host=node.name, hint=hint
+            ) from error
         return True
 
 
@@ -60,7 +62,7 @@ def open_page(cluster: Cluster, target: AddonPage, *, port: int | None, admin: b
     """Forward a loopback port to an add-on's web UI. Raises InvalidInput, Unreachable, CheckFailed, HostsFailed."""
     account = target.page.admin if admin else target.page.viewer
     if admin and account is None:
-        raise InvalidInput("this page has no login for administrators", hint="leave out --admin")
+        raise InvalidInput("the requested web UI has no login for administrators", hint="leave out --admin")
     with _listen(port, target.page.port, emit) as listener, _connect_nodes(cluster, emit) as nodes:
         service = _first_route(cluster, target, nodes, emit)
         control_planes = [node for name, node in nodes.items() if cluster.host(name).is_control_plane]
@@ -113,4 +115,4 @@ def _first_route(cluster: Cluster, target: AddonPage, nodes: Mapping[str, Connec
             emit(Note(f"the page does not respond through {name}"))
     if len(failures) == 1:
         raise next(iter(failures.values()))
-    raise HostsFailed("no node reaches the page's Service", [*failures.values()])
+    raise HostsFailed("no node reaches the page's Service, so the web UI cannot be forwarded", [*failures.values()])

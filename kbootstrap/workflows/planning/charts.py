@@ -167,7 +167,7 @@ class ChartPlanner:
 
     @cached_property
     def _api_facts(self) -> Facts:
-        """The stored revisions and API versions, read only when a change is pending."""
+        """The cluster's Helm release revisions and served API versions, read only when a change is pending."""
         if self.connection is None:
             return Facts()
         return read_facts(self.connection, (self._revisions_fact, ApiVersions()))

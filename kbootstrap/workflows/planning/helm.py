@@ -79,7 +79,10 @@ class Helm:
             with suppress(OSError):
                 line = [program, command, *arguments]
                 return run_local(f"helm {command}", line, environment=environment, hint=hint)
-        raise CommandFailed("the hosts' Helm binary does not run on this machine", hint="install Helm on this machine")
+        raise CommandFailed(
+            f"cannot run `helm {command}`: the Helm binary fetched for the hosts does not run on this machine",
+            hint="install Helm on this machine",
+        )
 
 
 def _tls_options(registry: Registry | None) -> Iterator[str]:

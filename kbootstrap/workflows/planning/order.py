@@ -18,7 +18,7 @@ RECORDED_ORDER = HostOrder(HOSTS_FILE, INITIAL_CLUSTER)
 
 
 def in_recorded_order(cluster: Cluster, seen: Mapping[str, Facts]) -> Cluster:
-    """Return the cluster with its hosts in the order that earlier runs wrote to them. New hosts keep their position."""
+    """Return the cluster with its hosts in the order recorded by earlier runs. New hosts keep their position."""
     known = max((seen[name][RECORDED_ORDER] for name in sorted(seen)), key=len, default=())
     position = {name: number for number, name in enumerate(known)}
     existing = (host for host in cluster.hosts if host.name in position)

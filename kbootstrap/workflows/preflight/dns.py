@@ -14,7 +14,7 @@ DNS_FACTS = (Resolver(), Listeners())
 
 
 def check_dns(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
-    """Report a resolver that only the host can reach and whose upstream servers are unknown."""
+    """Report a node whose DNS resolver is unreachable from pods and whose upstream DNS servers are unknown."""
     if not host.is_node or "resolvConf" in cluster.settings.kubelet.config:
         return
     resolver = facts[Resolver()]

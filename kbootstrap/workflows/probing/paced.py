@@ -25,7 +25,7 @@ from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 def probe_paced(
     cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, rate: float | None
 ) -> Iterator[Recording]:
-    """Like `probe_cluster`, but limited to `rate`, and with a baseline measured before the operation.
+    """Probe the cluster's availability at up to `rate` requests per second; measure a baseline before yielding.
 
     If responses stay slow or requests could not be sent, the recording explains why failures are inconclusive.
     """

@@ -154,7 +154,7 @@ def _control_plane(cluster: Cluster, connections: Mapping[str, Connection]) -> C
     """The connection to the first reachable control-plane host."""
     connection = next((connections[host.name] for host in cluster.control_planes if host.name in connections), None)
     if connection is None:
-        raise Unreachable("no control-plane host can be reached, and only they have the cluster CA")
+        raise Unreachable("cannot start the probes: no control-plane host can be reached to read the cluster CA from")
     return connection
 
 

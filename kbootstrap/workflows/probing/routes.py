@@ -64,12 +64,12 @@ class Routes:
         return [self._to_node(str(node.address), node.name, port) for node in self.cluster.nodes]
 
     def to_edge(self, port: int) -> Target:
-        """Return the target for a port of the endpoint's address, where load balancers serve API and applications."""
+        """Return the probes' target for `port` at the cluster endpoint's address: direct, else through a tunnel."""
         address = self.cluster.endpoint_host
         return Target(address, port) if _is_reachable(address, port) else self._tunnel(address, port)
 
     def from_worker(self, here: Origin, hurt: Collection[str]) -> Origin | None:
-        """Return a worker outside `hurt`, the fault's hosts, as a second origin of requests; None if there is none.
+        """Return a worker as a second origin of probe requests, or None. Skips `hurt`, the hosts to inject faults on.
 
         The worker opens the connections itself, using its own routes and neighbor cache. If the requests from `here`
         are tunneled, they already come from a worker.

@@ -81,7 +81,7 @@ def _require_in_sync(connections: Mapping[str, Connection]) -> None:
         retrying(in_sync)
     except RetryError as error:
         hint = f"on each control-plane host: journalctl -u {replication.UNIT}"
-        raise CheckFailed("the registry's hosts do not all have the same images", hint=hint) from error
+        raise CheckFailed("cannot clean the registry: its hosts do not all have the same images", hint=hint) from error
 
 
 def _size(connection: Connection) -> int:

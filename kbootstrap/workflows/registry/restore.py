@@ -22,7 +22,10 @@ def restore_images(cluster: Cluster, target: str, emit: Sink) -> None:
         hint = f"one of {', '.join(targets)}" if targets else "the inventory has none: see `backup.targets`"
         raise InvalidInput(f"{target} is not a backup target", hint=hint)
     if not cluster.settings.registry.backed_up:
-        raise InvalidInput("the inventory does not copy images to backup targets", hint="registry: {backup: true}")
+        raise InvalidInput(
+            "cannot restore images: the inventory does not copy images to backup targets",
+            hint="registry: {backup: true}",
+        )
     host = next((host for host in cluster.control_planes if host.is_etcd), None)
     if host is None:
         raise InvalidInput(

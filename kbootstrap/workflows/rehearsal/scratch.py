@@ -152,9 +152,9 @@ class LocalScratch:
                 stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False,
             )  # fmt: skip
         except subprocess.TimeoutExpired:
-            raise CommandFailed(f"took longer than {seconds:.0f} s", command=shown) from None
+            raise CommandFailed(f"the backup check took longer than {seconds:.0f} s", command=shown) from None
         except OSError as error:
-            raise CommandFailed(f"cannot be run: {error.strerror}", command=shown) from error
+            raise CommandFailed(f"the backup check cannot be run: {error.strerror}", command=shown) from error
         if result.returncode != 0:
             raise command_error(result.returncode, shown, result.stderr or result.stdout)
         return result.stdout

@@ -64,7 +64,7 @@ class ResetOptions:
 
 
 def managed_host_guard(removal: ResetOptions) -> Succeeds:
-    """Return a shell test for whether kbootstrap has touched the host. It creates its state directory first."""
+    """Return a shell test for whether kbootstrap has changed the host, which starts with creating STATE_DIR."""
     installed = f" || [ -s {INSTALLED} ]" if removal.packages else ""
     return Succeeds(f"[ -e {STATE_DIR} ] || [ -e {OPT} ] || [ -e {nginx.CONFIG.parent} ]{installed}")
 

@@ -78,8 +78,8 @@ def _require_quorum(cluster: Cluster, connections: Mapping[str, Connection], rec
     holders = [name for name in members if connections[name].run(test).ok]
     if len(holders) <= len(members) // 2:
         raise PreflightFailed(
-            f"data from before the restore is on {len(holders)} of {len(members)} members, which is not a quorum;"
-            " nothing was changed"
+            f"cannot undo the restore: data from before the restore is on {len(holders)} of {len(members)} members,"
+            " which is not a quorum of etcd; nothing was changed"
         )
 
 

@@ -42,7 +42,7 @@ def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) 
         old = Version.parse(made)
         if new.major != old.major or new.minor - old.minor not in (0, 1):
             raise WrongVersion(
-                f"{manifest.id} was taken with {part} {old}, but the inventory uses {part} {new}",
+                f"the backup {manifest.id} was taken with {part} {old}, but the inventory uses {part} {new}",
                 hint=f"restore with `kubernetes: {manifest.kubernetes}` in the inventory, and upgrade afterwards",
             )
 

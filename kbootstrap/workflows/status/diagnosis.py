@@ -114,7 +114,7 @@ def _nodes(status: Status, _: Settings) -> Iterator[HealthProblem]:
 
 
 def _ready_nodes(status: Status, _: Settings) -> Iterator[HealthProblem]:
-    """Report nodes that are Ready but accept no pods or are unmanaged."""
+    """Report Ready nodes that are under resource pressure or are not nodes in the inventory."""
     for node in status.api.nodes if status.api else ():
         if node.ready != "True":
             continue

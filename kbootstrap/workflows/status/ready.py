@@ -40,7 +40,7 @@ def require_healthy_after(
 ) -> Iterator[None]:
     """Wrap a run, and raise Unhealthy if `status` then reports a problem with the run's hosts or the cluster.
 
-    Takes a backup if one is missing or the last one failed, because nothing else would clear that problem.
+    Takes an etcd backup if none exists or the last one failed, because `status` would keep reporting that.
     """
     if plan_ctx.plan.changes:
         yield

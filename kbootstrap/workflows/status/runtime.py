@@ -78,7 +78,7 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
 
 
 def without_drift(cluster: Cluster) -> Facts:
-    """Return facts that say no file has drifted and no object is missing. An empty `up` plan implies them."""
+    """Return facts that report no drifted file or missing Kubernetes object, for use when `up` plans no changes."""
     return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), HASH: None})
 
 
