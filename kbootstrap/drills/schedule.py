@@ -90,7 +90,7 @@ def local_suite(cluster: str, inventory: PurePath, options: tuple[str, ...]) -> 
 
 
 def suite_of(cluster: str, inventory: PurePath, options: tuple[str, ...], systemd: Systemd) -> Suite:
-    """Build a drill suite for the host of `systemd`. Raises CommandFailed if that host cannot load the inventory."""
+    """Build a drill suite for the machine that `systemd` manages. Raises CommandFailed if it cannot run there."""
     if not isinstance(systemd, RemoteSystemd):
         return local_suite(cluster, inventory, options)
     connection = systemd.connection
@@ -103,9 +103,10 @@ def suite_of(cluster: str, inventory: PurePath, options: tuple[str, ...], system
 
 @contextmanager
 def operations_host(cluster: Cluster, login: str | None) -> Iterator[Systemd]:
-    """Yield the systemd of this machine, or of `[user@]host[:port]` using the SSH settings of the cluster's hosts.
+    """Yield the systemd that is to schedule drills: the local one, or that of `login` (`[user@]host[:port]`).
 
-    Raises InvalidInput for a host of the cluster: a drill could disrupt the machine that has to undo it.
+    `login` is reached with the SSH settings of the cluster's hosts. Raises InvalidInput if it is one of those hosts:
+    a drill could disrupt the machine that has to undo it.
     """
     if login is None:
         yield LocalSystemd()

@@ -44,7 +44,7 @@ def require_writable(files: ReportFiles) -> None:
 def show(
     results: "Sequence[DrillResult]", files: ReportFiles, console: Output, *, wide: bool = False, json_: bool
 ) -> None:
-    """Print the results of one drill run and write its report files. `save_result` has already stored them."""
+    """Print the results of one drill run and write its report files. This does not store the results."""
     from kbootstrap.drills.reports.junit import junit  # noqa: PLC0415
     from kbootstrap.drills.reports.metrics import metrics  # noqa: PLC0415
     from kbootstrap.drills.reports.page import html  # noqa: PLC0415

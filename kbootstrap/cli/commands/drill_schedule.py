@@ -122,7 +122,10 @@ def schedule(
 def suite_options(
     cluster: "Cluster", without: list[str], allowed: str | None, files: "Mapping[str, str | None]"
 ) -> tuple[str, ...]:
-    """Return the arguments of the scheduled `drill suite`. Raises InvalidInput, or DrillRefused if not permitted."""
+    """Return the arguments of the scheduled `drill suite`.
+
+    Raises InvalidInput, or DrillRefused unless `allowed` confirms a production cluster by name.
+    """
     from kbootstrap.drills.catalogue import find_drills  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.drills.run.guards import require_permission  # noqa: PLC0415
 

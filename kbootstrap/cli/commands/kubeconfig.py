@@ -81,7 +81,9 @@ def kubeconfig(
     ttl = ttl or (TENANT_TTL if tenant else ADMIN_TTL)
     lifetime = _lifetime(ttl)
     if output is not None and os.pathsep in str(output) and str(output) == os.environ.get("KUBECONFIG"):
-        raise InvalidInput("KUBECONFIG lists several files", hint="choose the one to add to with --output")
+        raise InvalidInput(
+            "cannot write the kubeconfig: KUBECONFIG lists several files", hint="choose the one to add to with --output"
+        )
     cluster = options.load(inventory)
     if tenant is None:
         member = Membership(tuple(group or ()) if user or group else (ADMIN_GROUP,))

@@ -186,7 +186,7 @@ def _inventory_without(inventory: Path, names: tuple[str, ...]) -> str | None:
 
 
 def _write_inventory(inventory: Path, text: str | None, names: tuple[str, ...], screen: Screen) -> None:
-    """Write the text to the inventory. A failure is only a warning, since the cluster is already changed."""
+    """Save the inventory `text`, which omits the removed hosts. A failure only warns: they have left the cluster."""
     from kbootstrap.model.yaml.edit import replace_text  # noqa: PLC0415
 
     gone = ", ".join(names)

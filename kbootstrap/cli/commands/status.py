@@ -283,9 +283,9 @@ def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
 
 
 def _remote_drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
-    """Yield the drills in the hosts' journals that are newer than the results on this machine.
+    """Yield a line for each drill in the hosts' journals that is newer than the results stored on this machine.
 
-    Unfinished drills are skipped; they are reported from their marker files.
+    Unfinished drills are skipped; `status` reports them from the marker files that they leave on the hosts.
     """
     from kbootstrap.workflows.history import CUT_SHORT  # noqa: PLC0415 - heavy; not for --help
 

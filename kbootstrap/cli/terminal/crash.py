@@ -110,7 +110,7 @@ def _chain(error: BaseException) -> Iterator[BaseException]:
 
 
 def _describe(error: BaseException) -> str:
-    """Return the exception's type, plus its message if that has no secrets: a KbootstrapError, or one in `PLAIN`."""
+    """Return the exception's type, plus its message only for types whose messages cannot contain secrets."""
     raised = any((frame.line or "").startswith("raise") for frame in traceback.extract_tb(error.__traceback__)[-1:])
     plain = isinstance(error, PLAIN) and type(error).__module__ == "builtins" and not raised
     return f"{type(error).__name__}{f': {error}' if plain or isinstance(error, KbootstrapError) else ''}"

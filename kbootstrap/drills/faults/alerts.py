@@ -28,7 +28,7 @@ def with_alert(alert: str, drill: Drill) -> Drill:
     what = f"the alert {alert}"
 
     def is_expected(cluster: Cluster) -> bool:
-        """Whether the alert must fire. A host crashed by SysRq may reboot before monitoring notices its absence."""
+        """Whether the alert must fire: not without monitoring, nor for a SysRq crash, which may end unnoticed."""
         is_brief = drill.cuts_power and cluster.settings.power.turn_off is None
         return settings_of(cluster.settings.addons, ADDON) is not None and not is_brief
 

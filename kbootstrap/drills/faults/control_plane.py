@@ -40,7 +40,10 @@ def _needs(cluster: Cluster) -> str | None:
 
 
 def _budget(cluster: Cluster) -> tuple[Rule, ...]:
-    """Return the outage limits. LVS uses a lost host until its removal; Nginx skips it after a 1 s connect timeout."""
+    """Return the outage limits for losing a control-plane host.
+
+    LVS forwards to a lost host until it is removed from the LVS table; Nginx skips it after a 1 s connect timeout.
+    """
     reads, writes = (REMOVAL_SECONDS, REMOVAL_SECONDS) if cluster.lvs is not None else (3.0, 5.0)
     outages = (outage("reads", reads, *READS), outage("writes", writes, *WRITES), *edge_outage(cluster, reads))
     return outages if cluster.lvs is not None else (*outages, longest_wait(IN_FLIGHT, IN_FLIGHT_SECONDS, "api-kept"))

@@ -54,7 +54,7 @@ def _fill(ctx: DrillContext) -> Fault:
 
 
 def _reported(ctx: DrillContext) -> str | None:
-    """Return the disk problem that `status` reports, if any. Querying more hosts than the target causes an outage."""
+    """Return the target host's etcd disk problem from `status`, if any. Querying other hosts too causes an outage."""
     problems = status_problems(ctx.cluster, {host: ctx.connections[host] for host in ctx.targets})
     prefixes = tuple(f"{host}: its etcd data disk" for host in ctx.targets)
     return next((problem for problem in problems if problem.startswith(prefixes)), None)

@@ -129,7 +129,7 @@ class _BackupRestore:
         ctx.timeline.note(EventKind.NOTE, f"created the backup {self.backup}", self.member.name)
 
     def restore(self, ctx: DrillContext) -> None:
-        """Restore the backup as an operator would. Until that begins, the hosts' undo timers can put the data back."""
+        """Restore the backup as an operator would. Until the restore starts, a timer can move etcd's data back."""
         mark = drill_marker(ctx.owner, QUORUM_LOSS.name)
         arm(ctx.connections, dict.fromkeys(self.lost, MOVE_DATA_BACK), mark, RESTORE_SECONDS * ctx.scale)
         order = RestoreOptions(self.identity, backup_id=self.backup)

@@ -76,7 +76,7 @@ def _interface(ctx: DrillContext, host: Host) -> str:
     connection = ctx.connections[host.name]
     interface = read_facts(connection, (Identity(),))[Identity()].interface_of(host.address)
     if interface is None:
-        raise NotPossible(f"no interface of {host.name} has the address {host.address}")
+        raise NotPossible(f"cannot delay packets: no interface of {host.name} has the address {host.address}")
     # A zero delay on the loopback interface tests whether the kernel supports netem.
     result = connection.run("tc qdisc add dev lo root netem delay 0ms && tc qdisc delete dev lo root")
     if not result.ok:

@@ -66,7 +66,7 @@ def partition_fault(ctx: DrillContext, host: Host, direction: Direction) -> Faul
     identity = read_facts(ctx.connections[host.name], (Identity(),))[Identity()]
     interface = identity.interface_of(host.address)
     if interface is None:
-        raise NotPossible(f"no interface of {host.name} has the address {host.address}")
+        raise NotPossible(f"cannot partition the host: no interface of {host.name} has the address {host.address}")
     if not identity.ssh_client:
         raise NotPossible(f"cannot exempt the drill's SSH session from the partition: {host.name} reports no source IP")
     rules = partition_rules(
@@ -86,7 +86,7 @@ def partition_fault(ctx: DrillContext, host: Host, direction: Direction) -> Faul
 
 
 def _one_holder(ctx: DrillContext) -> str | None:
-    """Return a description once exactly one host, not the partitioned one, holds the VIP; None until then."""
+    """Describe the new VIP holder once exactly one host, not the partitioned one, holds the VIP; None until then."""
     former: Host = ctx.holder
     if len(ctx.holders) != 1 or former.name in ctx.holders:
         return None

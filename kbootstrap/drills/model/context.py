@@ -26,7 +26,7 @@ BOOT_SECONDS = 120.0
 
 @dataclass(slots=True)
 class DrillContext:
-    """The cluster under test. `status` is its steady state before the fault."""
+    """A running drill's access to the cluster under test. `status` is the cluster's healthy state before the fault."""
 
     cluster: Cluster
     connections: Mapping[str, Connection]
@@ -50,7 +50,7 @@ class DrillContext:
 
     @property
     def scale(self) -> float:
-        """The factor for all deadlines."""
+        """The inventory's `timeouts.scale`, by which the drill multiplies all its timeouts."""
         return self.cluster.settings.timeouts.scale
 
     @property

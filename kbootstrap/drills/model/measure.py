@@ -212,7 +212,7 @@ def count_allowed_losses(seen: Observation, kept_until: float | None) -> int:
 
 
 def describe_losses(seen: Observation, kept_until: float | None = None) -> list[str]:
-    """Describe the problems found when reading writes back. Writes acknowledged after `kept_until` may be missing."""
+    """Describe the problems found when reading the probes' writes back, except losses newer than `kept_until`."""
     late = _acknowledged_after(seen, kept_until)
     return [problem for reading in seen.ledgers for problem in ledger_problems(reading, late)]
 

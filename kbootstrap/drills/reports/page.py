@@ -201,7 +201,7 @@ def _limit(measured: Measurement) -> LimitRow:
 
 
 def _chart_events(result: DrillResult) -> list[ChartEvent]:
-    """Return the events to draw: only the first detection, and near-simultaneous duplicates merged."""
+    """Return the timeline events to chart, with near-simultaneous duplicates merged and the fault detected once."""
     groups: list[list[TimelineEvent]] = []
     for moment in sorted(result.moments, key=lambda moment: moment.at):
         same = next((group for group in groups if _is_duplicate(group[-1], moment)), None)
@@ -228,7 +228,7 @@ def _label(events: Sequence[TimelineEvent]) -> str:
 def _zoomed_view(
     result: DrillResult, seen: Observation, probes: Sequence[ProbeSummary], fault: float
 ) -> Drawing | None:
-    """Draw the seconds around the fault and its effects, up to the undo; None if that is most of the observation."""
+    """Chart the seconds around the fault and its effects, until it is reverted; None if that is most of the drill."""
     undone = next((moment.at for moment in result.moments if moment.kind is EventKind.RECOVER), seen.ended)
     outage_ends = [outage.ended for probe in probes for outage in probe.outages if outage.began < undone]
     effects = [moment.at for moment in result.moments if moment.kind in RESPONSES and moment.at < undone]

@@ -69,7 +69,7 @@ def _seconds(seconds: float | None) -> str:
 
 
 def percent(available: Availability) -> str:
-    """Format the availability with its significant digits, never rounding up."""
+    """Format the availability as a percentage with one decimal per nine, at least two, rounded down."""
     digits = max(2, math.floor(available.nines))
     return f"{math.floor((1 - available.unavailability) * 100 * 10**digits) / 10**digits:.{digits}f} %"
 

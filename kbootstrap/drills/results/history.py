@@ -126,7 +126,7 @@ def combined_availability(found: Sequence[DrillHistory], rates: Rates) -> Availa
 
 
 def spread(values: Sequence[float]) -> float | None:
-    """Return the difference between the maximum and the minimum."""
+    """Return the maximum minus the minimum of the values; None if there are none or the maximum is infinite."""
     return max(values) - min(values) if values and math.isfinite(max(values)) else None
 
 

@@ -134,7 +134,7 @@ class DrillResult:
 
     @property
     def outage(self) -> float | None:
-        """The longest outage in seconds among requests with a limit, or among API requests if there is no such limit.
+        """The longest outage in seconds of the probes that the drill's budget limits; if none, of the API probes.
 
         None if nothing was measured; infinite if the outage did not end during the observation.
         """

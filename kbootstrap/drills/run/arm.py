@@ -66,7 +66,7 @@ rm -rf {DIRECTORY}
 
 
 def drill_marker(owner: LockOwner, drill: str) -> DrillMarker:
-    """Build the marker that identifies a drill run."""
+    """Build the record that a drill leaves on a host to identify itself: its run ID, name, user and start time."""
     return DrillMarker(owner.run, drill, owner.who, owner.since)
 
 

@@ -69,7 +69,7 @@ def _attempt(state: DrillState, work: Callable[[], None]) -> None:
 
 
 def _prepare(ctx: DrillContext, state: DrillState, fault: Fault, awaits: Sequence[Condition], seconds: float) -> None:
-    """Run the preparation steps and arm the undo, so that the hosts recover after `seconds` without this machine."""
+    """Prepare the fault, and start timers on the hosts that revert it after `seconds`, even without this machine."""
     mark = drill_marker(ctx.owner, state.drill.name)
     if fault.before is not None:
         ahead = fault.before_seconds * ctx.scale

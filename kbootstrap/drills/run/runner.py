@@ -139,7 +139,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
 
     @cache
     def fault() -> Fault:
-        """Select the fault and its target hosts, once. The probe application must run: a drill may target its node."""
+        """Select the fault and its hosts, once. Call it after the probe pods start: a drill may target their node."""
         selected = drill.prepare(ctx)
         require_quorum(cluster, drill, selected)
         require_watchdog(drill, ctx.power)
@@ -186,7 +186,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
 
 
 def _wait_for_baseline(recording: Recording) -> None:
-    """Wait for fast, successful responses; give up measuring if they stay slow. Raises DrillRefused if they fail."""
+    """Wait until probe requests are fast; give up measuring if they stay slow. Raises DrillRefused if they fail."""
     if failed := wait_until_no_failures(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_TIMEOUT):
         rate = min(recording.limit, recording.samples().lowest_limit(time.monotonic()))
         raise DrillRefused(
