@@ -179,7 +179,7 @@ class Cluster:
         return tuple(map(self.host, sorted(names, key=lambda name: (self._positions[name] - start) % total)))
 
     def around(self, host: Host) -> "Cluster":
-        """Return a copy of the cluster with only `host` and the hosts that its checks probe, to bound its size."""
+        """Return a smaller copy of the cluster, with only `host` and the peers that are probed from it."""
         hosts = sorted((host, *self.peers(host)), key=lambda peer: self._positions[peer.name])
         return replace(self, hosts=tuple(hosts), inventory="")
 

@@ -65,7 +65,10 @@ def _add_default_workers(state: ImportState, roles: dict[str, list[str]]) -> Non
 
 
 def _with_load_balancers(hosts: list[Host], endpoint: Entry, state: ImportState) -> list[Host]:
-    """Return the hosts to import. With a VIP, load balancers make `endpoint` external; without, they are dropped."""
+    """Return the hosts to import, without load balancers if there is no VIP.
+
+    If there are both load balancers and a VIP, set the mode of `endpoint` to `external`.
+    """
     found = [host.name for host in hosts if host.is_load_balancer]
     if found and "vip" in endpoint:
         endpoint["mode"] = "external"

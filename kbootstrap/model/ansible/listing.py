@@ -10,7 +10,7 @@ ALL = "all"
 
 
 class Group(BaseModel):
-    """A group with its hosts and child groups. With `--export` it also has variables, which are rejected."""
+    """An Ansible group's hosts and child groups. Group variables (from `ansible-inventory --export`) are rejected."""
 
     model_config = ConfigDict(extra="forbid")
 

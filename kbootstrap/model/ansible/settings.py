@@ -37,7 +37,7 @@ _NETWORKS = ("kube_network_plugin", "CLUSTER_NETWORK")
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """Kubernetes versions for an import: `wanted` if set, else Ansible's if its minor is `known`, else `newest`."""
+    """The Kubernetes versions that an Ansible import chooses from: requested, newest, and supported minor releases."""
 
     wanted: str | None
     newest: str

@@ -69,7 +69,7 @@ def _import_option(key: str, value: str, found: SshOptions) -> None:
 
 
 def _import_proxy_command(command: str, found: SshOptions) -> None:
-    """Convert `ssh -W %h:%p [user@]host`, or its netcat form, to a jump host. Report any other command as lost."""
+    """Convert a ProxyCommand (`ssh -W %h:%p [user@]host` or its netcat form) to a jump host; report any other."""
     program, _, arguments = command.strip().partition(" ")
     try:
         settings, words = _parse(arguments)

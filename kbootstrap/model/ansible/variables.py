@@ -57,7 +57,7 @@ class Variables:
         return any(name in self._values for name in names)
 
     def without_groups(self, *names: str) -> list[str]:
-        """Return the names whose values do not look up a host by group, as `hostvars[groups['server'][0]]` does."""
+        """Return `names` without the variables whose value refers to a group, as in `hostvars[groups['a'][0]]`."""
         self._taken.update(names)
         return [name for name in names if "groups[" not in as_text(self._values.get(name))]
 

@@ -140,7 +140,7 @@ class ManifestReader:
         return self.require_objects(path)
 
     def require_objects(self, place: Path | str) -> Self:
-        """Reject an entry without objects: a truncated file must not be taken as a request to delete them all."""
+        """Report a `manifests` entry with no objects: a truncated file must not cause its objects to be deleted."""
         if not self.objects and not self.problems:
             hint = f"restore its content; {_TO_DELETE}"
             self.problems.append(Problem("there are no Kubernetes objects in it", str(place), hint=hint))

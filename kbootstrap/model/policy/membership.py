@@ -92,7 +92,7 @@ def quorum(voters: int) -> int:
 def divergent_hosts(lists: Mapping[str, Collection[int]]) -> tuple[str, ...]:
     """Return the hosts whose etcd member list differs from the most common one; `lists` has the member IDs by host.
 
-    etcd 3.6 can forget that a member was replaced. As the leader, such a member then sends to the removed one.
+    An etcd 3.6 member can forget that a peer was replaced; as the leader, it then sends messages to the removed peer.
     """
     known = {host: frozenset(ids) for host, ids in lists.items() if ids}
     usual = Counter(known.values()).most_common(1)
@@ -132,7 +132,7 @@ def next_change(
 def removal_order(members: Sequence[Member], leaving: Collection[str]) -> tuple[str, ...] | UnsafeChange:
     """Return the order in which the etcd members of the `leaving` hosts can be removed without losing quorum.
 
-    Lost members of other hosts are included. Hosts without a member are omitted.
+    Members of other hosts that lost their data are included. Hosts without a member are omitted.
     """
     staying = {member.host for member in members} - {*leaving}
     left, order = [*members], list[str]()
@@ -174,7 +174,10 @@ def _advance_joining(members: Sequence[Member], wanted: Collection[str]) -> Memb
 
 
 def _add_missing(members: Sequence[Member], wanted: Collection[str], needed: int) -> MemberChange | UnsafeChange | None:
-    """Return the addition of a missing etcd member; unsafe if some are unreachable and fewer than `needed` respond."""
+    """Return the change that adds an etcd member for a `wanted` host without one, if any.
+
+    Return UnsafeChange if some members are unhealthy and fewer than `needed` are healthy.
+    """
     missing = sorted(set(wanted) - {member.host for member in members})
     if not missing:
         return None

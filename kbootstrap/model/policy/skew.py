@@ -25,7 +25,7 @@ Installed = Mapping[str, Mapping[str, Version]]
 
 
 def violations(installed: Installed) -> list[str]:
-    """Return the skew policy violations among these versions. Any component may talk to any apiserver."""
+    """Return the violations of Kubernetes' version skew policy, assuming any component may talk to any apiserver."""
     minors = [parts[APISERVER].minor for parts in installed.values() if APISERVER in parts]
     if not minors:
         return []

@@ -23,7 +23,7 @@ NODE_EXPORTER = 19100
 
 @dataclass(frozen=True, slots=True)
 class Hosts:
-    """A set of hosts in the ports table: its name in the manual, and a test for cluster hosts (default: none match)."""
+    """A set of hosts in the manual's table of ports; `include` tells whether a cluster host is in it (default: no)."""
 
     name: str
     include: Callable[[Cluster, Host], bool] = lambda _cluster, _host: False

@@ -108,7 +108,7 @@ TOPOLOGIES = {
 class InitOptions:
     """The values given for a new inventory; the rest is filled with examples.
 
-    Addresses replace the topology's own hosts of that kind, so their number may differ.
+    A list of addresses, such as `workers`, replaces the topology's example hosts of that role, whatever their number.
     """
 
     name: str = "demo"

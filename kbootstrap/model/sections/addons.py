@@ -315,7 +315,7 @@ def node_ports(addons: Addons) -> Iterator[tuple[Location, str, int]]:
 
 
 def _values_of_type(addons: Addons, kind: str) -> Iterator[tuple[str, str, Any]]:
-    """Yield the add-on, key and value of each setting whose type ends in `kind`. Instances have no such settings."""
+    """Yield (add-on, key, value) for each setting whose type ends in `kind`; additional add-on instances have none."""
     return (
         (name, key, value)
         for name, addon in known_addons().items()
@@ -325,7 +325,7 @@ def _values_of_type(addons: Addons, kind: str) -> Iterator[tuple[str, str, Any]]
 
 
 def files(addons: Addons, kind: str = "_file") -> Iterator[tuple[str, str, Path]]:
-    """Yield the add-on, key and local path of each setting whose type ends in `kind`. Instances have no files."""
+    """Yield (add-on, key, local path) for each add-on setting that names a file and whose type ends in `kind`."""
     return _values_of_type(addons, kind)
 
 

@@ -105,7 +105,7 @@ class Target(Section):
     def _reject_conflicts(self) -> Self:
         twice = sorted(self.options.keys() & self.secrets.keys())
         if twice:
-            raise InvalidValue(f"{twice[0]!r} is both an option and a secret", "remove one of the two")
+            raise InvalidValue(f"{twice[0]!r} is set under both `options` and `secrets`", "remove one of the two")
         if self.known_hosts is not None and not self.has_host_key:
             options = ", ".join(sorted(_HOST_KEY_OPTIONS & self.options.keys()))
             raise InvalidValue(f"'known_hosts' is not allowed with {options or f'type {self.type}'}", "remove it")
@@ -161,5 +161,5 @@ class Backup(Section):
                 "backups are encrypted and need at least one recipient", "recipients: [age1…] (age-keygen)"
             )
         if len(set(self.recipients)) != len(self.recipients):
-            raise InvalidValue("a recipient is listed twice")
+            raise InvalidValue("a backup recipient (age public key) is listed twice")
         return self

@@ -45,7 +45,7 @@ class Power(Section):
     @model_validator(mode="after")
     def _validate_commands(self) -> Self:
         if (self.turn_off is None) != (self.turn_on is None):
-            raise InvalidValue("a host that is powered off must be powered on again", "set both turn_off and turn_on")
+            raise InvalidValue("only one of the two power commands is set", "set both turn_off and turn_on")
         if self.sysrq and self.turn_off is not None:
             raise InvalidValue("power commands and sysrq are mutually exclusive", "remove one of the two")
         return self

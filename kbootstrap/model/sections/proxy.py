@@ -65,5 +65,5 @@ class Proxy(Section):
         if (self.username is None) != (self.password is None):
             raise InvalidValue("a proxy needs both username and password, or neither")
         if self.http is None and self.https is None and (self.no_proxy or self.username):
-            raise InvalidValue("no proxy URL is set", "http: http://proxy.example.com:3128")
+            raise InvalidValue("no proxy URL is set for no_proxy or username", "http: http://proxy.example.com:3128")
         return self

@@ -33,7 +33,10 @@ _MOUNT = f"mount the disk at {ETCD_DATA} instead: docs/how-to/settings.md shows 
 
 @dataclass(frozen=True, slots=True)
 class _Exclusion:
-    """Flags matching `pattern` conflict with kbootstrap's flag `ours`, unless `ours` is set to match `unless`."""
+    """A conflict between user flags that match `pattern` and the flag `ours`, which kbootstrap sets.
+
+    There is no conflict if the user overrides `ours` with a value that matches `unless`.
+    """
 
     pattern: str
     ours: str

@@ -15,7 +15,7 @@ _EXTERNAL = "cluster: {endpoint: {mode: external, vip: ADDRESS}}"
 
 
 def check_roles(cluster: Cluster) -> Iterator[Issue]:
-    """Check that load balancers have no other role and have a virtual IP, and that such a VIP has load balancers."""
+    """Check that load-balancer hosts have no other role and have a VIP, and that a VIP that needs them has some."""
     endpoint = cluster.settings.endpoint
     for host in cluster.load_balancers:
         others = sorted(host.roles - {Role.LOAD_BALANCER})

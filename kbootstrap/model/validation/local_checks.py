@@ -74,7 +74,7 @@ def check_local_files(
 def check_repository_files(settings: Settings, directory: Path, *, local: bool) -> Iterator[Issue]:
     """Check the manifests, charts, certificates and backup schedule of the inventory in `directory`.
 
-    Unless `local`, a file may be absent if a checkout of the repository is not expected to have it.
+    Unless `local` is set, a file may be absent if it is not expected in a git checkout, e.g. because git ignores it.
     """
 
     def is_checked(path: Path) -> bool:

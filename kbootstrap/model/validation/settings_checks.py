@@ -60,7 +60,7 @@ def check_sysctls(cluster: Cluster) -> Iterator[Issue]:
 
 
 def check_backup_secrets(cluster: Cluster) -> Iterator[Issue]:
-    """Warn about secrets in a target's options. They still work, because the first release accepted them."""
+    """Warn about secrets in a backup target's `options`. They still work, because the first release accepted them."""
     for name, target in cluster.settings.backup.targets.items():
         for option in target.inline_secrets:
             where = ("backup", "targets", name, "options", option)

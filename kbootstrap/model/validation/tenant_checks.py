@@ -84,7 +84,7 @@ def _check_fractions(where: Location, amounts: Mapping[str, str]) -> Iterator[Is
 
 
 def check_defaults(cluster: Cluster) -> Iterator[Issue]:
-    """Check that the API admits pods without `resources`: requests within limits, and limits that quotas need."""
+    """Check that tenants' default requests do not exceed default limits; warn if a quota needs a missing default."""
     for name, tenant in cluster.settings.tenants.items():
         found = (issue for namespace in tenant.namespaces for issue in _check_admission(name, tenant, namespace))
         yield from dict.fromkeys(found)

@@ -16,7 +16,7 @@ _SUBSTITUTE = (
 
 
 def check_text(value: object, where: Location = ()) -> Iterator[Issue]:
-    """Yield warnings about misleading values in a document, whether or not they are valid."""
+    """Warn about inventory values that mislead: unexpanded variables or templates, and text read as a number."""
     if isinstance(value, dict | list):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
             yield from check_text(item, (*where, key))
@@ -36,7 +36,7 @@ def check_text(value: object, where: Location = ()) -> Iterator[Issue]:
 
 
 def _check_number_spelling(where: Location, text: str, number: object) -> Iterator[Issue]:
-    """Warn about a version such as 1.10, or a commit such as 12345e6, whose spelling changes as a number."""
+    """Warn about unquoted text that changes when YAML reads it as a number: version 1.10, or commit 12345e6."""
     if type(number) in (int, float) and re.fullmatch(r"\d+(\.\d+|e\d+)", text) and str(number) != text:
         if is_secret(where):
             yield Issue(where, "this is read as a number", "if it is text, quote it", warning=True)

@@ -41,7 +41,7 @@ def _from_cron(text: str, fields: Sequence[str]) -> str:
     minute, hour, day, month, weekday = fields
     if not day.startswith("*") and not weekday.startswith("*"):
         hint = "cron would run it when either matches: set only one of them"
-        raise InvalidValue(f"{text!r} has both a day of the month and a weekday", hint)
+        raise InvalidValue(f"the cron expression {text!r} has both a day of the month and a weekday", hint)
     try:
         days = sorted({number % len(_DAYS) for number in _numbers(weekday, 0, 7, _DAYS)})
         date = f"*-{_to_systemd(month, 1, 12, _MONTHS)}-{_to_systemd(day, 1, 31)}"

@@ -33,7 +33,7 @@ _SIZE = re.compile(r"([0-9]{1,20}) ?(?:([KMGT])I?B?)?", re.IGNORECASE)
 
 @dataclass(frozen=True, slots=True)
 class Unit:
-    """The unit of an inventory key. `factors` has each accepted suffix in ms or bytes, and `size` the unit itself."""
+    """The unit of an inventory key. `size` is one such unit in ms or bytes; `factors` has the same for each suffix."""
 
     name: str
     factors: Mapping[str, int]

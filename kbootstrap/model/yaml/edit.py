@@ -58,7 +58,7 @@ def _set_version(document: Document, lines: list[str], version: Version) -> list
 def set_schedule(path: Path, schedule: str | None) -> bool:
     """Atomically set the backup schedule (None: on demand only) in an inventory file; return whether it changed.
 
-    Raises InvalidInput if the section is not written on separate lines.
+    Raises InvalidInput if there is no `backup` section, or `backup.schedule` cannot be edited on its own line.
     """
     document = parse_document(read_text(path), path)
     section = document.value.get("backup")

@@ -44,7 +44,7 @@ def _remove_hosts(document: Document, lines: list[str], names: Collection[str]) 
 
 
 def _mentions(document: Document, names: Collection[str]) -> Iterator[tuple[Mark, str]]:
-    """Yield the positions of the hosts' own entries, and those at which groups list them."""
+    """Yield the file position and name of each mention of these hosts in an inventory's `hosts` and `groups`."""
     hosts, groups = child(document.root, "hosts"), child(document.root, "groups")
     if isinstance(hosts, MapNode):
         yield from ((mark, name) for name, (mark, _) in hosts.entries.items() if name in names)
@@ -82,7 +82,7 @@ def _end(lines: list[str], start: int, indent: int) -> int:
 
 
 def _without(value: dict[str, Any], names: Collection[str]) -> dict[str, Any]:
-    """Return the expected content of the inventory after the removal."""
+    """Return the parsed inventory `value` as it should be once the hosts in `names` are removed."""
     hosts = {name: host for name, host in value["hosts"].items() if name not in names}
     groups = {
         name: {**group, "hosts": [host for host in group["hosts"] if host not in names]}
