@@ -57,7 +57,7 @@ def etcd_healthy(scope: CheckContext) -> Check:
 
 
 def etcd_serving(scope: CheckContext) -> Check:
-    """Check that the host's etcd member serves a linearizable read, ignoring alarms: for restarts before a disarm."""
+    """Check that the host's etcd member serves a linearizable read, ignoring alarms, which may be disarmed later."""
     return replace(etcd_healthy(scope), name="etcd-serving", probe=_ignoring_alarms(f"{ETCDCTL} endpoint health"))
 
 

@@ -11,8 +11,8 @@ from kbootstrap.steps.unit import Unit
 
 @dataclass(frozen=True, slots=True)
 class Repair:
-    """A script that repairs a runtime fault. It runs just ahead of the unit named in `before`, after its files are
-    updated.
+    """A script that repairs a runtime fault. It runs after the files of the systemd unit `before` are updated, and just
+    before the step that starts or restarts that unit.
     """
 
     title: str

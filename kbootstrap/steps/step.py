@@ -132,7 +132,7 @@ def has_key_material(path: PurePosixPath, content: bytes) -> bool:
 
 
 def _keep_copy(path: PurePosixPath, new: str) -> str:
-    """Return shell code that copies `path` to REPLACED, for root only, unless it is empty or identical to `new`."""
+    """Shell that backs up `path` in a root-only `.replaced` directory beside it, unless empty or the same as `new`."""
     file, directory = quote(path), quote(path.parent / REPLACED)
     return (
         f"if [ -s {file} ] && ! cmp -s {file} {new}; then\n"

@@ -69,7 +69,7 @@ class Sysctls:
         )
 
     def _boot_values(self, seen: Facts) -> dict[str, str]:
-        """Return the sysctl values to persist. Ours load last at boot, so a higher limit from another file is kept."""
+        """Return the sysctl values to persist, keeping other files' higher limits: kbootstrap's file loads last."""
         values = dict(self.values)
         for other in seen[SysctlSettings()]:
             if other.key in self.at_least & values.keys() and self.accepts(other.key, other.value, values[other.key]):

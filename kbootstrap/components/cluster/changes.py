@@ -33,7 +33,7 @@ def describe_deletion(key: ObjectKey) -> str:
 
 
 def deletion_loss(lookup: Lookup, item: Object) -> str | None:
-    """Describe the data lost by deleting an object (its own, or its PVCs), or return None. Unknown counts as lost."""
+    """Describe the data lost by deleting an object (its own, or its PVCs'); None if none. If unsure, assume a loss."""
     key, response = ObjectKey.of(item), lookup.get(item)
     if response.status == HTTPStatus.NOT_FOUND:
         return None

@@ -191,7 +191,7 @@ class Release(FollowUpStep):
     def _protected(self, lookup: Lookup) -> list[ObjectKey]:
         """The namespaces, CRDs, PVCs and PVs to protect from Helm during an upgrade, as the plan expects them to stay.
 
-        A chart that uses `lookup` may render differently in the cluster than it did for the plan.
+        A chart that uses Helm's `lookup` function may render differently in the cluster than it did for the plan.
         """
         expected = (item for key, item in self.after.items() if key[:2] in HOLDS_DATA and key in self.before)
         found = (lookup.live(item) for item in expected if not _is_kept(item))
@@ -280,7 +280,7 @@ class Uninstall(FollowUpStep):
 
 
 def _orphaned_claims_loss(item: Object) -> str | None:
-    """Describe the loss if a StatefulSet's claims outlive the release, but the chart's generated passwords do not."""
+    """Describe the risk of uninstalling a release with a StatefulSet: its PVCs stay, but generated passwords do not."""
     key = ObjectKey.of(item)
     has_claims = key[:2] == STATEFUL_SET and (item.get("spec") or {}).get("volumeClaimTemplates")
     return f"delete {key} and the release's Secrets, which the data in its claims may need" if has_claims else None

@@ -234,7 +234,7 @@ class InventoryObjects(FollowUpStep):
         return _Update(key, entry, item, diff, update_loss(live, item), record=record)
 
     def _has_lost_namespace(self, lookup: Lookup, key: ObjectKey) -> bool:
-        """Whether the object's namespace was deleted and is created again: what a Job did there is gone with it."""
+        """Whether the object's namespace is missing and this run recreates it, so a Job's results there are lost."""
         namespace = ObjectKey(*NAMESPACE, "", key.namespace)
         is_created = namespace in self._wanted or key.namespace in self.namespaces
         if not is_created or namespace in lookup.seen[self._live_objects]:

@@ -185,6 +185,6 @@ def node_labels(ctx: HostContext) -> list[Step]:
 
 
 def labels_of(host: Host) -> dict[str, str]:
-    """The labels of a node: its roles, and the inventory's."""
+    """The labels of a node: one for each of its roles, plus those that the inventory sets for the host."""
     roles = {f"{ROLE_LABEL}{role}": "" for role in _ROLES if role in host.roles}
     return {**roles, **host.labels}

@@ -51,10 +51,10 @@ def _pod_cidr_spec(subnet: IPv4Network) -> dict[str, Any]:
 
 
 def replace_node(node: Mapping[str, Any], *, keep_routes: bool) -> str:
-    """Shell that replaces the Node object of the same name with `node`. If interrupted, `registrations` completes it.
+    """Shell that replaces the Node object of the same name with `node`. If interrupted, the next run recreates it.
 
     With vxlan, replies to traffic through the node use its old subnet until flannel has the new one. `keep_routes`
-    makes the other nodes keep their route to it.
+    makes the other nodes keep their route to the old subnet.
     """
     name = node["metadata"]["name"]
     saved = {
@@ -136,7 +136,7 @@ class RecreateNode:
 
 @dataclass(frozen=True, slots=True)
 class AssignPodCidrs:
-    """Assigns a pod CIDR to each of these nodes that has none. Waits up to `seconds` for a new node to register."""
+    """Assigns a pod CIDR to each of `nodes` that has none. Waits up to `seconds` for a new node to register."""
 
     nodes: tuple[str, ...]
     cluster_cidr: IPv4Network

@@ -29,7 +29,7 @@ which check every 10 s, to create their own (defaultservicecidr)."""
 
 
 def service_cidrs(ctx: HostContext) -> list[Step]:
-    """Give the API and DNS Services addresses in a new CIDR, alongside the former ones, if the CIDR has changed.
+    """If the Service CIDR has changed, give the API and DNS Services addresses in it, alongside their former ones.
 
     Healthy when `kubectl get service --all-namespaces` shows `kubernetes` and `kube-dns` in the new CIDR.
     """

@@ -103,7 +103,10 @@ def _pod_policy(cluster: Cluster) -> Object:
 
 
 def _adds(items: str, test: str) -> str:
-    """CEL that is true if a request adds to the list `items` an `item` that passes `test`. {} stands for the object."""
+    """CEL that is true if a request adds an `item` that passes `test` to a list in the requested object.
+
+    `items` is the CEL expression for that list, with `{}` in place of the object.
+    """
     new, old = items.format("object"), items.format("oldObject")
     return f"{new}.exists(item, {test} && (oldObject == null || !(item in {old})))"
 

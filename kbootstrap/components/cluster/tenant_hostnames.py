@@ -38,7 +38,7 @@ _OVERLAP = f"({_COVERS.format('name', 'other')} || {_COVERS.format('other', 'nam
 
 
 def hostname_policies(cluster: Cluster, manifests: Collection[Object]) -> Iterator[Object]:
-    """The admission policies and bindings that keep tenants off others' hostnames, also those in `manifests`."""
+    """The admission policies and bindings that deny a tenant hostnames that others use, including in `manifests`."""
     given = _assignment_policy(cluster)
     yield from (given, binding(given))
     owners = _namespaces(cluster, manifests)
@@ -81,7 +81,7 @@ def _assignment_policy(cluster: Cluster) -> Object:
 
 
 def _first_use_policies(cluster: Cluster, api: str, kind: str, owners: Mapping[str, str | None]) -> Iterator[Object]:
-    """The admission policy that denies tenants a hostname already used by another's `kind`, bound per namespace."""
+    """The admission policy, bound per namespace, that denies a tenant hostnames used by a `kind` object outside it."""
     in_use = _forbid_name(f"{_NAMES.format('params')}.exists(other, {_OVERLAP})", "' is in use outside of this tenant'")
     first_use = policy(
         f"kbootstrap-hostnames-{kind.lower()}",
@@ -117,7 +117,10 @@ def _forbid_name(test: str, reason: str) -> Mapping[str, str]:
 
 
 def _variables(cluster: Cluster) -> list[Mapping[str, str]]:
-    """The hostname policies' CEL variables: `tenant`, its hostnames (`given`), and the object's `others`."""
+    """The hostname policies' CEL variables: `tenant`, its assigned hostnames (`given`), and `others`.
+
+    `others` are the hostnames in the requested object that are not assigned to the tenant.
+    """
     given = {
         name: [*one.hostnames, *(pattern for ns in one.namespaces for pattern in _service_names(cluster, f"*.{ns}"))]
         for name, one in cluster.settings.tenants.items()

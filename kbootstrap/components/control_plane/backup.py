@@ -211,7 +211,7 @@ def rclone_config(wanted: Backup, files: Mapping[Path, bytes], known: Mapping[st
 
 
 def remote_path(name: str, target: Target, cluster: str) -> str:
-    """The rclone path of a cluster's backups on a target."""
+    """The rclone path of a cluster's backups on `target`, the backup destination whose rclone remote is `name`."""
     return f"{name}:{target.path.rstrip('/')}/{cluster}"
 
 

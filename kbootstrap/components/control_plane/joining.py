@@ -57,9 +57,9 @@ class JoiningMember:
 def joining_member(
     cluster: Cluster, host: Host, together: frozenset[str] = frozenset(), leaving: frozenset[str] = frozenset()
 ) -> JoiningMember:
-    """Describe the etcd member that `host` adds to the cluster. Hosts in `together` also join, so cannot add it.
+    """Return the template variables for adding the etcd member on `host` through one of the existing members.
 
-    `leaving` are hosts that have lost the etcd role, but whose members can still add it.
+    Hosts in `together` are also joining, so are not used. Those in `leaving` lost the etcd role, but are still used.
     """
     voters = (other for other in cluster.hosts if other.is_etcd or other.name in leaving)
     others = (other for other in voters if other != host and other.name not in together)

@@ -94,7 +94,7 @@ def issuers(cluster: Cluster) -> tuple[str, ...]:
 
 
 def _transitional_issuers(ctx: HostContext) -> tuple[str, ...]:
-    """The service account issuers, the one now signing first: other apiservers would reject tokens of a new one."""
+    """The service account issuers, with the current one first: other apiservers would reject a new issuer's tokens."""
     wanted = issuers(ctx.cluster)
     signing = ctx.facts.get(FLAGS, {}).get(ISSUER_FLAG, ())[:1]
     return tuple(sorted(wanted, key=lambda issuer: issuer not in signing))

@@ -33,7 +33,7 @@ def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
     """On an etcd host, take and verify a snapshot before a version change, unless the command `skip_if` succeeds.
 
     Each member's host takes its own, so that no single disk has the only copy. Healthy when
-    `sha256sum --check FILE.sha256` succeeds in the directory.
+    `sha256sum --check FILE.sha256` succeeds in the snapshot directory.
     """
     if not ctx.host.is_etcd:
         return []

@@ -31,7 +31,9 @@ apiserver is removed or restored."""
 
 @dataclass(frozen=True, slots=True)
 class EndpointScript:
-    """Input of the `kube-endpoint` health checker. Times are in 1/100 s; `check_timeout` and `certain` in seconds.
+    """Template variables of `kube-endpoint`, the script that removes unhealthy apiservers from nginx's upstream list.
+
+    Times are in 1/100 s, except `check_timeout` and `certain`, which are in seconds.
 
     On `check_timeout`: of 900 checks on a machine with seven runnable processes per core, 99% took less than 0.12 s and
     one took 0.4 s; with twenty processes, 0.7 s was too short.
@@ -126,6 +128,6 @@ def watch(ctx: HostContext) -> list[Step]:
 
 
 def interval(cluster: Cluster) -> int:
-    """Seconds between a proxy's health checks. An integer, so that adding a worker does not reconfigure the others."""
+    """Seconds between a proxy's apiserver health checks. Rounded up, so a new worker rarely reconfigures the others."""
     proxies = sum(has_proxy(cluster, host) for host in cluster.hosts)
     return max(1, ceil(proxies / MAX_CHECKS_PER_SECOND))

@@ -146,7 +146,8 @@ class _Useful:
 
 @dataclass(frozen=True, slots=True)
 class _Others:
-    """Input of keepalived's check for network isolation, which probes kube-`proxies` and other `daemons`.
+    """Template variables of keepalived's network isolation check. It probes other hosts' kube-proxies (`proxies`),
+    apiservers and kubelets (`daemons`). `rank` is this host's index among the hosts that may hold the VIP.
 
     `again` is the probe interval (twice per second while the script runs), `greeting` the timeout of one probe, and
     `timeout` the timeout for probing all targets. Their sum, 1.5 s, is the longest that an isolated host keeps the
@@ -361,7 +362,7 @@ def _interface(ctx: HostContext) -> str:
     interface = ctx.facts[Identity()].interface_of(ctx.host.address)
     if interface is None:
         raise PreflightFailed(
-            f"no interface of {ctx.host.name} has the address {ctx.host.address}",
+            f"cannot configure keepalived: no interface of {ctx.host.name} has the address {ctx.host.address}",
             hint="correct the host's `address` in the inventory (SSH may use another one: `ssh_address`)",
         )
     return interface.name

@@ -60,7 +60,7 @@ class IpvsTable:
         return self._repair_servers(now)
 
     def _restart_if_missing(self) -> Change:
-        """Restart keepalived if the reload was not enough: one started for VRRP only ignores virtual servers."""
+        """Restart keepalived if a reload adds no virtual server, as happens if it was started with only VRRP."""
         found = f"ipvsadm --save --numeric | grep -q -- '-A -t {self.wanted.address} '"
         wait = f"for try in 1 2 3 4 5; do ! {found} || exit 0; sleep 0.2; done"
         return Change(

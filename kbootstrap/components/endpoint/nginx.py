@@ -131,7 +131,7 @@ def http_service(
 
 
 def _registry_proxy(cluster: Cluster, host: Host) -> RegistryProxy | None:
-    """Nginx's proxy settings for the image registry, if enabled. With LVS, which forwards only the API, no VIPs."""
+    """Nginx's proxy settings for the image registry, if enabled. Omits the VIPs with LVS, which serves only the API."""
     if not cluster.settings.registry.on:
         return None
     port = cluster.settings.registry.port

@@ -52,7 +52,7 @@ _BACKUP_TIMER = unit_path(backup.TIMER)
 
 @dataclass(frozen=True, slots=True)
 class HostMetricsScript:
-    """Input of the metrics script: the output file, the certificate directory, and the journal that records drills."""
+    """Input of the host metrics script: its output file, the certificate directory, and the record of fault drills."""
 
     target: PurePosixPath
     journal: str | None

@@ -23,9 +23,9 @@ USES_OTHER_CNI = Succeeds(f"[ -e {unit_path(kubelet.UNIT)} ] && ! {USES_FLANNEL.
 
 
 def cni_migration(ctx: HostContext) -> list[Step]:
-    """Move the node's pods from flannel to the other CNI, after the guard `drained` has evicted what it can.
+    """Move the node's pods from flannel to the CNI that replaces it. Runs after the node has been drained.
 
-    Healthy when the node's pods have addresses from the other CNI.
+    Pods that the drain could not evict are moved too. Healthy when the node's pods have addresses from the new CNI.
     """
     return [LeaveFlannel()] if ctx.cluster.settings.network.former_cni else []
 

@@ -67,7 +67,7 @@ def _config(ctx: HostContext) -> list[Step]:
 
 
 def _proxy(ctx: HostContext) -> Step:
-    """Write containerd's HTTP proxy variables to a private file, as units are world-readable. CNI plugins get them."""
+    """Write containerd's HTTP proxy variables, which CNI plugins inherit, to a private file: unit files are public."""
     if ctx.http_proxy is None:
         return Absent(PROXY)
     lines = "".join(f"{name}={value}\n" for name, value in ctx.http_proxy.environment.items())

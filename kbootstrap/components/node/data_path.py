@@ -130,7 +130,7 @@ def _node_faults(
 
 
 def _rejoin_network(problem: str) -> RuntimeFault:
-    """Return a fault for a node whose pod CIDR changes by re-registering: pods stop until flanneld has the new one."""
+    """Return a fault for a node that re-registers with a new pod CIDR. The repair stops pods until flanneld has it."""
     units = (kubelet.UNIT, flannel.UNIT)
     script = (f"systemctl stop {' '.join(units)}", stop_pods(), flannel.CLEAN_CNI_STATE.script)
     return RuntimeFault(

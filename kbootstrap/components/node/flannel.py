@@ -51,7 +51,7 @@ ADDRESS_SECONDS = 120
 
 @dataclass(frozen=True, slots=True)
 class CniScript:
-    """Input of the script that writes flannel's CNI configuration, which reads the rest from `subnet_file`."""
+    """Input of the script that writes flannel's CNI configuration. The node's network settings are in `subnet_file`."""
 
     subnet_file: PurePosixPath = SUBNET_FILE
     directory: PurePosixPath = CNI_CONFIG

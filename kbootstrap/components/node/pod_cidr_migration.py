@@ -18,7 +18,7 @@ START_SECONDS = 120
 
 
 def pod_cidr_migration(ctx: HostContext) -> list[Step]:
-    """Move the node out of a former pod CIDR. The guard `reregistered` has assigned it a subnet of the new one.
+    """Move the node from a former pod CIDR to the new one, after its Node object was recreated with a new subnet.
 
     Healthy when `kubectl get node HOST -o jsonpath={.spec.podCIDR}` and its pods' addresses are in the new CIDR.
     """
@@ -35,7 +35,7 @@ def _units(cluster: Cluster) -> tuple[str, ...]:
 
 
 def leave_network(cluster: Cluster, subnet: IPv4Network) -> str:
-    """Shell that stops the pods of a node that gets a new subnet. No pod starts until `ResumePods`.
+    """Shell that stops the pods of a node that gets a new subnet. No pod starts until the `ResumePods` step runs.
 
     If the run is interrupted, `up` restarts the stopped units.
     """

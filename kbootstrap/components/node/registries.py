@@ -128,7 +128,7 @@ def own_servers(cluster: Cluster, host: Host) -> tuple[Server, ...]:
 
 
 def _own_server(address: str) -> Server:
-    """containerd's entry for the cluster's registry. It dials for 3 s, not 30: after a VIP failover, a retry works."""
+    """containerd's entry for the cluster's registry, with a 3 s dial timeout (not 30) to retry after a VIP failover."""
     return Server(f"https://{address}", str(paths.CA_CERTIFICATE), insecure=False, client=CLIENT, dial_timeout="3s")
 
 
