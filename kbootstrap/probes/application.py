@@ -49,7 +49,7 @@ INTERVAL = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """The settings of the probe application. With only one worker, its replicas may also run on control-plane hosts.
+    """The settings of the test application that probes request. With one worker, it may also run on control planes.
 
     `ingress_classes` are the classes of the controllers that route requests to it by hostname.
     """
@@ -71,7 +71,7 @@ class Application:
 
 @dataclass(frozen=True, slots=True)
 class ProbeNamespace:
-    """A probe namespace, and the NodePort on which every node exposes the application."""
+    """The namespace of the test application that probes request, and the NodePort that exposes it on every node."""
 
     namespace: str
     node_port: int

@@ -16,10 +16,10 @@ INGRESS = "ingress"
 
 
 def probe_name(kind: str, place: str) -> str:
-    """Return the name of a probe of this kind at a location. The local machine has no suffix."""
+    """Return a probe's name: `KIND.PLACE`, or only `KIND` if `place` is empty (sent from this machine)."""
     return f"{kind}.{place}" if place else kind
 
 
 def kind_of(name: str) -> str:
-    """Return the kind of a probe, without its location."""
+    """Return a probe's name without its location suffix: `api-new` for `api-new.w1`."""
     return name.partition(".")[0]

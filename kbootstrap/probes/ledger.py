@@ -14,14 +14,14 @@ from kbootstrap.probes.spec import object_name
 
 @dataclass(frozen=True, slots=True)
 class Ledger:
-    """The object names of all writes, by outcome."""
+    """The names of the objects that the probes tried to write, by outcome: acknowledged, failed or unknown."""
 
     acknowledged: frozenset[str]
     failed: frozenset[str]
     unknown: frozenset[str]
 
     def compare(self, present: Collection[str], where: str) -> "ReadBack":
-        """Find the acknowledged writes missing from `present`, the names in `where`: `the API` or `etcd on cp1`."""
+        """Compare the probes' writes with the object names `present` in the source `where`, such as `etcd on cp1`."""
         found = frozenset(present)
         return ReadBack(
             where,
@@ -43,7 +43,7 @@ class ReadBack:
     """The result of reading the probes' writes back from one source: the API or an etcd member.
 
     `lost`: acknowledged but missing. `unexpected`: failed but present, which no client would expect.
-    `unknown_present`: the number of unknown writes that exist. `problem`: why the source could not be read.
+    `unknown_present`: how many writes with an unknown outcome exist. `problem`: why the source could not be read.
     """
 
     where: str

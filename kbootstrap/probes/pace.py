@@ -45,7 +45,7 @@ PROBER_DELAYED = "this machine was too busy to send its requests; measure from a
 
 @dataclass(frozen=True, slots=True)
 class Jitter:
-    """A probe's latency in seconds in the steady state before the fault. It is reported but never subtracted."""
+    """A probe's baseline latency in seconds, before a fault is injected. Reported, never subtracted from results."""
 
     probe: str
     median: float
@@ -75,7 +75,7 @@ def find_slow_probe(found: Sequence[Jitter]) -> Jitter | None:
 
 
 def wait_until_fast(recording: Recording, seconds: float, deadline: float) -> Jitter | None:
-    """Wait until responses are fast enough for `seconds`. Return the slowest probe if the deadline passes first."""
+    """Wait until every probe's p99 latency over `seconds` is within BUSY_SECONDS. At `deadline`, return the slowest."""
     while True:
         now = time.monotonic()
         slowest = find_slow_probe(jitter(recording.samples().tracks, now - seconds, now))
@@ -85,10 +85,10 @@ def wait_until_fast(recording: Recording, seconds: float, deadline: float) -> Ji
 
 
 def ramp_up(recording: Recording, ceiling: float, needed: float = 0.0) -> None:
-    """Double the recording's rate limit step by step up to `ceiling`, as long as requests do not queue.
+    """Double the probes' request rate step by step up to `ceiling`, as long as requests do not queue.
 
-    Then settle below the last sustained rate. Headroom is reduced only to reach `needed`. Measurement is abandoned on
-    hosts that are slow even at the starting rate (see `give_up`).
+    If they queue, use the last sustained rate divided by HEADROOM, or more of that rate if `needed` is higher.
+    Measurement is abandoned on hosts that are slow even at the starting rate (see `give_up`).
     """
     start = recording.limit
     if start >= ceiling or (best := _first_step(recording)) == math.inf:
@@ -102,7 +102,10 @@ def ramp_up(recording: Recording, ceiling: float, needed: float = 0.0) -> None:
 
 
 def _first_step(recording: Recording) -> float:
-    """Return the typical latency at the starting probe rate, infinite if never sustained. Slow hosts get pauses."""
+    """Return the typical latency at the starting probe rate, or infinity if the hosts never sustain that rate.
+
+    While responses are slow, the rate is lowered to IDLE_RATE between attempts.
+    """
     start, deadline = recording.limit, time.monotonic() + BASELINE_TIMEOUT
     time.sleep(STEP_SECONDS)  # the first requests also open the keep-alive connections
     while True:

@@ -85,7 +85,7 @@ class Prober:
             await self._schedule(start, interval, act, scatter=SCATTER)
 
     def _interval(self, probe: Probe, serial: int) -> float:
-        """Return the seconds until the next request. Record limit changes, which determine the resolution."""
+        """Return the seconds until a probe's next request, and record any change of the rate limit for the report."""
         now = time.monotonic()
         if (limit := self.throttle.rate(now)) != self._recorded_limit:
             self._recorded_limit = limit

@@ -31,10 +31,10 @@ SAMPLES = "samples.jsonl"
 
 @contextmanager
 def probing(spec: Spec, recording: Recording, directory: Path | None = None) -> Iterator[None]:
-    """Run the prober in this context; afterward the recording is complete. Samples stay in `directory`, if set.
+    """Run the process that sends the probes during the `with` block; afterward `recording` is complete.
 
-    `spec.samples` is set here. Raises CommandFailed if the prober does not start; an early exit is reported in the
-    recording's statistics. The prober exits if this process dies, because its stdin is closed.
+    Sets `spec.samples`, the samples file, which is kept if `directory` is given. Raises CommandFailed if the process
+    does not start; an early exit is reported in the recording's statistics. It exits with its parent, as stdin closes.
     """
     with private_dir() if directory is None else nullcontext(directory) as target, TemporaryFile() as stderr:
         target.mkdir(parents=True, exist_ok=True)

@@ -87,7 +87,7 @@ def sample_line(probe: int, serial: int, began: float, seconds: float, outcome: 
 
 
 def event_line(kind: str, at: float, value: str | float) -> str:
-    """Return the JSON line for a count of REPLICAS, an object SEEN by the watch, a CUT of the watch or a rate LIMIT."""
+    """Return the JSON line for an event: a replica count, an object seen by the watch, a watch break or a new limit."""
     return f'["{kind}",{at:.6f},{json.dumps(value)}]\n'
 
 

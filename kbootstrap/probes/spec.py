@@ -95,7 +95,7 @@ class ReplicaCount:
 class Watch:
     """The settings of an API watch on the list at `path`. It reconnects if no data arrives within `timeout` seconds.
 
-    Kubernetes HTTP/2 clients ping after 5 s if configured to (HTTP2_READ_IDLE_TIMEOUT_SECONDS).
+    For comparison, Kubernetes HTTP/2 clients can be configured to ping after 5 s (HTTP2_READ_IDLE_TIMEOUT_SECONDS).
     """
 
     target: Target

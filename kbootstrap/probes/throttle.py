@@ -28,7 +28,7 @@ class Throttle:
     _low_until: float = -math.inf
 
     def back_off(self, now: float) -> None:
-        """Lower the rate: requests that pile up in an outage would all hit the cluster just as it recovers."""
+        """Lower the probe rate for a while, so that requests queued in an outage do not hit a recovering cluster."""
         self._low_until = now + BACKOFF_SECONDS
 
     def rate(self, now: float) -> float:
@@ -37,9 +37,9 @@ class Throttle:
 
 
 def longest_gap(usual: float, limit: float) -> float:
-    """Return the maximum seconds between two requests of a probe with this `usual` gap, while `limit` applies.
+    """Return the maximum seconds between two requests of a probe, given its `usual` interval and the rate `limit`.
 
-    The limit is infinite for samples of older releases, whose probes kept to a fixed grid.
+    `limit` is infinite for samples recorded by older kbootstrap releases, whose probes sent at fixed intervals.
     """
     return usual if math.isinf(limit) else (1 + SCATTER) * max(usual, 1 / limit)
 

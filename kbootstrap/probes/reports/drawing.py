@@ -162,7 +162,7 @@ def _cropped(track: Track, began: float, ended: float) -> Track:
 def _stacked(
     parts: list[tuple[Lane, int]] | list[tuple[HostBars, int]], gap: int, y: int
 ) -> tuple[tuple[Placed, ...], int]:
-    """Stack the parts vertically, and return them with the next free y coordinate."""
+    """Stack probe lanes or host bars in the timeline chart from `y` down; return them and the next free y."""
     placed = []
     for part, height in parts:
         placed.append(Placed(y, part, height))

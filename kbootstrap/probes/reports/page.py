@@ -14,7 +14,7 @@ MAX_FAILURES = 400
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A probe's row in the table."""
+    """A probe's row in the statistics table of the HTML report."""
 
     name: str
     cells: tuple[str, ...]

@@ -24,7 +24,7 @@ BLIND_SECONDS = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """The time from the first failed request to the next successful one, or the end, in CLOCK_MONOTONIC seconds."""
+    """The time from a probe's first failed request to its next success or the run's end, in CLOCK_MONOTONIC seconds."""
 
     began: float
     ended: float

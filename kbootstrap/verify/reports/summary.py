@@ -13,7 +13,10 @@ _SYMBOLS = {OutcomeStatus.PASSED: "[green]âœ“[/]", OutcomeStatus.FAILED: "[red]â
 
 
 def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
-    """Yield a `verify` report as Rich markup. `verbose` lists every test; else many hosts with equal results merge."""
+    """Yield a `verify` report as Rich markup.
+
+    `verbose` lists every test. Without it, in a large cluster, hosts with the same results share one line.
+    """
     subjects = report.by_subject
     brief = len(subjects.keys() - {CLUSTER, LIVE}) > MOST_LINES and not verbose
     passing = [
@@ -42,7 +45,7 @@ def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
 
 
 def _what_and_where(outcome: Outcome) -> tuple[str, str]:
-    """Return a key for the outcome's test, and the host it concerns: in cluster-wide tests, their parameter."""
+    """Return a key that identifies the outcome's test, and its host (for a cluster or live test, its parameter)."""
     if outcome.subject not in (CLUSTER, LIVE):
         return f"{outcome.suite} {outcome.test}", outcome.subject
     function, _, parameter = outcome.test.partition("[")

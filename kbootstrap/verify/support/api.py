@@ -20,7 +20,7 @@ SERVER_NAME = "kubernetes"
 
 @dataclass(frozen=True, slots=True)
 class ApiAccess:
-    """The tunnel's port on this machine's loopback address, and the credentials for the API."""
+    """The local loopback port of an SSH tunnel to the Kubernetes API, and the credentials for that API."""
 
     port: int
     credentials: Credentials

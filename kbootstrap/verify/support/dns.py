@@ -32,9 +32,9 @@ _RCODES = {0: "found", 2: "server failure (SERVFAIL)", 3: "no such name (NXDOMAI
 
 
 def lookup_script(names: Iterable[str], timeouts: Timeouts) -> str:
-    """A script that prints which names the host resolves, of `names` and those of its package and image sources.
+    """A script that looks up `names` and the host's package and image servers, and prints the names that resolve.
 
-    In an air-gapped network there may be none.
+    In an air-gapped network, possibly none of them resolves.
     """
     seconds = timeouts.scaled(RESPONSE_SECONDS)
     return _LOOKUP.format(names=" ".join(map(quote, names)), tried=MAX_NAMES, seconds=seconds)

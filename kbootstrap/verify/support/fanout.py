@@ -30,7 +30,7 @@ class HostGroup:
         return self.run_each({name: script for name in self.remotes if among is None or name in among})
 
     def run_each(self, scripts: Mapping[str, str], seconds: float = SECONDS) -> dict[str, str]:
-        """Run a different script on each host; `seconds` is the timeout before scaling."""
+        """Run a different script on each host, with a timeout of `seconds` multiplied by `self.scale`."""
 
         def query(name: str) -> str:
             try:

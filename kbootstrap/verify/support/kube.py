@@ -114,7 +114,7 @@ def create_client(access: ApiAccess, scale: float = 1.0) -> Kube:
 
 
 def _read_exec_result(session: websocket.WebSocket, seconds: float) -> tuple[Object | None, str]:
-    """Read a command's final Status (None if the timeout expires first) and its output."""
+    """Read a pod exec session: return its final Status object (None on timeout) and the command's output."""
     deadline, status, output = time.monotonic() + seconds, None, b""
     while status is None and (left := deadline - time.monotonic()) > 0:
         session.settimeout(left)

@@ -30,14 +30,14 @@ CURL_ERRORS = {
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A command that prints the status of a response, and the expected status if only one is right."""
+    """A shell command that probes an application, and the HTTP status that it must print, if a specific one."""
 
     command: str
     wanted: str = ""
 
 
 def test_answers(hosts: HostGroup, cluster: Cluster, application: str) -> None:
-    """The application responds at every virtual IP, with the inventory's key."""
+    """The application responds at every virtual IP; over HTTPS, with the TLS key given in the inventory."""
     requests = dict(_requests(cluster, cluster.settings.applications[application]))
     script = "\n".join(
         f"reply=$({request.command}); printf '%s\\t%s %s\\n' {quote(label)} \"$reply\" $?"
@@ -80,7 +80,10 @@ def _curl(seconds: int, scheme: str, host: str, vip: object, port: int, *options
 
 
 def _pinned(application: Application) -> tuple[str, ...]:
-    """The curl options that pin the key. Hosts may not trust the issuer; `validate` and `up` check the chain."""
+    """The curl options that pin the public key of the application's TLS certificate.
+
+    The hosts may not trust its issuer, so curl does not check the chain; `validate` and `up` do.
+    """
     assert application.certificate is not None
     certificate = x509.load_pem_x509_certificate(application.certificate.read_bytes())
     key = certificate.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)

@@ -11,13 +11,13 @@ PRIVILEGED = ("get secrets", "list secrets", "create pods", "create pods/exec", 
 
 
 def test_console(api: Kube) -> None:
-    """The console serves its page."""
+    """Headlamp serves its web page."""
     page = api.text(f"/api/v1/namespaces/{ADDON.namespace}/services/{PAGE.service}:{PAGE.port}/proxy{PAGE.path}")
     assert "Headlamp" in page, f"kubectl -n {ADDON.namespace} logs {ADDON.ready[0]}"
 
 
 def test_permissions(api: Kube) -> None:
-    """Headlamp's pods have no permissions, the viewer can read but not Secrets, and the administrator has them all."""
+    """Headlamp's pods have no permissions; its viewer account can read, except Secrets; its admin has full access."""
     wanted = {ADDON.name: (), PAGE.viewer: READ, PAGE.admin: READ + PRIVILEGED}
     wrong = [
         f"{account} {'cannot' if action in allowed else 'can'} {action}"

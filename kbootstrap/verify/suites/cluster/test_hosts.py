@@ -19,7 +19,7 @@ def test_authority(hosts: HostGroup, path: object) -> None:
 
 @pytest.mark.parametrize("path", SHARED, ids=str)
 def test_shared_key(hosts: HostGroup, cluster: Cluster, path: object) -> None:
-    """All control-plane hosts have the same key."""
+    """All control-plane hosts have the same CA or service account private key."""
     control_planes = {host.name for host in cluster.control_planes}
     digests = hosts.run(f"sha256sum <{path}", control_planes)
     assert sorted(differing(digests)) == [], f"{path} differs on these hosts, or cannot be read"

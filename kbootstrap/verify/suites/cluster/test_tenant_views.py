@@ -12,7 +12,7 @@ FIELD = "kubernetes.pod_namespace"
 
 
 def test_views(api: Kube, cluster: Cluster) -> None:
-    """Queries for all metrics and all logs find no other namespace."""
+    """A tenant namespace's view of metrics and logs returns no data from other namespaces."""
     namespaces = [namespace for tenant in cluster.settings.tenants.values() for namespace in tenant.namespaces]
     foreign = {one: others for one in namespaces if (others := _visible(api, cluster, one) - {one})}
     assert foreign == {}, "`kbootstrap up` restores the configuration of tenant-views"

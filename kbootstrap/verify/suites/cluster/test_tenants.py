@@ -36,7 +36,7 @@ def in_use(api: Kube) -> dict[str, set[str]]:
 
 
 def test_members(api: Kube, cluster: Cluster, tenant: str, in_use: dict[str, set[str]]) -> None:
-    """A member can neither leave the tenant's namespaces, nor take another tenant's traffic."""
+    """A tenant's user can neither reach beyond the tenant's namespaces, nor take another tenant's traffic."""
     settings = cluster.settings.tenants[tenant]
     rules = {namespace: settings.rules(namespace) for namespace in settings.namespaces}
     groups = {namespace: group for namespace, one in rules.items() for group in (*one.access.edit, *one.access.admin)}

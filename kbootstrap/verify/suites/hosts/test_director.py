@@ -38,9 +38,9 @@ def test_real_server(host: Remote, subject: Host, cluster: Cluster, real_server:
 
 
 def test_proxy(host: Remote, subject: Host, cluster: Cluster, control_plane: Host) -> None:
-    """The proxy of a control-plane host reaches a ready apiserver.
+    """The LVS director reaches a ready apiserver through the nginx proxy of a control-plane host.
 
-    This uses a separate port: the holder of the virtual IP can reach only itself at that address.
+    The request uses a separate port on that host: a director that holds the virtual IP reaches only itself at that IP.
     """
     # Any apiserver may respond: its certificate has the endpoint's name, but not the names of other hosts.
     through = f"--connect-to ::{control_plane.address}:{PROXY_FOR_DIRECTORS}"

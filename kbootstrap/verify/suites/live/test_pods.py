@@ -10,7 +10,7 @@ from kbootstrap.verify.support.sandbox import Pods
 
 
 def test_image(node: Host, spec: SessionSpec) -> None:
-    """The node has the image of the checks."""
+    """The node has the container image of the test pods."""
     assert spec.image_problems.get(node.name, "present") == "present", "test pods cannot run on the node without it"
 
 

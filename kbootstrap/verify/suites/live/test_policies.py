@@ -42,7 +42,7 @@ def leaks(
 def _attempts(
     cluster: Cluster, free: Mapping[str, Pod], closed: Mapping[str, Pod], nodes: tuple[str, str]
 ) -> Iterator[str]:
-    """Yield commands by which the first node's pods try connections that the policy forbids, printing successes."""
+    """Yield commands that make the test pods on `nodes[0]` try what a NetworkPolicy forbids, and print any success."""
     here = nodes[0]
     for pod, others in ((free[here], closed), (closed[here], free)):
         for other in {others[node].name: others[node] for node in nodes}.values():

@@ -53,7 +53,7 @@ def test_pods(api: Kube, stage: Sandbox, cluster: Cluster, spec: SessionSpec) ->
 def _egress(api: Kube, cluster: Cluster) -> dict[str, Object]:
     """Return the distinct egress rules of all tenants' NetworkPolicies, without each tenant's access to itself.
 
-    The pod runs under a copy of them, because in a tenant's namespace it would count against the quota.
+    The test pod runs elsewhere under a copy of these rules: in a tenant's namespace it would count against the quota.
     """
     found = {}
     for name, tenant in cluster.settings.tenants.items():
