@@ -28,7 +28,7 @@ def first_certificate(content: bytes) -> x509.Certificate:
     """Return the first certificate in `content`. Raises ValueError if there is none."""
     for certificate in certificates(content):
         return certificate
-    raise ValueError("no certificate")
+    raise ValueError("the PEM data contains no certificate")
 
 
 def is_signed_by(certificate: x509.Certificate, issuers: Iterable[x509.Certificate]) -> bool:

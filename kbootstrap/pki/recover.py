@@ -131,9 +131,9 @@ def _versions(
 
 
 def _drop_mismatched(publics: Versions, privates: Versions) -> tuple[Versions, Versions]:
-    """Return the versions of a certificate (or public key) and its private key, without those that parse but are bad.
+    """Filter the hosts' differing copies of a certificate (or public key) and of its private key, dropping bad ones.
 
-    A version is bad if a signature is invalid or no host has the other half of the pair. If all are bad, all are kept.
+    A copy is bad if a signature is invalid or no host has the other half of the pair. If all are bad, all are kept.
     """
 
     def prefer(versions: Versions, is_good: Callable[[bytes], bool]) -> Versions:
@@ -147,7 +147,7 @@ def _drop_mismatched(publics: Versions, privates: Versions) -> tuple[Versions, V
 
 
 def _is_self_contained(bundle: bytes) -> bool:
-    """Whether every certificate is signed by one in the same file."""
+    """Whether every certificate in a PEM bundle is signed by a certificate in the same bundle."""
     found = list(certificates(bundle))
     return all(is_signed_by(certificate, found) for certificate in found)
 

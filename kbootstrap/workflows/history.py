@@ -40,7 +40,7 @@ class PastRun:
 
     @property
     def drill(self) -> str:
-        """The name of the drill; empty if the run was not a drill."""
+        """The name of the failover drill that this run performed; empty if the run was not a drill."""
         return self.command.removeprefix(DRILL_PREFIX) if self.command.startswith(DRILL_PREFIX) else ""
 
 

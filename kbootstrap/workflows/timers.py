@@ -189,7 +189,7 @@ def calendar_expression(text: str) -> str:
 
 
 def _quote_word(text: str, dollar: str) -> str:
-    """Quote one word for a unit file. systemd expands `%` everywhere and `$` in commands."""
+    """Quote one word for a unit file, writing `$` as `dollar`. systemd expands `%` everywhere and `$` in commands."""
     for special, plain in (("\\", "\\\\"), ('"', '\\"'), ("%", "%%"), ("$", dollar)):
         text = text.replace(special, plain)
     return f'"{text}"'

@@ -39,4 +39,4 @@ class WrongVersion(BackupUnusable):
 
 
 class Unproven(BackupUnusable):
-    """A backup failed a test restore: etcd or the API server rejects its data, or that differs from its manifest."""
+    """A backup failed a test restore: etcd or the API server rejects its data, or the data and its manifest differ."""

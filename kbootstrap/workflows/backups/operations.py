@@ -33,14 +33,16 @@ class CopyCheck:
 
 
 def take_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str, str]:
-    """Take a backup on each of these etcd hosts in turn (default: the etcd leader). Return the IDs by host.
+    """Take a backup on each etcd host in `limit` in turn (default: the etcd leader). Return the backup IDs by host.
 
     Raises CommandFailed, Locked or HostsFailed. A failure on one host does not stop the others.
     """
     requested = [host.name for host in apply_limit(cluster, limit)] if limit else []
     others = sorted(set(requested) - {host.name for host in cluster.etcd_members})
     if others:
-        raise InvalidInput(f"{', '.join(others)}: not an etcd host", hint="backups are taken on etcd members")
+        raise InvalidInput(
+            f"cannot take a backup on {', '.join(others)}: not an etcd host", hint="backups are taken on etcd members"
+        )
     backup_ids: dict[str, str] = {}
     failures: list[KbootstrapError] = []
     with etcd_hosts(cluster, emit) as connections:

@@ -23,11 +23,14 @@ _ERROR_PREFIX = "etcd-backup: "
 
 
 def take_backup(connection: Connection, emit: Sink) -> str:
-    """Take a backup, copy it to the targets, prune, and return its ID. Raises CommandFailed, or Locked if one runs."""
+    """Take a backup on a host, copy it to the backup targets, prune old backups, and return the new backup's ID.
+
+    Raises CommandFailed, or Locked if another backup is running.
+    """
     with ExitStack() as current_phase:
 
         def on_line(line: str) -> None:
-            """Start the next phase when the script prints `begin PART`."""
+            """Report a new progress phase when the host's backup script prints `begin PART`."""
             word, _, part = line.partition(" ")
             if word == "begin":
                 current_phase.close()

@@ -201,7 +201,7 @@ def _python_versions(debs_by_release: Mapping[str, Sequence[Artifact]]) -> set[s
 
 
 def _installer_first(items: Iterable[BundleItem]) -> tuple[BundleItem, ...]:
-    """Sort the installer's files first, because reading a bundle from a slow disk takes a while."""
+    """Sort the installer's files (documents, wheels) to the start of the bundle, since it may be on a slow disk."""
     return tuple(sorted(items, key=lambda item: (item.kind != "document", item.kind != "wheel", item.path)))
 
 

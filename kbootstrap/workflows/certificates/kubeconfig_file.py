@@ -90,7 +90,7 @@ def _is_different_cluster(known: Mapping[str, Any] | None, new: Mapping[str, Any
 
 
 def _merge_entry(section: str, known: Mapping[str, Any] | None, new: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the new kubeconfig entry plus the old one's extras, such as a namespace or proxy. Users are replaced."""
+    """Merge a new kubeconfig entry into the old one, keeping e.g. its namespace or proxy. A user entry is replaced."""
     if known is None or section == "users":
         return dict(new)
     kind = section.removesuffix("s")
@@ -99,7 +99,7 @@ def _merge_entry(section: str, known: Mapping[str, Any] | None, new: Mapping[str
 
 
 def _drop_unused(replaced: Mapping[str, Any] | None, known: dict[str, dict[str, Any]]) -> None:
-    """Remove the replaced context's user if no context refers to it any longer."""
+    """Remove the user entry of the `replaced` context from a kubeconfig if no context refers to it any longer."""
     used = {(context.get("context") or {}).get("user") for context in known["contexts"].values()}
     former = ((replaced or {}).get("context") or {}).get("user")
     if former and former not in used:

@@ -29,7 +29,7 @@ _JOURNAL = LastLines(HOST_JOURNAL, 20)
 def renew_certificates(
     cluster: Cluster, limit: tuple[str, ...], emit: Sink, *, everything: bool, dry_run: bool = False
 ) -> Plan | Preview:
-    """Renew expiring certificates or, with `everything`, all that predate this run or the one it resumes."""
+    """Renew expiring certificates. With `everything`, renew all issued before this run, or the run it resumes."""
 
     def set_cutoff(cluster: Cluster, connections: Mapping[str, Connection], owner: LockOwner) -> Cluster:
         return replace(cluster, certificates_since=run_start_time(_first_run(connections, owner, emit)))
@@ -42,7 +42,10 @@ def renew_certificates(
 
 
 def _first_run(connections: Mapping[str, Connection], owner: LockOwner, emit: Sink) -> str:
-    """Return the ID of the run to resume: the first of this command's latest unfinished attempts, else this run."""
+    """Return the ID of the renewal run to resume, or the current run's ID if there is none.
+
+    That is the earliest in the latest series of unfinished runs of the same command, within RESUME_WINDOW.
+    """
 
     def is_unfinished(run: PastRun) -> bool:
         is_failed_attempt = run.command == owner.command and run.outcome != "ok"

@@ -100,11 +100,10 @@ def applicable_checks(scope: CheckContext, names: Sequence[str]) -> list[Check]:
 
 
 def gates(plan: Plan, task: Task) -> list[str]:
-    """Return the gates (checks between hosts of a rolling phase) that the task must pass.
+    """Return the gates (health checks between hosts of a rolling phase) that the task must pass.
 
-    Gates shared with a phase whose service is down on this host are omitted.
-
-    A run may be killed between two phases with the same gate. The first would then wait for what the second starts.
+    A gate is omitted if it also belongs to a phase whose service is down on the task's host. Otherwise, after a run
+    was killed between two such phases, the earlier phase would wait for a service that only the later one starts.
     """
     stopped = (other for other in plan.tasks_on(task.host) if not other.serving)
     skipped = {gate for other in stopped for gate in plan.phase(other.phase).gates}

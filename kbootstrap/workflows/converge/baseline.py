@@ -20,9 +20,10 @@ from kbootstrap.workflows.planning.planner import PlanContext
 
 @contextmanager
 def updating_baseline(connections: Mapping[str, Connection], plan_ctx: PlanContext) -> Iterator[None]:
-    """Drop the files that a run writes from the hosts' drift baselines; after a successful `up`, record new baselines.
+    """Keep the hosts' drift detection baselines up to date around a run, which is the `with` block.
 
-    Only `up` knows all managed files.
+    Before it, drop the files that the run writes. After a successful `up`, record new baselines: only the `up`
+    playbook covers all managed files.
     """
     plan = plan_ctx.plan
     written = {

@@ -54,7 +54,8 @@ def preview(
 ) -> Preview:
     """Return what `converge` would do with these arguments, or raise the error with which it would refuse.
 
-    `before` must only read. `amend` adds the changes that the real run causes by writing to hosts before it plans.
+    The `before` hook must not change the hosts. A real run may write to hosts before it plans; `amend` adds the
+    changes that would result from those writes to the plan.
     """
     with connect_targets(cluster, goal.limit) as connections:
         require_unlocked(connections)

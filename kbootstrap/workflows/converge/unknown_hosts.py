@@ -92,7 +92,7 @@ def _require_addresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) 
     found = list(moved_members(cluster, seen))
     if found and len(voters) > 1:
         problems = [address_problem(host, member) for host, member in found]
-        raise PreflightFailed("etcd would lose members; nothing was changed", problems)
+        raise PreflightFailed("etcd would lose members whose inventory address differs; nothing was changed", problems)
     for host, member in found:  # a single member's peer URL is unused until another joins
         update = f"etcdctl member update {member.id:x} --peer-urls={etcd.peer_url(host)}"
         emit(Note(f"its etcd member has a different address; before adding members: {update}", host.name, "warning"))

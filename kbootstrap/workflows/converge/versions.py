@@ -37,7 +37,7 @@ class UpgradePath:
 
     @property
     def command(self) -> str:
-        """The command recorded in the journal, which `--rollback` parses."""
+        """The upgrade's command line as recorded in the hosts' run journals, where `upgrade --rollback` parses it."""
         return f"upgrade {self.origin} -> {self.target}"
 
     @property
@@ -46,7 +46,7 @@ class UpgradePath:
 
     @property
     def playbook(self) -> str:
-        """The name of the built-in playbook for this direction."""
+        """The name of the built-in playbook to run: `upgrade` or `downgrade`."""
         return "downgrade" if self.is_downgrade else "upgrade"
 
 
@@ -60,7 +60,7 @@ def upgrade_path(versions: skew.Installed, target: Version, known: Collection[Ve
     for end in (low, high):
         reason = skew.upgrade_error(end, target, known)
         if reason is not None:
-            raise InvalidInput(f"the cluster cannot go to {target}: {reason}")
+            raise InvalidInput(f"the cluster cannot go to Kubernetes {target}: {reason}")
     if not low <= target <= high and low.series != high.series:
         raise InvalidInput(
             f"an upgrade is in progress: some components run {low}, others {high}",

@@ -59,9 +59,9 @@ def out_of_balancers(ctx: GuardContext) -> Iterator[None]:
 
 @contextmanager
 def apiserver_stopped(ctx: GuardContext) -> Iterator[None]:
-    """Keep a stacked host's apiserver stopped during the block, as it uses only the local etcd. Clients move first.
+    """Keep the apiserver of a host with stacked etcd stopped during the `with` block, as it uses only the local etcd.
 
-    An apiserver that is not running (not installed yet, or failing to start) is left alone.
+    It is removed from the load balancers first. One that is not running (not installed, or failing) is left alone.
     """
     is_stacked = ctx.host.is_control_plane and ctx.host.is_etcd
     if not (is_stacked and ctx.connection.run(f"systemctl is-active --quiet {APISERVER}").ok):

@@ -84,7 +84,7 @@ def _require_safe_eviction(ctx: GuardContext) -> None:
     problems = wait_for_blockers(check, ctx.scale)
     if problems:
         raise CheckFailed(
-            "its pods cannot be evicted safely, so none was evicted",
+            "cannot drain the node: its pods cannot be evicted safely, so none was evicted",
             host=ctx.host.name,
             output="\n".join(f"{problem.message}\n  {problem.hint}" for problem in problems),
             hint="the node keeps serving its pods; fix the problems above, then run the same command again",

@@ -16,7 +16,7 @@ def etcd_member_removed(ctx: GuardContext) -> Iterator[None]:
     missing = [host.name for host in ctx.cluster.etcd_members if host.name not in healthy]
     if name in healthy and missing:
         raise CheckFailed(
-            f"cannot remove its etcd member while these members are not healthy voters: {', '.join(missing)}",
+            f"cannot remove this host's etcd member while these members are not healthy voters: {', '.join(missing)}",
             host=name,
             hint=RETRY_HINT,
         )

@@ -23,7 +23,7 @@ _RESUME_HINT = "`kbootstrap up` starts what is stopped on the node and continues
 
 @contextmanager
 def reregistered(ctx: GuardContext) -> Iterator[None]:
-    """Stop the node's pods and re-register it with a subnet of the current pod CIDR. The block restarts the pods."""
+    """Stop the node's pods and re-register it with a subnet of the current pod CIDR. The caller restarts the pods."""
     result = ctx.api.run(kubectl(f"get node {ctx.host.name} --output=json"))
     node = json.loads(result.require("the node cannot be read from the API").stdout)
     subnet = _free_subnet(ctx)
@@ -43,7 +43,7 @@ def _free_subnet(ctx: GuardContext) -> IPv4Network:
     subnet = next(free_subnets(network.pods, network.node_prefix, taken), None)
     if subnet is None:
         raise CheckFailed(
-            f"{network.pods} has no free /{network.node_prefix} subnet left",
+            f"cannot move the node to the pod CIDR {network.pods}: it has no free /{network.node_prefix} subnet left",
             host=ctx.host.name,
             hint="set network.pods to a larger CIDR; the node keeps serving with its old subnet",
         )

@@ -33,7 +33,7 @@ def any_can_take_vip(others: Mapping[str, Connection]) -> bool:
 
 @contextmanager
 def vips_moved(ctx: GuardContext) -> Iterator[None]:
-    """Move all virtual IPs off the host. After a failure it takes none until the next run on it, or a reboot.
+    """Move all virtual IPs off the host. If the `with` block fails, the host takes none until its next run or reboot.
 
     Does nothing if no other host may hold them. Raises CheckFailed, before any change, if none of the other hosts
     is able to take them over.
@@ -45,7 +45,7 @@ def vips_moved(ctx: GuardContext) -> Iterator[None]:
     others = ctx.connections_to(host for host in holders if host != ctx.host)
     if not any_can_take_vip(others):
         raise CheckFailed(
-            "no other host can take over its virtual IPs",
+            "no other host can take over this host's virtual IPs",
             host=ctx.host.name,
             hint="`kbootstrap status` shows what is wrong with the others; this host keeps serving its virtual IPs",
         )

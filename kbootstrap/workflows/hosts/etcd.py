@@ -91,7 +91,7 @@ def query_members(cluster: Cluster, connections: Mapping[str, Connection]) -> tu
 
 
 def read_members(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, Facts]:
-    """Read MEMBER_FACTS from the connected etcd hosts, and from all other hosts if members may be there."""
+    """Read MEMBER_FACTS from the connected etcd hosts; also from the others if one has a member or none is listed."""
     hosts = {host.name: connections[host.name] for host in cluster.etcd_members if host.name in connections}
     seen = on_all(hosts, lambda _name, host: read_facts(host, MEMBER_FACTS))
     others = {name: connection for name, connection in connections.items() if name not in seen}

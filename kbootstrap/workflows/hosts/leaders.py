@@ -58,9 +58,9 @@ def _leading(leads: Callable[[Connection], bool], connections: Mapping[str, Conn
 
 
 def leaders_last(plan: Plan, connections: Mapping[str, Connection]) -> Plan:
-    """Return the plan with the leader that a phase names in `last` moved to that phase's end.
+    """Return the plan reordered so that each phase changes the current leader's host last.
 
-    Queries the hosts only for phases that disrupt more than one.
+    A phase's `last` names the kind of leader, e.g. `etcd-leader`. Only phases that disrupt several hosts query for it.
     """
     last = {}
     for phase in plan.playbook.phases:
