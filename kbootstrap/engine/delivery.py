@@ -28,7 +28,7 @@ _PROBE_COMMAND = f"{CURL} --output /dev/null --head --connect-timeout {PROBE_SEC
 
 @dataclass(slots=True)
 class ArtifactDelivery:
-    """Serves `artifacts` (by digest) to hosts while open. Each host's delivery method is determined once."""
+    """Delivers `artifacts`, keyed by digest, to hosts until `serve_artifacts` exits. Picks a method once per host."""
 
     artifacts: Mapping[str, Artifact]
     addresses: Mapping[str, str]
@@ -75,7 +75,7 @@ class ArtifactDelivery:
         return "127.0.0.1", port
 
     def _find_mirror(self, connection: Connection) -> Sequence[str]:
-        """Return the URL of the first of `servers` that answers the host, if any. Hosts start at different servers."""
+        """Return the URL of the first of `servers` that the host can reach, if any. The order varies by host."""
         first = crc32(connection.name.encode()) % max(1, len(self.servers))
         for server in (*self.servers[first:], *self.servers[:first]):
             base = f"{server.rstrip('/')}/sha256"

@@ -78,7 +78,7 @@ def log_events(directory: Path, run: str, emit: Sink) -> Iterator[Sink]:
         file = (directory / f"{run}.jsonl").open("a", encoding="utf-8", buffering=1)
     except OSError as error:
         raise CommandFailed(
-            f"the journal cannot be written: {error}", hint=f"make {directory} writable, or set XDG_STATE_HOME"
+            f"the local journal cannot be written: {error}", hint=f"make {directory} writable, or set XDG_STATE_HOME"
         ) from error
     began = time.monotonic()
 

@@ -56,7 +56,7 @@ class Plan:
 
     @property
     def restarts(self) -> Mapping[str, tuple[str, ...]]:
-        """The titles of the changes that interrupt a running service, each with its hosts. Never two hosts at once."""
+        """The hosts on which each change, by title, interrupts a running service. No two are interrupted at once."""
         found: dict[str, list[str]] = {}
         for task in self.tasks:
             for change in task.changes if task.serving else ():

@@ -154,7 +154,7 @@ class Runner:
             wait_for_check(check, task.host, self.connections, self.scale)
 
     def _needs_checks(self, task: Task) -> bool:
-        """Whether the checks run although this task has no changes, e.g. before a rolling phase changes other hosts."""
+        """Whether to run a task's checks even if it has no changes, e.g. before a rolling phase changes other hosts."""
         phase = self.plan.phase(task.phase)
         is_due = phase.always or not self._changing.isdisjoint(phase.when_changed)
         return (is_due and bool(self.checks(task))) or (phase.rolling and task.serving and task.phase in self._changing)

@@ -123,7 +123,7 @@ def _hang_hint(groups: Sequence[Sequence[Fact[Any]]], completed: int) -> str:
 
 
 def group_by_class(facts: Iterable[Fact[Any]]) -> list[list[Fact[Any]]]:
-    """Group facts by class, in the order of the batch's output: classes with `concurrent` come last."""
+    """Group facts by class, in the order in which `batch_script` prints them: `concurrent` classes come last."""
     by_class = grouping.grouped(dict.fromkeys(facts), type)
     return sorted(by_class.values(), key=lambda group: group[0].concurrent)
 

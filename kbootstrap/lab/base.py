@@ -23,9 +23,9 @@ _BUILD_SECONDS = 1800
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """The customization of the base root for a kind of host. Scripts receive the root as their first argument.
+    """How to customize the base root file system of a kind of lab host. The scripts get its path as first argument.
 
-    Its `repr` is part of the root's digest: renaming the class or a field rebuilds every root.
+    A recipe's `repr` is part of the file system's digest: renaming the class or a field rebuilds all of them.
     """
 
     name: str

@@ -75,7 +75,7 @@ def _find(top: Path, name: str) -> Iterator[Path]:
 
 
 def create(lab: str, host: str, weight: int, *, limited: bool) -> list[Path]:
-    """Recreate the cgroups of a powered-off host, one in every hierarchy. `weight` is usually 1.
+    """Recreate the cgroups of a powered-off host, one per hierarchy, with `weight` times the default CPU weight.
 
     A `limited` host gets at most `cpu_limit` CPUs.
     """

@@ -24,7 +24,10 @@ def require_binaries(*, vms: bool) -> None:
     needed = {**PACKAGES, **(VM_PACKAGES if vms else {})}
     missing = sorted({package for binary, package in needed.items() if shutil.which(binary) is None})
     if missing:
-        raise LabError(f"the lab needs {', '.join(missing)}", hint=f"apt-get install --yes {' '.join(missing)}")
+        raise LabError(
+            f"the lab needs packages that are not installed: {', '.join(missing)}",
+            hint=f"apt-get install --yes {' '.join(missing)}",
+        )
 
 
 def run(

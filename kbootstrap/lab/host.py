@@ -21,8 +21,8 @@ _KILL_SECONDS = 20
 class Boot:
     """The script that runs a host until it is powered off, the Python package that contains it, and its environment.
 
-    `weight` is the host's CPU share relative to the other hosts of its lab under contention. A host that is not
-    `limited` from outside applies its own CPU limit.
+    `weight` is the host's CPU share relative to the other hosts of its lab under contention. If `limited`, the lab
+    sets a CPU limit on the host's cgroups; otherwise the host applies its own.
     """
 
     package: str

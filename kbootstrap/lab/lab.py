@@ -175,7 +175,7 @@ class Lab:
             target.power_on(lock)
 
     def reinstall(self, host: str) -> None:
-        """Replace a host with a bare one that boots from a new disk, with a new host key."""
+        """Reset a lab host to a fresh operating system: boot it from a new disk, with a new SSH host key."""
         state = self._state()
         target = self._host(state, host)
         with self._locked() as lock:
@@ -285,13 +285,13 @@ def _in_parallel(action: Callable[[Host], None], hosts: Iterable[Host]) -> None:
 
 
 def _ssh_timeout(spec: LabSpec, names: Iterable[str], seconds: float) -> float:
-    """Return the SSH check timeout for these hosts: `seconds` if all are containers."""
+    """Return the SSH check timeout for these hosts: `seconds`, or a fixed timeout if any is a virtual machine."""
     return _VM_SECONDS if any(spec.hosts[name].vm is not None for name in names) else seconds
 
 
 def _require_root() -> None:
     if os.geteuid() != 0:
-        raise LabError("a lab needs root", hint="run the command with sudo, or as root")
+        raise LabError("managing a lab needs root privileges", hint="run the command with sudo, or as root")
 
 
 def _build_state(spec: LabSpec, earlier: _State | None, emit: Sink) -> _State:

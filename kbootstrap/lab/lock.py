@@ -35,7 +35,7 @@ def _acquire(path: Path, deadline: float) -> int:
             os.close(fd)
             if time.monotonic() > deadline:
                 raise LabError(
-                    f"another process holds {path}", hint="wait for the other lab command to finish"
+                    f"another process holds the lock file {path}", hint="wait for the other lab command to finish"
                 ) from None
             time.sleep(_POLL_SECONDS)
             continue

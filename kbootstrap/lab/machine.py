@@ -47,7 +47,7 @@ _TOUCHED_BY_HOSTS = (
 
 
 def claim(directory: Path) -> None:
-    """Create a lab's `directory` in STATE, and raise the sysctls that labs need."""
+    """Create a lab's `directory` in /var/lib/kbootstrap-lab, and raise this machine's sysctls to what labs need."""
     with _locked():
         STATE.mkdir(exist_ok=True)
         if not _SAVED_SYSCTLS.exists():
@@ -100,9 +100,9 @@ _DISK_SIZE = "1G"
 
 
 def attach_disk(directory: Path) -> None:
-    """Mount an in-memory disk on this empty directory, unless one is mounted.
+    """Mount a tmpfs on this empty directory, unless one is mounted, so that lab hosts do not compete for disk writes.
 
-    Hosts then do not wait for each other's writes. It is mounted outside the host, so its data survives a power-off.
+    The tmpfs is mounted outside the lab host, so its data survives a power-off of that host.
     """
     if not directory.is_mount():
         run(["mount", "-t", "tmpfs", "-o", f"size={_DISK_SIZE},mode=0755", "kbootstrap-lab", str(directory)])

@@ -126,7 +126,7 @@ class LabSpec(_Frozen):
         return self.hosts[host].release or self.options.release
 
     def second_address(self, host: str) -> IPv4Interface | None:
-        """Return the address of `host`'s second interface, if any: the same offset in the other half of RANGE."""
+        """Return `host`'s second interface address, if any: the same offset in the other half of 198.18.0.0/15."""
         if (self.hosts[host].interfaces or self.options.interfaces) == 1:
             return None
         return IPv4Interface((int(self.hosts[host].address) ^ _HALF, self.subnet.prefixlen))
@@ -166,9 +166,9 @@ class LabSpec(_Frozen):
             if self.second_address(name) is not None and (host.vm is not None or self.subnet.num_addresses > _HALF):
                 raise ValueError(f"{name}: a second interface needs a container and a subnet of at most half {RANGE}")
             if host.resolver is not None and self.like(name) != "cloud":
-                raise ValueError(f"{name}: resolver requires like: cloud")
+                raise ValueError(f"{name}: the lab setting resolver requires like: cloud (imitate a cloud image)")
             if host.ufw and self.like(name) != "installer":
-                raise ValueError(f"{name}: ufw requires like: installer")
+                raise ValueError(f"{name}: the lab setting ufw requires like: installer (a Debian installer setup)")
         return self
 
 

@@ -71,7 +71,10 @@ class LastRun:
 
 @dataclass(frozen=True, slots=True)
 class BackupListing:
-    """The backup copies that a host knows of, by location name, and its timer. Locations never seen are omitted."""
+    """The backup copies that a host knows of, by location name, and the state of its systemd backup timer.
+
+    Locations that the host has never seen are omitted.
+    """
 
     locations: Mapping[str, tuple[BackupCopy, ...]] = field(default_factory=dict)
     last_run: LastRun | None = None
@@ -83,7 +86,7 @@ class BackupListing:
 
 @dataclass(frozen=True, slots=True)
 class HostBackups(CommandFact[BackupListing]):
-    """A host's backups (in `directory`), those of each target (under `listings`), its last backup run and timer."""
+    """A host's local backups (in `directory`), each backup target's (under `listings`), last backup and timer state."""
 
     directory: PurePosixPath
     listings: PurePosixPath

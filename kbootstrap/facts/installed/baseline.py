@@ -40,7 +40,7 @@ def _lines(paths: Iterable[PurePosixPath]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class DriftedFiles(CommandFact[Mapping[str, str]]):
-    """Managed paths changed since `up` recorded them, each "missing", "empty" or "modified"; empty with no record."""
+    """The managed paths that are "missing", "empty" or "modified" since `kbootstrap up` recorded a baseline, if any."""
 
     @property
     def command(self) -> str:

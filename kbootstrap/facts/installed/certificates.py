@@ -41,7 +41,7 @@ class CertificateFiles(CommandFact[tuple[CertificateFile, ...]]):
 
     @property
     def command(self) -> str:
-        """A command that prints the certificates. Of the kubelet's rotated files, only `-current` is in use."""
+        """A command that prints the certificates, except the kubelet's dated files: it uses only the `-current` one."""
         return (
             f"find -L {' '.join(map(shlex.quote, self.directories))} -type f"
             r" \( -name '*.crt' -o -name '*.pem' -o -name '*.conf' -o -name '*kubeconfig' \)"

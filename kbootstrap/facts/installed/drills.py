@@ -27,7 +27,7 @@ class DrillMarker:
 
 @dataclass(frozen=True, slots=True)
 class DrillMarkerFile(CommandFact[DrillMarker | None]):
-    """The drill marker on a host; None if no drill is active there and none left a marker behind."""
+    """A host's record of a fault injected by a failure drill; None if no drill is active or left a record there."""
 
     command = f"cat {MARKER_FILE} && {{ cat {REVERTED_FILE} || true; }}"
 

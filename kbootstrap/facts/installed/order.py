@@ -9,7 +9,7 @@ from kbootstrap.facts.fact import CommandFact
 
 @dataclass(frozen=True, slots=True)
 class HostOrder(CommandFact[tuple[str, ...]]):
-    """Host names in the order of kbootstrap's block in `hosts_file`, then of `initial_cluster`; empty on a new host."""
+    """Host names as ordered in kbootstrap's block of `hosts_file`, then in ETCD_INITIAL_CLUSTER; none on a new host."""
 
     hosts_file: PurePosixPath
     initial_cluster: PurePosixPath

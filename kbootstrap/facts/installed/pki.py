@@ -65,7 +65,7 @@ def gather_pki(cluster: Cluster, seen: Mapping[str, Facts], now: datetime) -> Pk
     """Build the cluster's Pki from the facts (see `pki_facts`) of its hosts, keyed by name.
 
     Returns None if no host has key material and there is no sign of a cluster; only then may a new Pki be created.
-    A control-plane or etcd host that is not in `seen` is assumed to possibly have what the others lack. Raises
+    A control-plane or etcd host that is not in `seen` may hold files that the other hosts lack. Raises
     PkiUnusable, naming hosts and files, if hosts disagree or a file that a cluster may need is missing.
     """
     files = key_files(cluster, seen)

@@ -25,7 +25,7 @@ class VersionsInUse(CommandFact[Mapping[str, BinaryVersions]]):
 
     @property
     def command(self) -> str:
-        """A command that prints the versions. It queries only installed units: systemd searches the disk for others."""
+        """A command that prints the versions. It skips units that are not installed, to spare systemd a disk search."""
         return f"""\
 units=
 for program in {" ".join(self.binaries)}; do

@@ -44,7 +44,7 @@ data-binary = "@{file}"
 
 
 class Resource(NamedTuple):
-    """How the API serves a kind; `versions` begin with the preferred one."""
+    """The API resource of a kind: its plural name, scope and `versions`, with the preferred version first."""
 
     plural: str
     namespaced: bool

@@ -104,9 +104,9 @@ def _parse_pod(row: list[str]) -> PodState:
 
 
 def newly_unhealthy(before: Collection[PodState], now: Collection[PodState]) -> list[PodState]:
-    """Return the unhealthy pods of controllers that have more of them than `before`; pod names change on a move.
+    """Return the unhealthy pods of each controller that has more unhealthy pods `now` than `before`.
 
-    Controllers that had no pods before are ignored: they were created since.
+    Counts are compared because a rescheduled pod gets a new name. Controllers with no pods before are new, and ignored.
     """
     known = {_owner(pod) for pod in before}
     more = Counter(_owner(pod) for pod in now if pod.unhealthy) - Counter(

@@ -34,7 +34,7 @@ class ReleaseKey(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Revision:
-    """One revision of a Helm release; `entry` and `content` hold CHART_LABEL and CONTENT_LABEL, empty if absent."""
+    """A Helm release revision. `entry` (inventory entry) and `content` (ID of its inputs) are its labels, or empty."""
 
     key: ReleaseKey
     number: int

@@ -44,7 +44,7 @@ print join(" ", "heard", keys %heard), "\\n";
 
 @dataclass(frozen=True, slots=True)
 class Datagrams(CommandFact[frozenset[IPv4Address] | None]):
-    """The `peers` whose packets arrive at `address`; None if the host could not listen.
+    """The `peers` whose test packets reach this host at `address`; None if the host could not listen for them.
 
     Gather this fact on all peers at the same time: each sends to the others while it listens.
     """

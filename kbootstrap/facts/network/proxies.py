@@ -12,7 +12,10 @@ RECOVERING = "recovering"
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """An apiserver's state in a host's API proxy: in (used), out (maintenance) or unready; why, and since when."""
+    """An apiserver's state in a host's API proxy, with the reason for it and the time at which it began.
+
+    `state` is "in" (gets traffic), "out" (in maintenance) or "unready".
+    """
 
     address: str
     state: str

@@ -22,7 +22,7 @@ _STATISTICS = "/proc/stat"
 
 @dataclass(frozen=True, slots=True)
 class BootState:
-    """Why a host needs a reboot: `run` names the run that requested it, if any; `required` means its packages do."""
+    """Why a host needs a reboot: the kbootstrap `run` that requested one, if any, or its packages (`required`)."""
 
     run: str
     required: bool

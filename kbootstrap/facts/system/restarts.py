@@ -33,7 +33,7 @@ class Restarts:
 
     @property
     def looping(self) -> bool:
-        """Whether the unit is in a crash loop: it restarted often, and has not yet run twice its restart interval."""
+        """Whether the unit is crash-looping: it restarts often, and last did so within about two restart intervals."""
         if len(self.ages) < LOOP_RESTARTS:
             return False
         interval = min(earlier - later for earlier, later in pairwise(self.ages[-LOOP_RESTARTS:]))

@@ -53,7 +53,7 @@ class EnabledUnits(CommandFact[tuple[str, ...]]):
 
     @property
     def command(self) -> str:
-        """A command that prints the state of units with an enabling symlink; systemd searches the disk for others."""
+        """A command that prints the units' state. It skips any without an enabling symlink, to avoid a disk search."""
         return f"""\
 set --
 for unit in {" ".join(map(shlex.quote, self.units))}; do

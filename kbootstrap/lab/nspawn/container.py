@@ -36,9 +36,9 @@ class Container(Host):
     base: Path
 
     def make_disk(self) -> None:
-        """Create the host's directories; overlayfs is mounted at boot.
+        """Create the container's directories and its systemd CPU quota; overlayfs is mounted at boot.
 
-        The CPU limit applies to its services but not its pods: cgroup v1 rejects a pod whose limit is higher than that
+        The quota applies to its services but not its pods: cgroup v1 rejects a pod whose limit is higher than that
         of a parent group.
         """
         quota = f"[Slice]\nCPUQuota={cgroups.cpu_limit()}00%\nCPUQuotaPeriodSec={cgroups.PERIOD_MS}ms\n"

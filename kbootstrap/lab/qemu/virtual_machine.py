@@ -35,7 +35,7 @@ def recipe() -> Recipe:
 
 
 def kernel(base: Path) -> Path:
-    """Return the kernel in a base root. Raises `LabError` if there is none."""
+    """Return the kernel image in the root file system `base`. Raises `LabError` if there is none."""
     return _boot_file(base, "vmlinuz-*")
 
 
