@@ -33,7 +33,7 @@ Kind = Literal["download", "digest", "image"]
 
 
 class Status(StrEnum):
-    """The result of a check, from best to worst."""
+    """The result of checking whether an artifact is published, from best to worst."""
 
     OK = "ok"
     OUTDATED = "outdated"
@@ -136,7 +136,7 @@ class _Checker:
             _refuse_web_page(content)
             raise RequestError(f"the digest file has no SHA-256 of {name}", missing=True)
         if digest != load_digests().get(file, digest):
-            raise RequestError(f"the published SHA-256 of {name} is not the pinned one", missing=True)
+            raise RequestError(f"the published SHA-256 of {name} is not the pinned one in kbootstrap", missing=True)
 
     def _read(self, url: str, size: int) -> bytes:
         root = urlsplit(self.source.url(""))

@@ -33,8 +33,9 @@ def get_artifacts(
 ) -> dict[ArtifactRef, Artifact]:
     """Get the wanted artifacts from the cache, or from the source in the settings.
 
-    The result omits images that the hosts pull from their registry: all images if the settings say so; otherwise the
-    uncached ones, with origin `release`, or with `auto` if the registry responds. Raises ArtifactError with a hint.
+    The result omits images that the hosts will pull from a registry themselves. `settings.images` can select that for
+    all images. Otherwise it applies to uncached images if `settings.origin` is `release`, or is `auto` and the registry
+    responds. Raises ArtifactError with a hint.
     """
     run = _Run(settings, cache, emit)
     jobs = [job for job in jobs_for(wanted, settings.arch) if not _is_image(job) or settings.images != "registry"]
@@ -82,7 +83,7 @@ def _is_image(job: ArtifactJob) -> bool:
 
 
 class _Stopped(Exception):
-    """Another job failed, or the user interrupted the run."""
+    """A download or build was canceled because a parallel one failed, or the user interrupted the run."""
 
 
 class _Run:

@@ -62,7 +62,7 @@ class ReleaseSource:
         """Download the job's files and unpack archives."""
         download = job.project.download
         if download is None:
-            raise Unavailable(f"{job.subject} is not downloaded: hosts pull images from their registry")
+            raise Unavailable(f"{job.subject} has no file to download: hosts pull images from their registry")
         made_from = f"downloaded from {self._mirror[0] or download.file.split('/', 1)[0]}"
         if download.member is None:
             files = {name: self._file(download, job, name, work, emit) for name in job.names}
@@ -100,7 +100,8 @@ class ReleaseSource:
                 errors.append(error)
         if not errors:
             raise Unavailable(
-                f"{job.subject} publishes no digest to check {address} against", hint="use the source `build`"
+                f"{job.subject} publishes no digest to check {address} against",
+                hint="use the artifact source `build`",
             )
         first = errors[0]
         raise type(first)("; ".join(error.message for error in errors), hint=first.hint) from first

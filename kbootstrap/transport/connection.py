@@ -51,7 +51,7 @@ class Result:
 
 
 class CommandNotStarted(Unreachable):
-    """The host's login shell did not start the command, so the error's output is from the login itself."""
+    """The host's login shell did not start a command. `output` is what the SSH login printed instead."""
 
 
 class DialFailed(CheckFailed):

@@ -132,7 +132,7 @@ def _add_handler(handler: logging.Handler) -> None:
 
 @contextmanager
 def log_as(title: str, *, stdout: bool = False) -> Iterator[None]:
-    """Log this thread's commands under `title`. Pass `stdout` only if their standard output holds no secrets."""
+    """Log this thread's commands under `title`. `stdout` also logs their standard output, which must hold no secret."""
     token = _DESCRIPTION.set((title, stdout))
     try:
         yield

@@ -59,7 +59,7 @@ class OutputFilter:
         return b"" if self.ended else self._buffer
 
     def count(self, word: str) -> int:
-        """Count `word` in what the login printed before the command started. Return 0 once it has started."""
+        """Count `word` in the SSH login's output, such as banners. Return 0 once the remote command has started."""
         return 0 if self.begun else self._buffer.count(word.encode())
 
     @property

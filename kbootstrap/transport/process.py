@@ -154,7 +154,7 @@ class _OutputEvent(threading.Event):
 
 
 class Process:
-    """A command started on `channel`. Output that the login prints around it is filtered out."""
+    """A command started on the SSH `channel`. Login shell output before and after it, such as banners, is removed."""
 
     def __init__(
         self, channel: OrderedChannel, mark: Marker, timeout: float, on_line: Callable[[str], None] | None = None

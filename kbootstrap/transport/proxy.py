@@ -10,7 +10,7 @@ END_SECONDS = 1.0
 
 
 class ProxySocket(socket.socket):
-    """A socket connected to the command's stdin and stdout. As in OpenSSH, the user's shell runs the command.
+    """A socket connected to the stdin and stdout of an SSH ProxyCommand, which the user's shell runs, as in OpenSSH.
 
     paramiko's own class uses no shell, and busy-waits on a command that has exited.
     """
@@ -25,13 +25,13 @@ class ProxySocket(socket.socket):
             self._process = Popen([shell, "-c", f"exec {command}"], stdin=end, stdout=end, stderr=self._errors)
 
     def close(self) -> None:
-        """Close the socket and terminate the command."""
+        """Close the socket and terminate the ProxyCommand process."""
         super().close()
         self._process.terminate()
         with suppress(TimeoutExpired):
             self._process.wait(END_SECONDS)
 
     def stderr(self) -> str:
-        """Return the command's standard error."""
+        """Return the standard error of the ProxyCommand process."""
         self._errors.seek(0)
         return self._errors.read().decode(errors="replace").strip()

@@ -109,7 +109,10 @@ def _jump(settings: Settings) -> tuple[str, ...]:
 
 
 def _target(ssh: Ssh, settings: Settings, *, jump: bool = False) -> Target:
-    """Build the Target for an SSH server. The inventory's key replaces ssh_config's, or precedes them for a `jump`."""
+    """Build the Target for an SSH server from its inventory settings (`ssh`) and its ssh_config `settings`.
+
+    The inventory's identity file replaces those in ssh_config; for a jump host, it is tried before them.
+    """
     own = (ssh.identity_file,) if ssh.identity_file else ()
     exclusive = bool(own) and not jump
     keys = own if exclusive else (*own, *settings.files("identityfile"))

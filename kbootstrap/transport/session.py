@@ -129,7 +129,9 @@ class SshConnection:
                 entry.status, entry.stdout, entry.stderr = "held", outcome.stdout, outcome.stderr
             self._require_started(outcome, command)
             if outcome.timed_out:
-                raise CommandFailed(f"printed nothing within {timeout:g} s", host=self.name, command=command)
+                raise CommandFailed(
+                    f"the command printed nothing within {timeout:g} s", host=self.name, command=command
+                )
             yield outcome.stdout.partition(b"\n")[0].decode(errors="replace")
 
     def put(self, content: bytes, path: str, *, mode: int = 0o600) -> None:
@@ -173,7 +175,7 @@ class SshConnection:
 
     def _write(self, path: str, feed: Iterable[bytes], size: int, mode: int, timeout: float) -> None:
         if not path.startswith("/"):
-            raise ValueError(f"not an absolute path: {path}")
+            raise ValueError(f"cannot write {path} on the host: not an absolute path")
         result = self._run(f"write {path}", self._shell.write(path, size, mode), feed, timeout)
         result.require(f"{path} cannot be written")
 

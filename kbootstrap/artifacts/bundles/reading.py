@@ -52,7 +52,7 @@ class Bundle:
             pass
 
     def _bundled_keys(self, item: BundleItem) -> set[tuple[str, str]]:
-        """Return the recipe-independent cache key and the digest of an item built from source; else an empty set."""
+        """Return `{(bundled_key, SHA-256)}` to cache a bundle item that was built from source; else an empty set."""
         is_built = any(key.startswith("build ") for key in item.keys)
         return {(bundled_key(item.name, item.version, self.contents.arch), item.sha256)} if is_built else set()
 
@@ -145,7 +145,7 @@ def open_bundle(path: Path) -> Bundle:
         contents = BundleManifest.model_validate_json(listing)
     except ValidationError as error:
         raise ArtifactError(
-            f"{path} has a damaged list of contents: {error.errors()[0]['msg']}", hint=_COPY_HINT
+            f"the bundle {path} has a damaged list of contents: {error.errors()[0]['msg']}", hint=_COPY_HINT
         ) from error
     if contents.format != FORMAT:
         raise InvalidInput(

@@ -125,7 +125,7 @@ class Apt:
         options = [word for key, value in overrides.items() for word in ("-o", f"{key}={value}")]
         if shutil.which(program) is None:
             raise ArtifactError(
-                f"this machine has no {program}, which downloads packages for hosts without their own sources",
+                f"this machine has no {program}, which downloads packages for hosts that cannot reach a repository",
                 hint="run kbootstrap on Debian or Ubuntu, or give the hosts access to package and image sources",
             )
         environment = {**os.environ, **self.environment, "LC_ALL": "C", "DEBIAN_FRONTEND": "noninteractive"}

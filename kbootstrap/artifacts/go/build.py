@@ -70,7 +70,7 @@ class BuildSource:
         elif job.project.debian is not None:
             built = _extract_from_package(job.project.debian, job, work, self.settings)
         else:
-            raise ArtifactError(f"{job.subject} cannot be built from source", hint="use the source `release`")
+            raise ArtifactError(f"{job.subject} cannot be built from source", hint="use the artifact source `release`")
         image = job.project.image
         if image is None:
             return built
@@ -122,7 +122,7 @@ def _environment(recipe: GoBuild, job: ArtifactJob, work: Path) -> dict[str, str
     if recipe.static_c and not native:
         raise ArtifactError(
             f"{job.subject} links C libraries and can only be built on Linux on {job.arch}",
-            hint="use the source `release`, or build on such a machine",
+            hint="use the artifact source `release`, or build on such a machine",
         )
     cgo = "1" if recipe.static_c else "0"
     return go_environment(CGO_ENABLED=cgo, GOOS="linux", GOARCH=job.arch, GOTMPDIR=str(work))

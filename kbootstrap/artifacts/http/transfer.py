@@ -26,7 +26,10 @@ MAX_TEXT_BYTES = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class DownloadTimeouts:
-    """Timeouts in seconds: without data, for a whole file, and the delay before the first retry (then doubled)."""
+    """Download timeouts in seconds: `stall` without receiving data, and `deadline` for a whole file.
+
+    `pause` is the delay before the first retry; it doubles with each further retry.
+    """
 
     stall: float
     deadline: float

@@ -33,7 +33,7 @@ class PullSource:
         """Pull the job's image. Raises Unavailable if the pull fails."""
         image = job.project.image
         if image is None:
-            raise Unavailable(f"{job.subject} is not an image")
+            raise Unavailable(f"cannot pull {job.subject} from a registry: it is not an image")
         emit(Progress(job.subject, 0, None, "steps"))
         target = work / "image.tar"
         pull(self.crane(), image.reference(job.version), target, (f"--platform=linux/{job.arch}",), self.settings)

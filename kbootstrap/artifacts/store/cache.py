@@ -161,5 +161,5 @@ def sha256_of(path: Path) -> str:
 
 
 def bundled_key(name: str, version: str, arch: str) -> str:
-    """The key of a binary or image from a bundle. Unlike a build's key, it stays valid when the recipe changes."""
+    """The cache key of a binary or image loaded from a bundle. It does not depend on the catalog's build recipe."""
     return f"bundle {name} {version} {arch}"
