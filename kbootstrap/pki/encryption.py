@@ -24,6 +24,7 @@ _ALL = "*.*"
 _HEADER = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration"}
 _OLD_HEADER = {"apiVersion": "v1", "kind": "EncryptionConfig"}
 _KEY_BYTES = {"secretbox": (32,), "aescbc": (16, 24, 32), "aesgcm": (16, 24, 32)}
+_INVALID = "the file is not a valid EncryptionConfiguration"
 _KMS_FIELDS = {"apiVersion", "name", "cachesize", "endpoint", "timeout"}
 
 
@@ -107,12 +108,12 @@ def parse_encryption(content: bytes) -> Encryption:
         document = _load_document(content)
         entries = document.pop("resources")
         if document not in (_HEADER, _OLD_HEADER) or not entries:
-            raise KeyError("kind")
+            raise ValueError(f"{_INVALID}: it needs apiVersion, kind and resources, and no other keys")
         rules: dict[str, Providers] = {}
         for entry in entries:
             _add_rule(rules, **entry)
     except (yaml.YAMLError, RecursionError, LookupError, TypeError, AttributeError):
-        raise ValueError("the file is not a valid EncryptionConfiguration") from None
+        raise ValueError(_INVALID) from None
     return Encryption(rules, content)
 
 
@@ -126,7 +127,7 @@ def _load_document(content: bytes) -> Any:  # noqa: ANN401 - any YAML value
 def _add_rule(rules: dict[str, Providers], resources: list[str], providers: list[dict[str, Any]]) -> None:
     found = tuple(provider for entry in providers for provider in _parse_providers(entry))
     if not (found and resources and isinstance(resources, list)):
-        raise KeyError("resources")
+        raise ValueError(f"{_INVALID}: each rule needs a list of resources and a provider")
     for resource in resources:
         if resource != resource.lower() or resource == "*":
             raise ValueError("a resource name in the EncryptionConfiguration has capital letters or is a bare `*`")
@@ -138,7 +139,7 @@ def _add_rule(rules: dict[str, Providers], resources: list[str], providers: list
 def _parse_providers(entry: Mapping[str, Any]) -> Iterator[Provider]:
     given = [(kind, settings) for kind, settings in entry.items() if settings is not None]
     if len(given) != 1:
-        raise KeyError("providers")
+        raise ValueError(f"{_INVALID}: each provider must have exactly one type")
     kind, settings = given[0]
     if kind == IDENTITY.kind and settings == {}:
         yield IDENTITY
@@ -147,7 +148,7 @@ def _parse_providers(entry: Mapping[str, Any]) -> Iterator[Provider]:
     elif settings.keys() == {"keys"} and settings["keys"]:
         yield from (_parse_key(kind, **key) for key in settings["keys"])
     else:
-        raise KeyError("providers")
+        raise ValueError(f"{_INVALID}: a provider has missing or unknown settings")
 
 
 def _parse_name(name: object) -> str:

@@ -153,7 +153,7 @@ def _is_self_contained(bundle: bytes) -> bool:
 
 
 def _most_common(copies: Mapping[str, bytes]) -> bytes:
-    """Pick the most common content among hosts' copies of a PEM file that differ only outside the PEM blocks."""
+    """Return the content that most hosts have. `copies` maps host names to equivalent copies of one PEM file."""
     return Counter(copies.values()).most_common(1)[0][0]
 
 

@@ -52,8 +52,8 @@ def request_script(
 ) -> str:
     """Return a script that prints the response to each query (a path with optional parameters) as one JSON line.
 
-    The script fails if no apiserver responds. With `retry`, curl retries every second, so a line may begin with a
-    failed response. The timeout for all requests together is `seconds` multiplied by `timeouts.scale`.
+    The script fails if no apiserver responds. With `retry`, curl retries every second, and prints the bodies of the
+    failed attempts first, on the same line. All requests together time out after `seconds` times `timeouts.scale`.
     """
     limit = scaled(seconds)
     retries = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}" if retry else ""

@@ -20,7 +20,7 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class RunningServices(CommandFact[tuple[Service, ...]]):
-    """The `units` that are running."""
+    """A fact that reads which of the given systemd units are running, with their unit files and commands."""
 
     units: tuple[str, ...]
 

@@ -130,7 +130,7 @@ def spans_at(spans: Sequence[Span], at: float) -> tuple[Span, ...]:
 
 
 def interval(samples: Samples) -> float | None:
-    """Return the measured seconds between consecutive requests of the probe that sent the most."""
+    """Return the median seconds between the requests of the busiest probe; None without two requests."""
     track = max(samples.tracks, key=lambda track: track.requests, default=None)
     return round(spacing(track.began), 3) if track and len(track.began) > 1 else None
 

@@ -69,7 +69,7 @@ def check_archive(directory: Path, backup_id: str, cluster: str) -> Listing:
     size = encrypted.stat().st_size
     if size != listing.file.bytes:
         kind = "is empty" if size == 0 else "is truncated" if size < listing.file.bytes else "is too long"
-        raise BackupDamaged(f"{encrypted.name} {kind}: {size} bytes, expected {listing.file.bytes}")
+        raise BackupDamaged(f"the backup file {encrypted.name} {kind}: {size} bytes, expected {listing.file.bytes}")
     if sha256_of(encrypted) != listing.file.sha256:
         raise BackupDamaged(f"{encrypted.name} is corrupt: its SHA-256 does not match")
     return listing

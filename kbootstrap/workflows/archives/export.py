@@ -121,7 +121,7 @@ def read_exported_keys(file: Path, identity: Path, cluster: str) -> dict[PurePos
             members = read_members(plain)
             metadata = json.loads(members[METADATA])
             if metadata["kind"] != KIND:
-                raise ValueError(f"its kind is {metadata['kind']!r}")
+                raise ValueError(f"the key export has the unknown format {metadata['kind']!r}")
         except (tarfile.TarError, EOFError, LookupError, TypeError, ValueError) as error:
             raise BackupDamaged(
                 f"{file} is not a key export: {error}", hint="`backup export-keys` creates one"
