@@ -32,7 +32,7 @@ def cni_migration(ctx: HostContext) -> list[Step]:
 
 @dataclass(frozen=True, slots=True)
 class LeaveFlannel(ServingStep):
-    """Restarts a node's pods without flannel's CNI configuration, so that they move to the other CNI."""
+    """Removes flannel's CNI configuration from a node and restarts its pods, so that they move to the other CNI."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (USES_FLANNEL,)
