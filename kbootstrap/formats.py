@@ -35,6 +35,7 @@ JSON_FIELDS = {
     "events.PhaseStarted": "phase host",
     "events.Progress": "subject done total unit host",
     "facts.installed.backups.LastRun": "at ok id error failed_targets",
+    "facts.installed.changes.Recorder": "uptime lag errors waiting gap_age gap",
     "facts.installed.backups.BackupCheck": "ok at error",
     "facts.installed.certificates.Expiry": "path subject not_after not_before",
     "facts.installed.drills.DrillMarker": "run drill who since undone=reverted_at",
@@ -76,13 +77,16 @@ JSON_FIELDS = {
     "workflows.backups.overview.StoredBackup": (
         "id host made=created revision keys bytes good=valid damaged verified rehearsed"
     ),
-    "workflows.backups.overview.Overview": "seen_at backups runs next revision pause=interval",
+    "workflows.backups.overview.Overview": "seen_at backups runs next revision pause=interval windows recorders",
+    "workflows.backups.windows.Window": "since until first_revision last_revision locations",
     "workflows.certificates.check.Certificates": "listed unread",
     "workflows.certificates.check.CheckedCertificate": "host path purpose days_left issuer faults",
     "workflows.history.PastRun": "run at who command outcome changes seconds error",
     "workflows.hosts.gather.ReadFailure": "why=reason hint",
     "workflows.preflight.finding.PreflightFinding": "host topic message hint stops=fatal",
-    "workflows.rehearsal.rehearse.Rehearsal": "id at by ok seconds revision keys hash_compared objects error",
+    "workflows.rehearsal.rehearse.Rehearsal": (
+        "id at by ok seconds revision keys hash_compared objects error replayed replay_compared"
+    ),
     "workflows.status.balancing.Forwarding": "host address server",
     "workflows.status.balancing.UnusedApiServer": "server state reason hosts",
     "workflows.status.runtime.HostRuntime": "restarts unhealthy disabled faults dns vrrp bad_credentials drifted",

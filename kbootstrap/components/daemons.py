@@ -100,6 +100,12 @@ DAEMONS = (
         stops_for_restore=True,
     ),
     Daemon(
+        backup.RECORDER,
+        lambda cluster, host: host.is_etcd and cluster.settings.backup.continuous,
+        files=None,
+        stops_for_restore=True,
+    ),
+    Daemon(
         kube_apiserver.UNIT,
         _on_control_plane,
         credentials=(

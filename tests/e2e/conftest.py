@@ -14,6 +14,7 @@ import pytest
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.lab.spec import LabSpec, standard
 from tests.e2e.bed import CHANGES, Bed, Outcome
+from tests.e2e.continuous import Continuous, continuous_cluster
 from tests.e2e.observe import footprint, installed_state
 
 PREFIX = "e2e-"
@@ -200,6 +201,16 @@ def shared(shared_cluster: Shared) -> Bed:
     """The bed of the shared cluster, which is up."""
     shared_cluster.make()
     return shared_cluster.bed
+
+
+@pytest.fixture(scope="session")
+def continuous(new_bed: BedFactory) -> Iterator[Continuous]:
+    """A cluster of three control planes and two workers, with continuous backups and the add-on local-path."""
+    with continuous_cluster(
+        new_bed(standard(name=f"{PREFIX}continuous", subnet=IPv4Network("198.18.139.0/24")))
+    ) as found:
+        wait_until(lambda: found.has(0), seconds=120, what="the first snapshot and changes are in the object store")
+        yield found
 
 
 def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> float:

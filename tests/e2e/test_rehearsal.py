@@ -14,7 +14,8 @@ from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, ensure_key
 from kbootstrap.workflows.archives.errors import BackupDamaged, BackupUnusable, Unproven, WrongKey
-from kbootstrap.workflows.rehearsal.rehearse import Rehearsal, RehearsalOptions, rehearse
+from kbootstrap.workflows.archives.opening import BackupSelection
+from kbootstrap.workflows.rehearsal.rehearse import Rehearsal, rehearse
 from tests.e2e.observe import showing
 from tests.e2e.small_cluster import KUBERNETES, small_cluster
 from tests.unit.workflows.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
@@ -41,7 +42,7 @@ def factory(source: BackupFactory, tmp_path: Path) -> BackupFactory:
 def rehearsed(factory: BackupFactory) -> Rehearsal:
     host = Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.CONTROL_PLANE, Role.ETCD}))
     cluster = Cluster(CLUSTER, Version.parse(KUBERNETES), (host,))
-    return rehearse(cluster, RehearsalOptions(factory.identity, origin=str(factory.directory)), ignore)
+    return rehearse(cluster, BackupSelection(factory.identity, origin=str(factory.directory)), ignore)
 
 
 def noted(factory: BackupFactory) -> dict[str, object]:

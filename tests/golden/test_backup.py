@@ -94,7 +94,7 @@ def test_metrics_go_with_the_program(tmp_path: Path) -> None:
     for name in ("etcd-backup.prom", "theirs.prom"):
         (metrics / name).touch()
     program.write_bytes(files({**SECTION, "metrics": str(metrics)})["etcd-backup"].content)
-    (step,) = (step for step in steps({}) if isinstance(step, Command))
+    *_, step = (step for step in steps({}) if isinstance(step, Command))
     assert shell(step.script.replace(str(backup.SCRIPT), str(program)), "-eu").ok
     assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["theirs.prom"]
 

@@ -8,6 +8,7 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
+from kbootstrap.cli.commands.backup_changes import describe_period, describe_recorders
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import format_duration
@@ -107,6 +108,12 @@ def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
             console.print(
                 f"[red]✗[/] [bold]{escape(host)}[/]: the last run ({escape(last.at)}) failed: {escape(last.error)}"
             )
+    for window in found.windows:
+        revisions = f"revisions {window.first_revision} to {window.last_revision}"
+        period, locations = describe_period(window.since, window.until), escape(", ".join(window.locations))
+        console.print(f"Any moment from {period} ({revisions}) can be restored from {locations}.")
+    for line in describe_recorders(found):
+        console.print(line)
     console.print(_recovery_point(found))
 
 
@@ -128,10 +135,13 @@ def _recovery_point(found: "Overview") -> str:
     point = found.recovery_point
     if point is None:
         return "[bold red]There is no valid backup: nothing can be recovered.[/]"
-    behind = f", {found.revision - point.revision} revisions ago" if found.revision else ""
+    at, revision, changes = point.created, point.revision, ""
+    if found.windows and found.windows[0].until > at:
+        at, revision, changes = found.windows[0].until, found.windows[0].last_revision, " and the changes since"
+    behind = f", {found.revision - revision} revisions ago" if found.revision else ""
     proven = "" if point.proven else " To test it: kbootstrap backup rehearse"
-    old = format_duration((found.seen_at - point.created).total_seconds())
-    return f"Recovery point now: [bold]{escape(point.id)}[/], {old} ago{behind}.{proven}"
+    old = format_duration((found.seen_at - at).total_seconds())
+    return f"Recovery point now: [bold]{escape(point.id)}[/]{changes}, {old} ago{behind}.{proven}"
 
 
 def verify(

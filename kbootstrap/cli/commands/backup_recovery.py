@@ -22,6 +22,14 @@ Origin = Annotated[
     str | None,
     typer.Option("--from", help="Backup location: a local directory, a host or a target. Default: search all."),
 ]
+To = Annotated[
+    str | None,
+    typer.Option(
+        "--to",
+        metavar="TIME|REVISION",
+        help="A moment of continuous backups: 14:02, '10m ago', an RFC 3339 time or an etcd revision.",
+    ),
+]
 ExportedKeys = Annotated[
     Path | None,
     typer.Option("--keys", help="File from `backup export-keys`, for a backup taken on a host without keys."),
@@ -43,6 +51,7 @@ def rehearse(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     identity: Identity = None,
     origin: Origin = None,
+    to: To = None,
     keys: ExportedKeys = None,
     on: Annotated[
         str | None, typer.Option("--on", help="Run on this host, at low priority. Default: on this machine.")
@@ -57,10 +66,12 @@ def rehearse(
 
     Runs on this machine or on a host, reads the restored data, and marks the backup as proven.
     """
+    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
-    from kbootstrap.workflows.rehearsal.rehearse import RehearsalOptions  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.rehearsal.rehearse import rehearse as workflow  # noqa: PLC0415
 
+    if schedule is not None and to is not None:
+        raise InvalidInput("a scheduled rehearsal tests the newest moment", hint="leave out --to or --schedule")
     if schedule is not None:
         options.require_file(inventory)
     cluster, key = options.load(inventory), require_identity(identity)
@@ -74,12 +85,14 @@ def rehearse(
         )
         return
     with show_progress(console, f"backup rehearse {cluster.name}") as emit, target_sources(cluster, emit) as targets:
-        proof = workflow(cluster, RehearsalOptions(key, backup, origin, targets, keys, on), emit)
+        proof = workflow(cluster, BackupSelection(key, backup, origin, targets, keys, to), emit, on)
     if json_:
         typer.echo(proof.as_json().rstrip())
         return
+    compared = ", equal to the cluster" if proof.replay_compared else ""
+    replayed = f" and {pluralize(proof.replayed, 'later change')}{compared}" if proof.replayed else ""
     console.print(
-        f"[green]proven[/]: {escape(proof.id)}, revision {proof.revision}, {proof.keys} keys,"
+        f"[green]proven[/]: {escape(proof.id)}{replayed}, revision {proof.revision}, {proof.keys} keys,"
         f" {proof.objects['secrets']} Secrets read, in {proof.seconds:.1f} s",
     )
 

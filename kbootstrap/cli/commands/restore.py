@@ -14,7 +14,7 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, require_identity
+from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.commands.verify import run_verification
 from kbootstrap.cli.terminal.output import Output
@@ -37,6 +37,7 @@ def restore(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     identity: Identity = None,
     origin: Origin = None,
+    to: To = None,
     keys: ExportedKeys = None,
     without: Annotated[
         list[str] | None,
@@ -54,6 +55,7 @@ def restore(
     Works on the original hosts or on new ones. Runs all checks and asks for confirmation first.
     """
     from kbootstrap.engine.lock import new_owner  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415
     from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
     from kbootstrap.workflows.nodes.remaining import cluster_without  # noqa: PLC0415
     from kbootstrap.workflows.restore import restore as restores  # noqa: PLC0415
@@ -73,7 +75,9 @@ def restore(
             key = require_identity(identity)
             with screen.stage():
                 targets = stack.enter_context(target_sources(cluster, screen.emit))
-                order = restores.RestoreOptions(key, backup, origin, abandoned, targets, keys, dry_run)
+                order = restores.RestoreOptions(
+                    BackupSelection(key, backup, origin, targets, keys, to), abandoned, dry_run
+                )
                 ready = stack.enter_context(restores.prepare_restore(cluster, order, new_owner("restore"), screen.emit))
                 for warning in ready.volume_warnings if json_ else ():
                     screen.emit(Note(warning, level="warning"))
@@ -128,10 +132,12 @@ class _RestoreScreen(Screen):
 def _show(ready: "PreparedRestore", screen: Screen) -> None:
     manifest, lost = ready.archive.manifest, ready.loss
     age = timedelta(seconds=max(0, round(lost.age_seconds)))
+    what = f"created {manifest.made:%Y-%m-%d %H:%M:%S} UTC ({age} ago) on {manifest.host}, revision {manifest.revision}"
+    heading = f"[bold]{escape(manifest.id)}[/] from {escape(ready.source)}: {escape(what)}"
+    if ready.moment:
+        heading = f"The cluster as of [bold]{escape(ready.moment)}[/], {age} ago, from {escape(ready.source)}"
     screen.print(
-        f"[bold]{escape(manifest.id)}[/] from {escape(ready.source)}: created {manifest.made:%Y-%m-%d %H:%M:%S} UTC"
-        f" ({age} ago) on {escape(manifest.host)}, revision {manifest.revision},"
-        f" {manifest.db_bytes / 1e6:.1f} MB, etcd {manifest.etcd}, Kubernetes {manifest.kubernetes}."
+        f"{heading}, {manifest.db_bytes / 1e6:.1f} MB, etcd {manifest.etcd}, Kubernetes {manifest.kubernetes}."
     )
     if ready.resumed:
         screen.print(f"Resuming the restore of this backup that started at {ready.record.began}.")
@@ -156,7 +162,7 @@ def _show(ready: "PreparedRestore", screen: Screen) -> None:
 
 def _show_undo(ready: "PreparedUndo", screen: Screen) -> None:
     record = ready.record
-    screen.print(f"This rolls etcd back to before the restore of {escape(record.backup)} ({record.began}).")
+    screen.print(f"This rolls etcd back to before the restore of {escape(record.arguments)} ({record.began}).")
     if ready.ended:
         screen.print("[bold red]All writes since the restore will be lost[/]; a copy is kept next to the data.")
         screen.print("Volumes that were created since then lose their claims, and deleted ones return empty.")

@@ -14,6 +14,7 @@ from rich.text import Text
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.commands import status_summary
+from kbootstrap.cli.commands.backup_changes import describe_period, describe_recorders
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import BAD, GOOD, UNKNOWN, format_duration, pluralize
 from kbootstrap.cli.terminal.output import Output
@@ -254,6 +255,10 @@ def _backups(found: "Status") -> Iterator[str]:
     for host, last in found.backups.runs.items():
         if not last.ok:
             yield f"{BAD} {escape(host):<10} the last backup failed"
+    if found.backups.windows:  # from the hosts' disks; `backup list` also queries the targets
+        since = min(one.since for one in found.backups.windows if one.until >= found.backups.windows[0].since)
+        yield f"{GOOD} any moment from {describe_period(since, found.backups.windows[0].until)}"
+    yield from describe_recorders(found.backups)
 
 
 def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:

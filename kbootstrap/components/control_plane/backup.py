@@ -1,4 +1,4 @@
-"""Backups of etcd and the cluster's keys: a script and a timer on every etcd host."""
+"""Backups of etcd and the cluster's keys: a script, a timer and a recorder of changes on every etcd host."""
 
 import hashlib
 import shlex
@@ -9,9 +9,11 @@ from types import MappingProxyType
 
 from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.control_plane.etcd import UNIT as ETCD_UNIT
 from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
-from kbootstrap.components.service import STRICT_SANDBOX, unit_path, unit_word
+from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
+from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.backup import Backup, Target
@@ -26,6 +28,7 @@ from kbootstrap.steps.unit import RetiredUnit, Unit
 SERVICE = "etcd-backup.service"
 TIMER = "etcd-backup.timer"
 FAILURE_SERVICE = "etcd-backup-failed.service"
+RECORDER = "etcd-backup-changes.service"
 SCRIPT = LIBEXEC / "etcd-backup"
 RETENTION = LIBEXEC / "etcd-backup-retention.awk"
 CONFIG = CONFIG_DIR / "backup"
@@ -58,6 +61,9 @@ _DEFAULTS: Mapping[str, Mapping[str, str]] = MappingProxyType(
     }
 )
 
+_READ_METRICS = f"eval \"$(sed -n 's/^readonly METRICS=/METRICS=/p' {SCRIPT})\""
+"""Shell code that sets METRICS to the directory that the installed script writes to."""
+
 KEYS = (
     paths.CA_CERTIFICATE,
     paths.CA_KEY,
@@ -88,6 +94,7 @@ class BackupScript:
     targets: Mapping[str, str]
     servers: Mapping[str, str]
     """The servers of SFTP targets, as `PORT HOST`."""
+    changes_hours: int
     images: str = ""
     """The image registry's directory, if its images are backed up too."""
     directory: PurePosixPath = DIRECTORY
@@ -111,6 +118,10 @@ class BackupScript:
     hash_seconds: int = 120
     copy_seconds: int = 3600
     stale: int = 24 * 60
+    service: str = SERVICE
+    changes: str = CHANGES
+    round_seconds: int = ROUND_SECONDS
+    record_spare: int = 512 * 2**20
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,13 +144,14 @@ def backup(ctx: HostContext) -> list[Step]:
         return []
     if not wanted.on:
         return uninstall()
-    return [*_files(ctx, wanted), *_schedule(ctx, wanted)]
+    return [*_files(ctx, wanted), *_schedule(ctx, wanted), *_recorder(wanted)]
 
 
 def uninstall() -> list[Step]:
     """Remove the backup timer, script and configuration from a host. Its backups stay."""
     return [
-        *_remove_schedule(),
+        *_remove_recorder(),
+        *_retire(TIMER, SERVICE, FAILURE_SERVICE),
         *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, KEY_DIGESTS, RETENTION)),
         _remove_script(),
     ]
@@ -182,7 +194,8 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         cluster=cluster.name,
         host=ctx.host.name,
         kubernetes=str(cluster.kubernetes),
-        keep=tuple(f"{period}={count}" for period, count in keep),
+        keep=tuple(f"{period}={count}" for period, count in keep if period != "changes_hours"),
+        changes_hours=keep.changes_hours,
         keys=tuple(str(path.relative_to("/")) for path in KEYS),
         metrics=shlex.quote(str(wanted.metrics)),
         upload=wanted.upload,
@@ -224,35 +237,62 @@ def _remote(target: Target, files: Mapping[Path, bytes]) -> dict[str, str]:
     return {"type": target.type, **_DEFAULTS.get(target.type, {}), **target.options, **secrets}
 
 
-def _schedule(ctx: HostContext, wanted: Backup) -> list[Step]:
-    if wanted.schedule is None:
-        return _remove_schedule()
-    position = ctx.cluster.etcd_members.index(ctx.host)
+def _sandbox(wanted: Backup) -> dict[str, str]:
+    """systemd settings for the backup script: it reads keys as root and reaches any target, but writes little."""
     local_targets = (target.path for target in wanted.targets.values() if target.type == "local")
     optional = sorted({str(wanted.metrics), *local_targets})
     writes = " ".join((str(DIRECTORY), *(unit_word(f"-{path}", dollar="$") for path in optional)))
-    # Runs as root to read the keys. It can reach any target, but writes only to these paths.
-    options = {**STRICT_SANDBOX, "CapabilityBoundingSet": "CAP_DAC_OVERRIDE", "ReadWritePaths": writes, "UMask": "0077"}
-    service = _Service({**options, **LIMITS}, (FAILURE_SERVICE, *wanted.on_failure), position * STAGGER_SECONDS)
-    units = {
-        TIMER: render_file("backup/etcd-backup.timer.j2", schedule=wanted.schedule),
-        SERVICE: render("backup/etcd-backup.service.j2", service),
-        FAILURE_SERVICE: render("backup/etcd-backup-failed.service.j2", _Service(options)),
-    }
-    return [
-        *(File(unit_path(name), content) for name, content in units.items()),
-        Unit(TIMER, tuple(unit_path(name) for name in units)),
+    return {**STRICT_SANDBOX, "CapabilityBoundingSet": "CAP_DAC_OVERRIDE", "ReadWritePaths": writes, "UMask": "0077"}
+
+
+def _schedule(ctx: HostContext, wanted: Backup) -> list[Step]:
+    """Install the service that takes a backup, if a timer or the recorder starts it, and that timer."""
+    if wanted.schedule is None and not wanted.continuous:
+        return _retire(TIMER, SERVICE, FAILURE_SERVICE)
+    delay, options = ctx.cluster.etcd_members.index(ctx.host) * STAGGER_SECONDS, _sandbox(wanted)
+    service = _Service({**options, **LIMITS}, (FAILURE_SERVICE, *wanted.on_failure), delay)
+    files = [
+        File(unit_path(SERVICE), render("backup/etcd-backup.service.j2", service)),
+        File(unit_path(FAILURE_SERVICE), render("backup/etcd-backup-failed.service.j2", _Service(options))),
     ]
+    if wanted.schedule is None:
+        return [*_retire(TIMER), *files]
+    files.insert(0, File(unit_path(TIMER), render_file("backup/etcd-backup.timer.j2", schedule=wanted.schedule)))
+    return [*files, Unit(TIMER, tuple(file.path for file in files))]
 
 
-def _remove_schedule() -> list[Step]:
-    return [RetiredUnit(unit_path(name)) for name in (TIMER, SERVICE, FAILURE_SERVICE)]
+def _recorder(wanted: Backup) -> list[Step]:
+    """Run the service that records etcd's changes, if backups are continuous."""
+    if not wanted.continuous:
+        return _remove_recorder()
+    service = Service(
+        description="Record etcd's changes for continuous backups",
+        documentation="https://etcd.io/docs/v3.6/learning/api/#watch-api",
+        command=(str(SCRIPT), "record-changes"),
+        limit_nofile=4096,
+        after=(ETCD_UNIT,),
+        restart_seconds=5,
+        stop_seconds=10,
+        options=_sandbox(wanted),
+    )
+    return service.steps(RECORDER, SCRIPT, unit_path(SERVICE), unit_path(FAILURE_SERVICE))
+
+
+def _retire(*units: str) -> list[Step]:
+    return [RetiredUnit(unit_path(name)) for name in units]
+
+
+def _remove_recorder() -> list[Step]:
+    """Remove the recorder, and its state and metrics, which would report a lag forever. Recorded changes stay."""
+    state = DIRECTORY / CHANGES / ".state"
+    script = f'{_READ_METRICS}\nrm -rf "$METRICS/etcd-backup-changes.prom" {state.with_name(".queues")} {state}'
+    return [*_retire(RECORDER), Command("remove the recorder's state", script, unless=f"[ ! -e {state} ]")]
 
 
 def _remove_script() -> Step:
     """Remove the backup script and its metrics, which would report overdue backups forever. The backups stay."""
     return Command(
         "remove the backup script",
-        f'eval "$(grep \'^readonly METRICS=\' {SCRIPT})"\nrm -f "$METRICS/etcd-backup.prom" {SCRIPT}',
+        f'{_READ_METRICS}\nrm -f "$METRICS/etcd-backup.prom" {SCRIPT}',
         unless=f"[ ! -e {SCRIPT} ]",
     )

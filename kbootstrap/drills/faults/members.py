@@ -16,6 +16,7 @@ from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
+from kbootstrap.workflows.archives.opening import BackupSelection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.restore.record import IN_PROGRESS
 from kbootstrap.workflows.restore.restore import RestoreOptions, prepare_restore, restore
@@ -132,7 +133,7 @@ class _BackupRestore:
         """Restore the backup as an operator would. Until the restore starts, a timer can move etcd's data back."""
         mark = drill_marker(ctx.owner, QUORUM_LOSS.name)
         arm(ctx.connections, dict.fromkeys(self.lost, MOVE_DATA_BACK), mark, RESTORE_SECONDS * ctx.scale)
-        order = RestoreOptions(self.identity, backup_id=self.backup)
+        order = RestoreOptions(BackupSelection(self.identity, self.backup))
         with ctx.unlocked(), prepare_restore(ctx.cluster, order, new_owner("restore"), ctx.timeline.emit) as ready:
             restore(ready)
         ctx.timeline.note(EventKind.NOTE, f"restored {self.backup}")

@@ -46,6 +46,7 @@ class BackupCopy:
     """Whether the file has the expected size."""
     verified: BackupCheck | None = None
     rehearsed: BackupCheck | None = None
+    cluster_id: str = ""
 
     @property
     def usable(self) -> bool:
@@ -164,6 +165,7 @@ class _Location:
                 complete=size > 0 and size == data["file"]["bytes"],
                 verified=_parse_record(self.records.get(f"{backup}.verified.json", "")),
                 rehearsed=_parse_record(self.records.get(f"{backup}.rehearsed.json", "")),
+                cluster_id=str(data.get("cluster_id", "")),
             )
         except (LookupError, ValueError, TypeError):
             return None  # not written by the backup script, so it cannot be trusted

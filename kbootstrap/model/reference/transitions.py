@@ -98,6 +98,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 backup backup.schedule backup.recipients backup.targets backup.targets.type backup.targets.path
                 backup.targets.options backup.targets.secrets backup.targets.secrets.file backup.targets.known_hosts
                 backup.keep backup.keep.last backup.keep.hourly backup.keep.daily backup.keep.weekly backup.keep.monthly
+                backup.keep.changes_hours backup.continuous
                 backup.upload backup.bandwidth backup.on_failure backup.metrics
             """,
             "flanneld restarts, host by host; pods are unaffected": "flannel flannel.backend",

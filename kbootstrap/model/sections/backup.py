@@ -120,6 +120,9 @@ class Keep(Section):
     daily: Annotated[int, Field(ge=0, le=10_000)] = Field(7, description="days with a backup")
     weekly: Annotated[int, Field(ge=0, le=10_000)] = Field(4, description="weeks (from Monday) with a backup")
     monthly: Annotated[int, Field(ge=0, le=10_000)] = Field(6, description="months with a backup")
+    changes_hours: Annotated[int, Field(ge=1, le=14 * 24)] = Field(
+        48, description="with `continuous`: how far back any moment can be restored"
+    )
 
 
 class Backup(Section):
@@ -133,6 +136,9 @@ class Backup(Section):
     )
     targets: dict[Annotated[str, AfterValidator(target_name)], Target] = Field(
         {}, description="remote storage for copies, by a name of your choice"
+    )
+    continuous: bool = Field(
+        False, description="also save etcd's changes every 15 s, so that any moment can be restored"
     )
     keep: Keep = Keep()
     upload: Literal["all", "one"] = Field(
@@ -155,11 +161,16 @@ class Backup(Section):
         return bool(self.recipients)
 
     @model_validator(mode="after")
-    def _has_recipients(self) -> Self:
-        if not self.recipients and (self.schedule is not None or self.targets):
+    def _reject_conflicts(self) -> Self:
+        if not self.recipients and (self.schedule is not None or self.targets or self.continuous):
             raise InvalidValue(
                 "backups are encrypted and need at least one recipient", "recipients: [age1…] (age-keygen)"
             )
         if len(set(self.recipients)) != len(self.recipients):
             raise InvalidValue("a backup recipient (age public key) is listed twice")
+        if self.continuous and self.upload == "one":
+            raise InvalidValue(
+                "continuous backups need every host to upload: each closes the gaps in its changes with a snapshot",
+                "remove `upload: one`",
+            )
         return self

@@ -1,17 +1,20 @@
 """Find and fetch backups from a local directory, a host's backup directory or a target."""
 
 import re
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+import tarfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
+from datetime import datetime
+from io import BytesIO
 from pathlib import Path, PurePosixPath
 from typing import Protocol
 
 from kbootstrap.components.control_plane.backup import DIRECTORY, SCRIPT
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.installed.changes import CHANGES
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.private import private_dir
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.archive import read_listing
@@ -46,6 +49,14 @@ class Source(Protocol):
         """Write a small file atomically."""
         ...
 
+    def segments(self) -> Mapping[str, int]:
+        """List the files of recorded changes at this backup location, with their sizes."""
+        ...
+
+    def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
+        """Copy files of recorded changes to a local directory, skipping missing ones. Raises KbootstrapError."""
+        ...
+
 
 @dataclass(frozen=True, slots=True)
 class DirectoryPath:
@@ -75,6 +86,13 @@ class DirectoryPath:
             temporary.replace(self.path / name)
         except OSError as error:
             raise CommandFailed(f"{self.path / name} cannot be written: {error.strerror}") from error
+
+    def segments(self) -> Mapping[str, int]:
+        return {file.name: file.lstat().st_size for file in (self.path / CHANGES).glob("*.age")}
+
+    def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
+        for name in sizes:
+            DirectoryPath(self.path / CHANGES).fetch(name, directory / name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +127,29 @@ class HostDirectory:
         if not self.connection.run(note, stdin=content, timeout=_CHUNK_SECONDS).ok:
             self.connection.put(content, str(self.path / name))
 
+    def segments(self) -> Mapping[str, int]:
+        find = f"find -H {quote(self.path / CHANGES)} -maxdepth 1 -name '*.age' -printf '%s %f\\n' 2>/dev/null || true"
+        lines = (line.partition(" ") for line in self.connection.run(find).text.splitlines())
+        return {name: int(size) for size, _, name in lines if size.isdecimal()}
+
+    def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
+        """Fetch many small files per command, as a tar archive, and large ones in chunks."""
+        batches: dict[int, list[str]] = {}
+        total = 0
+        for name, size in sizes.items():
+            if size > _CHUNK // 2:
+                HostDirectory(self.connection, self.path / CHANGES).fetch(name, directory / name)
+            else:
+                total += size + 4 * tarfile.BLOCKSIZE
+                batches.setdefault(total // _CHUNK, []).append(name)
+        command = f"tar --create --ignore-failed-read --directory={quote(self.path / CHANGES)} --files-from=-"
+        for names in batches.values():
+            done = self.connection.run(command, stdin="\n".join(names).encode(), timeout=_CHUNK_SECONDS)
+            with tarfile.open(fileobj=BytesIO(done.require("the recorded changes cannot be read").stdout)) as tar:
+                for member in tar:
+                    if member.name in sizes and (content := tar.extractfile(member)):
+                        (directory / member.name).write_bytes(content.read())
+
 
 @dataclass(frozen=True, slots=True)
 class FetchedBackup:
@@ -125,38 +166,28 @@ class FetchedBackup:
         return self.source.name
 
 
+def fetch_backup(source: Source, backup_id: str, directory: Path, emit: Sink) -> FetchedBackup:
+    """Fetch a backup's two files into a local directory. Raises BackupUnusable."""
+    emit(Note(f"{backup_id} from {source.name}"))
+    for name in (f"{backup_id}.json", f"{backup_id}.tar.age"):
+        (directory / name).unlink(missing_ok=True)
+        source.fetch(name, directory / name)
+    return FetchedBackup(read_listing(directory, backup_id), source, directory)
+
+
 @contextmanager
-def fetch_backup(
-    cluster: Cluster, wanted: str, origin: str | None, emit: Sink, targets: Sequence[Source] = ()
-) -> Iterator[FetchedBackup]:
-    """Fetch the backup with the ID `wanted`, or the latest, for the duration of the context.
-
-    `origin` is a local directory, a hostname or a target name. By default the hosts are searched, then the targets.
-    Raises BackupMissing.
-    """
-    with ExitStack() as stack:
-        sources = _open_sources(cluster, origin, targets, emit, stack)
-        source, backup_id = choose_backup(cluster.name, wanted, sources, emit)
-        directory = stack.enter_context(private_dir())
-        emit(Note(f"{backup_id} from {source.name}"))
-        for name in (f"{backup_id}.json", f"{backup_id}.tar.age"):
-            source.fetch(name, directory / name)
-        yield FetchedBackup(read_listing(directory, backup_id), source, directory)
-
-
-def _open_sources(
-    cluster: Cluster, origin: str | None, targets: Sequence[Source], emit: Sink, stack: ExitStack
-) -> list[Source]:
+def open_sources(cluster: Cluster, origin: str | None, targets: Sequence[Source], emit: Sink) -> Iterator[list[Source]]:
+    """Yield the location that `origin` names: a local directory, a host or a target. Default: hosts, then targets."""
     hosts = {host.name: host for host in cluster.etcd_members}
     if named := [target for target in targets if target.name == origin]:
-        return named
-    if origin is not None and origin not in hosts:
-        return [DirectoryPath(Path(origin).expanduser())]
-    queried = [hosts[origin]] if origin else list(hosts.values())
-    connections, failures = stack.enter_context(connect_reachable(cluster, queried))
-    for failure in failures.values():
-        emit(Note(f"cannot be queried for backups: {failure.message}", host=failure.host, level="warning"))
-    return [*(HostDirectory(connection) for connection in connections.values()), *targets]
+        yield named
+    elif origin is not None and origin not in hosts:
+        yield [DirectoryPath(Path(origin).expanduser())]
+    else:
+        with connect_reachable(cluster, [hosts[origin]] if origin else list(hosts.values())) as (connections, failures):
+            for failure in failures.values():
+                emit(Note(f"cannot be queried for backups: {failure.message}", host=failure.host, level="warning"))
+            yield [*(HostDirectory(connection) for connection in connections.values()), *targets]
 
 
 def choose_backup(cluster: str, wanted: str, sources: Sequence[Source], emit: Sink) -> tuple[Source, str]:
@@ -164,11 +195,10 @@ def choose_backup(cluster: str, wanted: str, sources: Sequence[Source], emit: Si
 
     A backup that is requested by ID is found even if it is incomplete, so that a later check reports what is wrong.
     """
-    queried = on_all({source.name: source for source in sources}, lambda _name, source: _list_complete(source, emit))
-    pattern = re.compile(rf"{re.escape(cluster)}-(\d{{8}}T\d{{6}}Z)-[a-z0-9-]+")
+    queried = on_all({source.name: source for source in sources}, lambda _name, source: list_complete(source, emit))
     backups = [(source, name) for source in sources for name in queried[source.name]]
     if wanted == LATEST:
-        times = {name: match[1] for _, name in backups if (match := pattern.fullmatch(name))}
+        times = {name: time for _, name in backups if (time := backup_time(cluster, name))}
         wanted = max(times, key=lambda name: times[name], default=LATEST)
     for source, name in backups:
         if name == wanted:
@@ -186,7 +216,16 @@ def choose_backup(cluster: str, wanted: str, sources: Sequence[Source], emit: Si
     )
 
 
-def _list_complete(source: Source, emit: Sink) -> list[str]:
+def backup_time(cluster: str, backup_id: str) -> datetime | None:
+    """The time in the ID of one of this cluster's backups; None for any other name."""
+    match = re.fullmatch(rf"{re.escape(cluster)}-(\d{{8}}T\d{{6}}Z)-[a-z0-9-]+", backup_id)
+    try:
+        return datetime.fromisoformat(match[1]) if match else None
+    except ValueError:
+        return None
+
+
+def list_complete(source: Source, emit: Sink) -> list[str]:
     """List the IDs of finished backups, recognized by `ID.json`, which is written last."""
     try:
         names = set(source.names())

@@ -1,4 +1,4 @@
-"""The hosts that take backups, and the fact that lists their backups."""
+"""The hosts that take backups, and the facts that list their backups."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -7,11 +7,13 @@ from kbootstrap.components.control_plane import backup
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.backups import HostBackups
+from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_reachable
 
 BACKUPS = HostBackups(backup.DIRECTORY, backup.TARGET_CACHE, backup.LAST_RESULT, backup.TIMER)
+CHANGES = HostChanges(backup.SCRIPT)
 
 
 def require_configured(cluster: Cluster) -> None:

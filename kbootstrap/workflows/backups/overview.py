@@ -1,19 +1,22 @@
 """Which backups exist, where they are stored, and the current recovery point."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from types import MappingProxyType
 
 from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.changes import RecordedChanges, Recorder
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.hosts import BACKUPS, etcd_hosts
+from kbootstrap.workflows.backups.hosts import BACKUPS, CHANGES, etcd_hosts
 from kbootstrap.workflows.backups.program import refresh
+from kbootstrap.workflows.backups.windows import Window, restorable_windows
 from kbootstrap.workflows.hosts.parallel import on_all
 
 OVERDUE = 1.5
@@ -54,6 +57,9 @@ class Overview:
     """The current etcd revision; None if no member responds."""
     interval: timedelta | None = None
     """The longest interval between two scheduled backups; None without timers."""
+    windows: tuple[Window, ...] = ()
+    """The periods that continuous backups can restore, newest first."""
+    recorders: Mapping[str, Recorder] = field(default_factory=dict)
 
     @property
     def recovery_point(self) -> StoredBackup | None:
@@ -83,10 +89,11 @@ def list_backups(cluster: Cluster, emit: Sink) -> Overview:
     """Query all reachable etcd hosts for their backups. One host also lists the targets."""
     with etcd_hosts(cluster, emit) as connections:
         refreshed = _refresh_targets(cluster, connections, emit)
-        seen = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS, STATUS)))
+        seen = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS, CHANGES, STATUS)))
     found = {name: facts[BACKUPS] for name, facts in seen.items()}
     members = [facts[STATUS] for facts in seen.values()]
-    return summarize(found, refreshed, members, datetime.now(UTC))
+    changes = {name: facts[CHANGES] for name, facts in seen.items()}
+    return summarize(found, refreshed, members, datetime.now(UTC), changes)
 
 
 def next_backup_times(cluster: Cluster, emit: Sink) -> dict[str, str]:
@@ -108,7 +115,11 @@ def _refresh_targets(cluster: Cluster, connections: Mapping[str, Connection], em
 
 
 def summarize(
-    seen: Mapping[str, BackupListing], refreshed: str | None, members: Iterable[MemberStatus | None], now: datetime
+    seen: Mapping[str, BackupListing],
+    refreshed: str | None,
+    members: Iterable[MemberStatus | None],
+    now: datetime,
+    changes: Mapping[str, RecordedChanges] = MappingProxyType({}),
 ) -> Overview:
     """Merge the hosts' backup listings. For targets, use only the listing of the `refreshed` host, if there is one."""
     copies: dict[str, dict[str, BackupCopy]] = {}
@@ -117,6 +128,13 @@ def summarize(
             if location == LOCAL or refreshed in (None, host):
                 for copy in found:
                     copies.setdefault(copy.id, {})[host if location == LOCAL else location] = copy
+    chains = {
+        host if location == LOCAL else location: found
+        for host, recorded in changes.items()
+        for location, found in recorded.chains.items()
+        if location == LOCAL or refreshed == host  # a host's record of a target is only as new as its last listing
+    }
+    snapshots = {location: [one[location] for one in copies.values() if location in one] for location in chains}
     return Overview(
         seen_at=now,
         backups=tuple(sorted(map(_merge_copies, copies.values()), key=lambda one: (one.created, one.id), reverse=True)),
@@ -124,6 +142,8 @@ def summarize(
         next={host: view.next_run for host, view in seen.items()},
         revision=max((member.revision for member in members if member is not None), default=None),
         interval=max((view.max_interval for view in seen.values() if view.max_interval is not None), default=None),
+        windows=restorable_windows(chains, snapshots),
+        recorders={host: recorded.recorder for host, recorded in changes.items() if recorded.recorder},
     )
 
 

@@ -4,7 +4,7 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,6 +12,7 @@ from pathlib import Path
 from kbootstrap.components.control_plane.backup import rclone_config, remote_path
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Note, Sink, ignore
+from kbootstrap.facts.installed.changes import CHANGES
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.planning.artifacts import read_inventory_files
@@ -54,6 +55,20 @@ class TargetDirectory:
         temporary = f"{self.path}/.new.{name}"
         self._require_success(self._rclone("rcat", temporary, stdin=content), f"{name} cannot be written")
         self._require_success(self._rclone("moveto", temporary, f"{self.path}/{name}"), f"{name} cannot be written")
+
+    def segments(self) -> Mapping[str, int]:
+        """List the files of recorded changes, with their sizes."""
+        listing = ("lsf", "--files-only", "--format=sp", "--separator= ", f"{self.path}/{CHANGES}")
+        result = self._rclone(*listing, timeout=5 * LIST_SECONDS)
+        if result.returncode == _NO_SUCH_DIRECTORY:
+            return {}
+        lines = (line.partition(" ") for line in self._require_success(result, "cannot be read").splitlines())
+        return {name: int(size) for size, _, name in lines if size.isdecimal()}
+
+    def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
+        """Copy files of recorded changes to a local directory, skipping missing ones."""
+        copy = ("copy", "--files-from=-", "--no-traverse", "--transfers=8", f"{self.path}/{CHANGES}", str(directory))
+        self._require_success(self._rclone(*copy, stdin="\n".join(sizes).encode()), "its changes cannot be read")
 
     def _lacks_bucket(self) -> bool:
         features = self._rclone("backend", "features", f"{self.name}:", timeout=LIST_SECONDS)

@@ -19,6 +19,8 @@ NAME = "rehearsal"
 CERTIFICATE_DAYS = 1
 QUOTA_BYTES = 16 * 2**30
 """Twice etcd's recommended maximum, so that a database that had reached its quota still starts."""
+REQUEST_BYTES = 32 * 2**20
+"""Enough for a batch of replayed changes that ends with a value of three times etcd's recommended maximum."""
 
 READ_SECONDS = 300.0
 START_SECONDS = 120.0
@@ -71,7 +73,7 @@ class Member:
     key: Path
     etcdctl: Path
 
-    def run_etcdctl(self, scratch: ScratchEnvironment, *arguments: str) -> str:
+    def run_etcdctl(self, scratch: ScratchEnvironment, *arguments: str, seconds: float = COMMAND_SECONDS) -> str:
         """Run etcdctl and return its JSON output. Raises CommandFailed."""
         environment = {
             "ETCDCTL_ENDPOINTS": self.url,
@@ -80,16 +82,19 @@ class Member:
             "ETCDCTL_KEY": str(self.key),
         }
         return scratch.run(
-            (self.etcdctl, f"--command-timeout={COMMAND_SECONDS:.0f}s", *arguments, "--write-out=json"),
-            seconds=COMMAND_SECONDS * 2,
+            (self.etcdctl, f"--command-timeout={seconds:.0f}s", *arguments, "--write-out=json"),
+            seconds=seconds * 2,
             environment=environment,
         )
 
 
 def start_member(
-    scratch: ScratchEnvironment, binaries: Binaries, database: Path, manifest: Manifest, pki: Pki
+    scratch: ScratchEnvironment, binaries: Binaries, database: Path, manifest: Manifest, pki: Pki, bump: int = 0
 ) -> Member:
-    """Restore the snapshot in the scratch environment, and return a one-member etcd running on it. Raises Unproven."""
+    """Restore the snapshot in the scratch environment, and return a one-member etcd running on it. Raises Unproven.
+
+    `bump` is added to its revision.
+    """
     client, peer = (f"https://{LOOPBACK}:{port}" for port in scratch.ports(2))
     member = _credentials(scratch, pki, client, binaries.etcdctl)
     cluster = (f"--name={NAME}", f"--initial-cluster={NAME}={peer}", f"--initial-advertise-peer-urls={peer}")
@@ -97,7 +102,8 @@ def start_member(
     try:
         scratch.run(
             (binaries.etcdutl, "snapshot", "restore", database, f"--data-dir={data}", *cluster,
-             f"--initial-cluster-token={manifest.id}-{NAME}"),
+             f"--initial-cluster-token={manifest.id}-{NAME}",
+             *((f"--bump-revision={bump}", "--mark-compacted") if bump else ())),
             seconds=READ_SECONDS,
         )  # fmt: skip
     except Rejected as error:
@@ -116,6 +122,7 @@ def start_member(
         "peer-trusted-ca-file": member.ca,
         "peer-client-cert-auth": "true",
         "quota-backend-bytes": QUOTA_BYTES,
+        "max-request-bytes": REQUEST_BYTES,
         "unsafe-no-fsync": "true",  # the data is discarded
         "log-level": "warn",
     }
@@ -143,15 +150,21 @@ def _is_healthy(scratch: ScratchEnvironment, member: Member) -> bool:
         return False
 
 
-def require_contents(scratch: ScratchEnvironment, member: Member, manifest: Manifest) -> tuple[int, bool]:
+def require_contents(scratch: ScratchEnvironment, member: Member, manifest: Manifest) -> bool:
     """Check the restored etcd's revision and keyspace hash against the backup's manifest. Raises Unproven.
 
-    Return the number of live keys (the manifest also counts earlier revisions), and whether the hash was compared.
+    Return whether the hash was compared.
     """
     revision = json.loads(member.run_etcdctl(scratch, "endpoint", "status"))[0]["Status"]["header"]["revision"]
     _require_same("the restored data", {"revision": manifest.revision}, {"revision": revision}, Unproven)
-    keys = json.loads(member.run_etcdctl(scratch, "get", "", "--from-key", "--keys-only", "--limit=1")).get("count", 0)
-    return keys, _compare_hash(scratch, member, manifest)
+    return _compare_hash(scratch, member, manifest)
+
+
+def count_keys(scratch: ScratchEnvironment, member: Member) -> int:
+    """Count the member's live keys. A backup's manifest also counts their earlier revisions."""
+    return int(
+        json.loads(member.run_etcdctl(scratch, "get", "", "--from-key", "--keys-only", "--limit=1")).get("count", 0)
+    )
 
 
 def _compare_hash(scratch: ScratchEnvironment, member: Member, manifest: Manifest) -> bool:

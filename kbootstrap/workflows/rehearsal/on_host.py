@@ -3,13 +3,14 @@
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.private import KEEPER, PIDS
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.archives.sources import HostDirectory
 from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, STOP_SECONDS, command_error, last_lines
 
 PARENT = str(STATE_DIR)
@@ -64,6 +65,9 @@ class HostScratch:
         remote = self.directory / file.name
         self.connection.put_file(str(file), str(remote), mode=0o700)
         return remote
+
+    def take_file(self, name: str, target: Path) -> None:
+        HostDirectory(self.connection, PurePosixPath(self.directory)).fetch(name, target)
 
     def path(self, name: str) -> Path:
         return self.directory / name

@@ -7,41 +7,41 @@ import getpass
 import json
 import socket
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
-from pathlib import Path
+from functools import partial
 from typing import Any
 
-from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.components.binaries import LOCAL_BIN
+from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.engine.journal import current_time
-from kbootstrap.errors import CommandFailed, InvalidInput, KbootstrapError
+from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import read_facts
 from kbootstrap.formats import to_value
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.pki.ca import Pki
-from kbootstrap.private import private_dir
-from kbootstrap.workflows.archives.archive import open_archive
-from kbootstrap.workflows.archives.backup_keys import backup_pki
-from kbootstrap.workflows.archives.errors import BackupUnusable, Unproven, WrongCluster, WrongKey
-from kbootstrap.workflows.archives.export import read_exported_keys
-from kbootstrap.workflows.archives.manifest import Manifest
-from kbootstrap.workflows.archives.sources import LATEST, FetchedBackup, Source, fetch_backup
+from kbootstrap.steps.step import quote
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.archives.errors import BackupUnusable, WrongCluster, WrongKey
+from kbootstrap.workflows.archives.opening import BackupSelection, OpenBackup, decrypt_backup, find_backup
+from kbootstrap.workflows.archives.sources import FetchedBackup
 from kbootstrap.workflows.converge.phases import reported_phase
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts
-from kbootstrap.workflows.rehearsal.apiserver import read_objects, start_apiserver
-from kbootstrap.workflows.rehearsal.etcd import Binaries, require_contents, require_snapshot, start_member
-from kbootstrap.workflows.rehearsal.on_host import host_scratch
-from kbootstrap.workflows.rehearsal.scratch import INCONCLUSIVE, LocalScratch, ScratchEnvironment, why_not_runnable
-
-SPARE_BYTES = 512 * 2**20
-"""Space needed on a host for the binaries and etcd's WAL, in addition to two copies of the database."""
+from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.rehearsal.apiserver import read_objects
+from kbootstrap.workflows.rehearsal.etcd import (
+    COMMAND_SECONDS,
+)
+from kbootstrap.workflows.rehearsal.replay import require_same_keys
+from kbootstrap.workflows.rehearsal.serve import ScratchEtcd, kms_aware, scratch_apiserver, scratch_etcd
 
 
 @dataclass(frozen=True, slots=True)
 class Rehearsal:
-    """A test restore's result, saved as `ID.rehearsed.json`. `keys` counts live etcd keys; `objects` counts by kind."""
+    """A test restore's result, saved as `ID.rehearsed.json`. `keys` counts live etcd keys; `objects` counts by kind.
+
+    `replayed` counts the revisions of recorded changes, and `replay_compared` says whether the result was compared with
+    the running cluster.
+    """
 
     id: str
     at: str
@@ -53,29 +53,15 @@ class Rehearsal:
     hash_compared: bool = False
     objects: dict[str, int] = field(default_factory=dict)
     error: str = ""
+    replayed: int = 0
+    replay_compared: bool = False
 
     def as_json(self) -> str:
         return json.dumps(to_value(self)) + "\n"
 
 
-@dataclass(frozen=True, slots=True)
-class RehearsalOptions:
-    """Rehearsal options: the backup (an ID or `latest`) and its origin (a directory, a host or a target).
-
-    `identity` is the age private key. `keys` is an export of the cluster's keys, for a backup that lacks them. `on`
-    names the host to rehearse on; the default is this machine, if it can run the hosts' binaries.
-    """
-
-    identity: Path
-    backup_id: str = LATEST
-    origin: str | None = None
-    targets: Sequence[Source] = ()
-    keys: Path | None = None
-    on: str | None = None
-
-
-def rehearse(cluster: Cluster, options: RehearsalOptions, emit: Sink) -> Rehearsal:
-    """Test the backup by restoring it in a scratch environment, and record the result next to it.
+def rehearse(cluster: Cluster, selection: BackupSelection, emit: Sink, on: str | None = None) -> Rehearsal:
+    """Test the backup by restoring it in a scratch environment, on the host `on` or here. Record the result next to it.
 
     Raises BackupUnusable for a bad backup, after recording the failure. Other errors say nothing about the backup.
     """
@@ -87,91 +73,59 @@ def rehearse(cluster: Cluster, options: RehearsalOptions, emit: Sink) -> Rehears
         backup.source.write(f"{result.id}.rehearsed.json", result.as_json().encode())
         return result
 
-    with fetch_backup(cluster, options.backup_id, options.origin, emit, options.targets) as backup:
+    with find_backup(cluster, selection, emit) as found:
         try:
-            details = _restore_and_read(cluster, backup, options, emit)
+            with decrypt_backup(cluster, found, selection, emit) as backup:
+                details = _restore_and_read(cluster, backup, on, emit)
         except BackupUnusable as error:
             if not isinstance(error, WrongKey | WrongCluster):
                 with suppress(KbootstrapError):  # the backup's own error is more important
-                    record(backup, ok=False, error="\n".join(part for part in (error.message, error.output) if part))
+                    record(found.fetched, ok=False, error="\n".join(filter(None, (error.message, error.output))))
             raise
-        return record(backup, ok=True, **details)
+        return record(found.fetched, ok=True, **details)
 
 
-def _restore_and_read(
-    cluster: Cluster, backup: FetchedBackup, options: RehearsalOptions, emit: Sink
-) -> dict[str, object]:
+def _restore_and_read(cluster: Cluster, backup: OpenBackup, on: str | None, emit: Sink) -> dict[str, object]:
     """Restore and read the backup, and return the fields for its Rehearsal. Raises BackupUnusable."""
-    with ExitStack() as stack:
-        with reported_phase(emit, "decrypt"):
-            keys = read_exported_keys(options.keys, options.identity, cluster.name) if options.keys else {}
-            archive = stack.enter_context(
-                open_archive(backup.directory, backup.listing.id, options.identity, cluster.name, keys)
-            )
-            manifest, pki = archive.manifest, backup_pki(archive.keys, cluster.name)
-        with reported_phase(emit, "programs"):
-            local = _fetch_binaries(cluster, manifest, emit)
-            on = options.on or _fallback_host(cluster, local, emit)
-            scratch = stack.enter_context(_open_scratch(cluster, on, manifest))
-            binaries, database = local.copy_to(scratch), scratch.add_file(archive.database)
-            if on and (reason := why_not_runnable(scratch, binaries.etcdutl)):
-                raise CommandFailed(reason, host=on, hint=INCONCLUSIVE)
-        with reported_phase(emit, "snapshot"):
-            require_snapshot(scratch, binaries.etcdutl, database, manifest)
-        with reported_phase(emit, "etcd"):
-            member = start_member(scratch, binaries, database, manifest, pki)
-            key_count, hash_compared = require_contents(scratch, member, manifest)
-        with reported_phase(emit, "apiserver"), _kms_aware(pki):
-            api = start_apiserver(scratch, binaries.apiserver, archive.keys, pki, member)
-        with reported_phase(emit, "objects"), _kms_aware(pki):
+    with scratch_etcd(cluster, backup, emit, on) as etcd:
+        compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
+        api = scratch_apiserver(etcd, backup, emit)
+        with reported_phase(emit, "objects"), kms_aware(etcd.pki):
             objects = read_objects(api)
     if not objects["secrets"]:
         emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
-    return {"revision": manifest.revision, "keys": key_count, "hash_compared": hash_compared, "objects": objects}
+    return {
+        "revision": backup.revision,
+        "keys": etcd.keys,
+        "hash_compared": etcd.hash_compared,
+        "objects": objects,
+        "replayed": backup.revision - backup.archive.manifest.revision,
+        "replay_compared": compared,
+    }
 
 
-def _fallback_host(cluster: Cluster, binaries: Binaries, emit: Sink) -> str | None:
-    """The host to rehearse on, a worker if there is one; None if this machine can run the binaries."""
-    with private_dir() as directory:
-        reason = why_not_runnable(LocalScratch(directory), binaries.etcdutl)
-    if not reason:
-        return None
-    host = next((host for host in cluster.hosts if host.is_only_worker), cluster.control_planes[-1])
-    emit(Note(f"{reason}; rehearsing on {host.name} instead (--on names another host)", level="warning"))
-    return host.name
+def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtcd, emit: Sink) -> bool:
+    """Compare every key of the replayed backup with the running cluster, if that still has the revision.
+
+    Return whether they were compared. Raises Unproven if they differ.
+    """
+    reason = "no etcd member of the backup's cluster responds"
+    with reported_phase(emit, "compare"), connect_reachable(cluster, cluster.etcd_members) as (connections, _):
+        for connection in connections.values():
+            status = read_facts(connection, (STATUS,))[STATUS]
+            if status is None or f"{status.cluster:x}" != backup.archive.manifest.cluster_id:
+                continue
+            try:
+                replayed = partial(etcd.member.run_etcdctl, etcd.scratch)
+                require_same_keys(replayed, partial(_run_etcdctl, connection), backup.revision)
+            except CommandFailed as error:
+                reason = "it has compacted that revision" if "compacted" in (error.output or "") else error.message
+            else:
+                return True
+    emit(Note(f"the replayed changes were not compared with the cluster: {reason}", level="warning"))
+    return False
 
 
-@contextmanager
-def _kms_aware(pki: Pki) -> Iterator[None]:
-    """Do not blame a backup that uses a KMS for decryption failures: the KMS plugin may be missing."""
-    try:
-        yield
-    except Unproven as error:
-        if all(provider.kind != "kms" for providers in pki.encryption.rules.values() for provider in providers):
-            raise
-        hint = "the backup needs a KMS plugin: rehearse on a host that runs it, with --on"
-        raise CommandFailed(error.message, output=error.output, hint=hint) from error
-
-
-@contextmanager
-def _open_scratch(cluster: Cluster, on: str | None, manifest: Manifest) -> Iterator[ScratchEnvironment]:
-    """Open a scratch environment on this machine or on a host. Raises InvalidInput for an unknown host."""
-    if on is None:
-        with private_dir() as directory, ExitStack() as stack:
-            scratch = LocalScratch(directory)
-            stack.callback(scratch.stop)
-            yield scratch
-        return
-    host = next((host for host in cluster.hosts if host.name == on), None)
-    if host is None:
-        raise InvalidInput(f"--on: there is no host named {on} in the inventory")
-    needed = 2 * manifest.db_bytes + SPARE_BYTES
-    with connect_hosts(cluster, [host]) as connections, host_scratch(connections[on], needed) as remote:
-        yield remote
-
-
-def _fetch_binaries(cluster: Cluster, manifest: Manifest, emit: Sink) -> Binaries:
-    refs = [ArtifactRef(name, manifest.etcd) for name in ("etcd", "etcdctl", "etcdutl")]
-    refs.append(ArtifactRef("kube-apiserver", manifest.kubernetes))
-    artifacts = fetch_artifacts(cluster, refs, emit)
-    return Binaries(*(artifacts[ref].path for ref in refs))
+def _run_etcdctl(connection: Connection, *arguments: str) -> str:
+    words = (LOCAL_BIN / "etcdctl", f"--command-timeout={COMMAND_SECONDS:.0f}s", *arguments, "--write-out=json")
+    return connection.run(" ".join(map(quote, words)), timeout=2 * COMMAND_SECONDS).require("etcd cannot be read").text

@@ -64,6 +64,10 @@ class ScratchEnvironment(Protocol):
         """Make a local file available in the environment, and return its path there."""
         ...
 
+    def take_file(self, name: str, target: Path) -> None:
+        """Replace a local file with one from the scratch directory."""
+        ...
+
     def write(self, name: str, content: bytes) -> Path:
         """Write a file that only its owner can read."""
         ...
@@ -133,6 +137,9 @@ class LocalScratch:
 
     def add_file(self, file: Path) -> Path:
         return file
+
+    def take_file(self, name: str, target: Path) -> None:
+        (self.directory / name).replace(target)
 
     def path(self, name: str) -> Path:
         return self.directory / name

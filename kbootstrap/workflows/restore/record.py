@@ -13,6 +13,10 @@ IN_PROGRESS = STATE_DIR / "restore-under-way.json"
 """While this file exists, the host's API server does not start."""
 DONE = STATE_DIR / "restored.json"
 
+BUMP_REVISION = 1_000_000_000
+"""More revisions than any cluster writes between a backup and its restore, so that no client has seen the new ones
+(Kubernetes documentation, restoring an etcd cluster)."""
+
 RECORD_FACTS = (PathState(IN_PROGRESS), PathState(DONE))
 
 
@@ -24,6 +28,17 @@ class RestoreRecord(BaseModel):
     backup: str
     run: str
     began: str
+    revision: int | None = None
+    """The revision up to which changes are replayed on the backup, if any are."""
+    request: str = ""
+    """What the user asked for, such as `latest --to 10m ago`, which would select something else when repeated."""
+    bump: int = BUMP_REVISION
+    """What is added to etcd's revision."""
+
+    @property
+    def arguments(self) -> str:
+        """The arguments of `kbootstrap restore` that select the same data."""
+        return self.backup if self.revision is None else f"{self.backup} --to {self.revision}"
 
     @property
     def aside(self) -> PurePosixPath:

@@ -3,7 +3,7 @@
 Every possible check runs before anything is stopped. A restore can be killed at any point and run again.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -18,49 +18,46 @@ from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.errors import CommandFailed
-from kbootstrap.events import Note, Sink, ignore
+from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
-from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes, LocalVolume
+from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.ca import Pki
-from kbootstrap.private import private_dir
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.archives.archive import Archive, open_archive
+from kbootstrap.workflows.archives.archive import Archive
 from kbootstrap.workflows.archives.errors import Unproven
-from kbootstrap.workflows.archives.export import read_exported_keys
-from kbootstrap.workflows.archives.sources import LATEST, Source, fetch_backup
+from kbootstrap.workflows.archives.opening import BackupSelection, OpenBackup, open_backup
+from kbootstrap.workflows.archives.sources import LATEST
 from kbootstrap.workflows.converge.apply import Run, execute_plan
 from kbootstrap.workflows.converge.converge import gather_and_preflight
 from kbootstrap.workflows.converge.dry_run import start_run
 from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import require_installed_version
-from kbootstrap.workflows.hosts.access import connect_hosts
+from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.deletion import delete_nodes
 from kbootstrap.workflows.nodes.remaining import cluster_without
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts, release_of
+from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gather_initial_facts
-from kbootstrap.workflows.rehearsal.etcd import Binaries, require_snapshot, start_member
-from kbootstrap.workflows.rehearsal.on_host import host_scratch
-from kbootstrap.workflows.rehearsal.scratch import LocalScratch, ScratchEnvironment, why_not_runnable
+from kbootstrap.workflows.restore.database import backup_volumes, check_snapshot, with_changes
 from kbootstrap.workflows.restore.keys import restored_keys
 from kbootstrap.workflows.restore.planner import plan_restore
-from kbootstrap.workflows.restore.record import RestoreRecord
+from kbootstrap.workflows.restore.record import IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
 from kbootstrap.workflows.restore.steps import FINISHED, SNAPSHOT, STAGE
 from kbootstrap.workflows.restore.validation import (
     ETCD_FACTS,
-    SPARE_BYTES,
     Loss,
     estimate_loss,
     require_free_space,
     require_no_other_restore,
     require_versions,
+    revision_bump,
     unfinished_restores,
 )
-from kbootstrap.workflows.restore.volumes import stored_volumes, volume_changes
+from kbootstrap.workflows.restore.volumes import volume_changes
 
 SEND_SECONDS = 900.0
 START_SECONDS = kube_apiserver.START_SECONDS + 30.0
@@ -72,22 +69,11 @@ ELECTED = ("kube-controller-manager", "kube-scheduler")
 
 @dataclass(frozen=True, slots=True)
 class RestoreOptions:
-    """Restore options. `identity` is the age private key; `without` lists the hosts to abandon.
+    """Which backup to restore, and the hosts to abandon."""
 
-    `keys` is an export of the cluster's keys (see export.py), for a backup that lacks them.
-    """
-
-    identity: Path
-    backup_id: str = LATEST
-    origin: str | None = None
+    selection: BackupSelection
     without: tuple[str, ...] = ()
-    targets: Sequence[Source] = ()
-    keys: Path | None = None
     dry_run: bool = False
-
-
-class _NeedsHost(CommandFailed):
-    """Examining the snapshot would require temporary files on a host, which a dry run must not write."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +96,8 @@ class PreparedRestore:
     """The abandoned hosts, which `cluster` no longer includes."""
     volume_warnings: tuple[str, ...] = ()
     """Warnings about claims that the restore separates from their data."""
+    moment: str = ""
+    """A description of the moment that is restored, if changes are replayed."""
 
 
 @contextmanager
@@ -118,36 +106,31 @@ def prepare_restore(
 ) -> Iterator[PreparedRestore]:
     """Fetch the backup and check the hosts, without changing anything. Raises an error if the restore cannot run."""
     cluster = cluster_without(cluster, options.without)
+    selection = options.selection
+    request = " --to ".join(filter(None, (selection.backup_id, selection.to)))
+    if (selection.to or request == LATEST) and (unfinished := _unfinished_restore(cluster, request)):
+        revision = None if unfinished.revision is None else str(unfinished.revision)
+        selection = replace(selection, backup_id=unfinished.backup, to=revision)
     with ExitStack() as stack:
-        with reported_phase(emit, "fetch"):
-            backup = stack.enter_context(
-                fetch_backup(cluster, options.backup_id, options.origin, emit, options.targets)
-            )
-        with reported_phase(emit, "decrypt"):
-            keys = read_exported_keys(options.keys, options.identity, cluster.name) if options.keys else {}
-            archive = stack.enter_context(
-                open_archive(backup.directory, backup.listing.id, options.identity, cluster.name, keys)
-            )
-            require_versions(archive.manifest, cluster, release_of(cluster))
-            try:
-                _require_database(cluster, archive, emit, options)
-            except _NeedsHost as error:
-                emit(Note(f"the snapshot is not checked: {error}", level="warning"))
+        backup = stack.enter_context(open_backup(cluster, selection, emit))
+        require_versions(backup.archive.manifest, cluster, release_of(cluster))
+        with reported_phase(emit, "snapshot"):
+            check_snapshot(cluster, backup.archive, emit, dry_run=options.dry_run)
         connections = stack.enter_context(connect_hosts(cluster))
         run = stack.enter_context(start_run(cluster, connections, owner, emit, dry_run=options.dry_run))
         looks = gather_and_preflight(cluster, connections, connections, run.emit, _restore_facts)
-        ready = _validate(cluster, archive, backup.where, connections, looks, run)
-        yield replace(ready, without=options.without, volume_warnings=_volume_warnings(ready, options))
+        ready = _validate(cluster, backup, request, connections, looks, run, dry_run=options.dry_run)
+        yield replace(ready, without=options.without, volume_warnings=_volume_warnings(ready, dry_run=options.dry_run))
 
 
-def _require_database(cluster: Cluster, archive: Archive, emit: Sink, options: RestoreOptions) -> None:
-    """Check that the etcdutl version that will restore the snapshot reports the values in the manifest."""
-    [etcdutl] = _binaries(cluster, emit, "etcdutl")
-    with _open_scratch(cluster, etcdutl, archive.manifest.db_bytes + etcdutl.stat().st_size, emit, options) as scratch:
-        require_snapshot(scratch, scratch.add_file(etcdutl), scratch.add_file(archive.database), archive.manifest)
+def _unfinished_restore(cluster: Cluster, request: str) -> RestoreRecord | None:
+    """Return the record of an unfinished restore that was requested with the same arguments."""
+    with connect_reachable(cluster, cluster.etcd_members) as (connections, _):
+        records = on_all(connections, lambda _name, host: read_record(read_facts(host, RECORD_FACTS), IN_PROGRESS))
+    return next((record for record in records.values() if record and record.request == request), None)
 
 
-def _volume_warnings(ready: PreparedRestore, options: RestoreOptions) -> tuple[str, ...]:
+def _volume_warnings(ready: PreparedRestore, *, dry_run: bool) -> tuple[str, ...]:
     """Return warnings about claims created or deleted since the backup, or one warning that the comparison failed."""
     if ready.fresh or ready.resumed:  # the API has no state from before the restore
         return ()
@@ -156,52 +139,12 @@ def _volume_warnings(ready: PreparedRestore, options: RestoreOptions) -> tuple[s
     try:
         live = read_facts(ready.connections[host], [ClaimedVolumes()])[ClaimedVolumes()] if host else None
         if live is not None:
-            return tuple(volume_changes(_backup_volumes(ready, options), live))
+            stored = backup_volumes(ready.cluster, ready.archive, ready.pki, ready.run.emit, dry_run=dry_run)
+            return tuple(volume_changes(stored, live))
         reason = "the API does not respond"
     except (CommandFailed, Unproven, ValueError) as error:
         reason = str(error)
     return (f"Claims that were created or deleted since the backup cannot be listed: {reason}.",)
-
-
-def _backup_volumes(ready: PreparedRestore, options: RestoreOptions) -> dict[LocalVolume, bool]:
-    """Read the backup's PersistentVolumes from a scratch etcd. Raises CommandFailed, Unproven, ValueError."""
-    archive = ready.archive
-    *etcd_binaries, apiserver = _binaries(ready.cluster, ready.run.emit, "etcd", "etcdctl", "etcdutl", "kube-apiserver")
-    needed = 2 * archive.manifest.db_bytes + SPARE_BYTES + sum(file.stat().st_size for file in etcd_binaries)
-    with (
-        reported_phase(ready.run.emit, "volumes"),
-        _open_scratch(ready.cluster, etcd_binaries[-1], needed, ignore, options) as scratch,
-    ):
-        server, etcdctl, etcdutl = map(scratch.add_file, etcd_binaries)
-        binaries = Binaries(server, etcdctl, etcdutl, apiserver)
-        member = start_member(scratch, binaries, scratch.add_file(archive.database), archive.manifest, ready.pki)
-        return stored_volumes(scratch, member)
-
-
-def _binaries(cluster: Cluster, emit: Sink, *names: str) -> list[Path]:
-    wanted = [release_of(cluster).ref(name) for name in names]
-    found = fetch_artifacts(cluster, wanted, emit)
-    return [found[ref].path for ref in wanted]
-
-
-@contextmanager
-def _open_scratch(
-    cluster: Cluster, etcdutl: Path, needed_bytes: int, emit: Sink, options: RestoreOptions
-) -> Iterator[ScratchEnvironment]:
-    """Open a scratch environment on this machine, or on a host if this machine cannot run the hosts' binaries."""
-    with private_dir() as directory, ExitStack() as stack:
-        here = LocalScratch(directory)
-        stack.callback(here.stop)
-        reason = why_not_runnable(here, etcdutl)
-        if not reason:
-            yield here
-            return
-    if options.dry_run:
-        raise _NeedsHost(f"{reason}, and a dry run does not copy the snapshot to a host")
-    host = cluster.etcd_members[0]
-    emit(Note(f"{reason}; checking the snapshot on {host.name} instead"))
-    with connect_hosts(cluster, [host]) as connections, host_scratch(connections[host.name], needed_bytes) as scratch:
-        yield scratch
 
 
 def _restore_facts(host: Host) -> tuple[Fact[Any], ...]:
@@ -210,32 +153,42 @@ def _restore_facts(host: Host) -> tuple[Fact[Any], ...]:
 
 def _validate(
     cluster: Cluster,
-    archive: Archive,
-    where: str,
+    backup: OpenBackup,
+    request: str,
     connections: Mapping[str, Connection],
     looks: Mapping[str, InitialFacts],
     run: Run,
+    *,
+    dry_run: bool,
 ) -> PreparedRestore:
     seen = {name: look.facts for name, look in looks.items()}
-    manifest, moment = archive.manifest, datetime.now(UTC)
     require_installed_version(cluster, seen)
-    require_free_space(manifest, seen, cluster)
     records = unfinished_restores(seen)
-    require_no_other_restore(records, manifest.id)
-    record = next(iter(records.values()), None)
-    pki = restored_keys(cluster, seen, archive.keys, moment)
+    record = RestoreRecord(
+        backup=backup.archive.manifest.id,
+        run=run.owner.run,
+        began=current_time(),
+        revision=backup.revision if backup.changes else None,
+        request=request,
+        bump=revision_bump(backup.archive.manifest, seen, cluster),
+    )
+    require_no_other_restore(records, record.arguments)
+    pki = restored_keys(cluster, seen, backup.archive.keys, datetime.now(UTC))
+    archive = with_changes(cluster, backup, pki, run.emit, dry_run=dry_run)
+    require_free_space(archive.manifest, seen, cluster)
     data = [host.name for host in cluster.etcd_members if _has_data(connections[host.name])]
     return PreparedRestore(
         cluster=cluster,
         archive=archive,
-        source=where,
+        source=backup.where,
         connections=connections,
         looks=looks,
         pki=pki,
-        record=record or RestoreRecord(backup=manifest.id, run=run.owner.run, began=current_time()),
-        loss=estimate_loss(manifest, seen, cluster, moment),
+        record=next(iter(records.values()), record),
+        loss=estimate_loss(archive.manifest, seen, cluster, datetime.now(UTC)),
         fresh=not data,
-        resumed=record is not None,
+        resumed=bool(records),
+        moment=backup.describe() if backup.changes else "",
         run=run,
     )
 
@@ -249,7 +202,9 @@ def restore(ready: PreparedRestore) -> None:
     """Replace etcd's data with the backup and start the cluster. After any interruption, running it again resumes."""
     cluster, emit = ready.cluster, ready.run.emit
     members = {host.name: ready.connections[host.name] for host in cluster.etcd_members}
-    on_all(members, lambda name, host: _send_snapshot(name, host, ready.archive, emit))
+    # Replaying twice need not give the same file, and all members must start from one.
+    if not (ready.resumed and ready.record.revision and _have_same_snapshot(members)):
+        on_all(members, lambda name, host: _send_snapshot(name, host, ready.archive, emit))
     plan_ctx = plan_restore(ready, builtin_playbook("restore"))
     execute_plan(cluster, ready.connections, plan_ctx, ready.run)
     if not ready.fresh:
@@ -268,6 +223,12 @@ def _delete_abandoned_nodes(ready: PreparedRestore) -> None:
     """Delete the Nodes of the hosts in --without. If the API is too busy for that, its controllers deal with them."""
     with suppress(CommandFailed):
         delete_nodes(ready.cluster, ready.connections, ready.without, ready.run.emit)
+
+
+def _have_same_snapshot(members: Mapping[str, Connection]) -> bool:
+    """Whether all etcd hosts still have the snapshot that an interrupted run sent them."""
+    sums = on_all(members, lambda _name, host: host.run(f"sha256sum {SNAPSHOT}", timeout=SEND_SECONDS).text)
+    return all(sums.values()) and len(set(sums.values())) == 1
 
 
 def _send_snapshot(name: str, connection: Connection, archive: Archive, emit: Sink) -> None:

@@ -11,7 +11,7 @@ from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render_in
 from kbootstrap.resources import directory
 from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.restore.steps import BUMP_REVISION
+from kbootstrap.workflows.restore.record import BUMP_REVISION
 
 
 def runbook(cluster: Cluster, inventory: Path) -> str:

@@ -17,6 +17,7 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step, quote, write_file
 from kbootstrap.steps.unit import Unit
+from kbootstrap.workflows.rehearsal.replay import APISERVER_LEASES
 from kbootstrap.workflows.restore.record import DONE, IN_PROGRESS, RestoreRecord
 
 STAGE = STATE_DIR / "restore"
@@ -29,10 +30,6 @@ STOPPED_UNITS = tuple(
 )
 """The units that cache API objects, and those that would back up a half-restored cluster."""
 
-BUMP_REVISION = 1_000_000_000
-"""More revisions than any cluster writes between a backup and its restore, so that no client has seen the new ones
-(Kubernetes documentation, restoring an etcd cluster)."""
-
 _ETCD_DROP_IN = PurePosixPath("/run/systemd/system") / f"{etcd.UNIT}.d" / "restore.conf"
 """A temporary drop-in for etcd, which a reboot removes."""
 
@@ -43,10 +40,6 @@ systemctl stop {etcd.UNIT} 2>/dev/null || true
 if systemctl is-active --quiet {etcd.UNIT}; then echo "etcd does not stop" >&2; exit 1; fi"""
 """Kills etcd: all members stop at once, and in a graceful stop the leader would spend 6 s looking for a successor
 (etcd, leadership transfer). Acknowledged writes are already on disk."""
-
-APISERVERS = "/registry/masterleases/"
-"""Where each API server renews its lease for the endpoints of the Service `kubernetes`, every 10 s with a TTL of 15 s
-(Kubernetes, pkg/controlplane/reconcilers; the prefix is the default of --etcd-prefix)."""
 
 ALWAYS = "false"
 """The `unless` condition of steps that must always run, because earlier phases of the plan make them necessary."""
@@ -115,14 +108,14 @@ rm -rf {work}
 {ETCD.path("etcdutl")} snapshot restore {SNAPSHOT} --data-dir={work} --name={host.name} \\
   --initial-cluster={quote(members)} --initial-advertise-peer-urls={etcd.peer_url(host)} \\
   --initial-cluster-token={quote(token)} \\
-  --bump-revision={BUMP_REVISION} --mark-compacted >/dev/null
+  --bump-revision={record.bump} --mark-compacted >/dev/null
 chown -R {etcd.USER}:{etcd.USER} {work}
 sync {work}/member/snap/db
 mv -T {work}/member {data}/member
 rm -rf {work}
 sync {data}"""
     return Command(
-        f"restore {record.backup}",
+        f"restore {record.arguments}",
         script,
         unless=f"[ -e {record.aside}/moved ] && [ -d {data}/member ]",
     )
@@ -183,7 +176,7 @@ def _delete_apiserver_leases() -> Step:
     Otherwise it would also send pods to the API servers from the time of the backup, on abandoned or replaced hosts:
     their leases are restored with the backup, and a restore can finish before they expire.
     """
-    delete = f"{LOCAL_BIN}/etcdctl --command-timeout=10s del --prefix {APISERVERS} >/dev/null"
+    delete = f"{LOCAL_BIN}/etcdctl --command-timeout=10s del --prefix {APISERVER_LEASES} >/dev/null"
     return Command("delete stale apiserver leases", delete, unless=ALWAYS)
 
 

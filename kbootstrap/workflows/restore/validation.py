@@ -17,7 +17,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.archives.errors import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest
-from kbootstrap.workflows.restore.record import IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
+from kbootstrap.workflows.restore.record import BUMP_REVISION, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
 from kbootstrap.workflows.restore.steps import STAGE
 
 SPARE_BYTES = 256 * 2**20
@@ -71,8 +71,8 @@ def require_free_space(manifest: Manifest, seen: Mapping[str, Facts], cluster: C
 
 
 def require_no_other_restore(record: Mapping[str, RestoreRecord], backup: str) -> None:
-    """Raise PreflightFailed if a restore of another backup is in progress."""
-    others = sorted({each.backup for each in record.values()} - {backup})
+    """Raise PreflightFailed if a restore of other data than the arguments `backup` select is in progress."""
+    others = sorted({each.arguments for each in record.values()} - {backup})
     if others:
         raise PreflightFailed(
             f"a restore of {', '.join(others)} is unfinished; nothing was changed",
@@ -111,3 +111,9 @@ def estimate_loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluste
             why_unknown="etcd was recreated or restored since the backup: everything written to it is replaced",
         )
     return Loss(age, running=True, revisions=max(0, newest.revision - manifest.revision))
+
+
+def revision_bump(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> int:
+    """Return what to add to the backup's revision so that it exceeds the cluster's, even after earlier restores."""
+    revisions = [state.revision for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
+    return BUMP_REVISION + max(0, max(revisions, default=0) - manifest.revision)

@@ -5,16 +5,13 @@ import json
 from collections.abc import Iterator, Sequence
 
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
+from kbootstrap.workflows.archives.protobuf import stored_field
 from kbootstrap.workflows.rehearsal.etcd import Member
 from kbootstrap.workflows.rehearsal.scratch import ScratchEnvironment
-from kbootstrap.workflows.restore.protobuf import field
 
 _PREFIX = "/registry/persistentvolumes/"
-_MAGIC = b"k8s\0"
-"""Precedes the protobuf of a stored object."""
 
-# Field numbers, from generated.proto in k8s.io/apimachinery/pkg/runtime and k8s.io/api/core/v1.
-_RAW = 2
+# Field numbers, from generated.proto in k8s.io/apimachinery/pkg/apis/meta/v1 and k8s.io/api/core/v1.
 _NAME = (1, 1)  # metadata.name
 _CLAIM_NAMESPACE = (2, 4, 2)  # spec.claimRef.namespace
 _CLAIM_NAME = (2, 4, 3)  # spec.claimRef.name
@@ -29,11 +26,8 @@ def stored_volumes(scratch: ScratchEnvironment, member: Member) -> dict[LocalVol
     found = {}
     for entry in json.loads(member.run_etcdctl(scratch, "get", _PREFIX, "--prefix")).get("kvs") or ():
         value = base64.b64decode(entry["value"])
-        if not value.startswith(_MAGIC):
-            raise ValueError("the backup's PersistentVolumes are encrypted, or not stored as protobuf")
-        stored = field(value.removeprefix(_MAGIC), _RAW)
         name, namespace, claim, phase = (
-            field(stored, *path).decode() for path in (_NAME, _CLAIM_NAMESPACE, _CLAIM_NAME, _PHASE)
+            stored_field(value, *path).decode() for path in (_NAME, _CLAIM_NAMESPACE, _CLAIM_NAME, _PHASE)
         )
         if claim:
             found[LocalVolume(namespace, claim, frozenset(), name)] = phase != "Released"

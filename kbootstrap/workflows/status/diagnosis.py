@@ -6,6 +6,8 @@ from datetime import timedelta
 
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
+from kbootstrap.facts.installed.backups import LOCAL
+from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
 from kbootstrap.facts.network.proxies import RECOVERING
 from kbootstrap.model.sections.addons import PART_OF, is_service
@@ -238,6 +240,23 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[HealthProbl
         yield HealthProblem("backups", "there is none yet", "`kbootstrap backup run`, or wait for the schedule")
 
 
+def _continuous_backups(status: Status, _: Settings) -> Iterator[HealthProblem]:
+    """Report hosts whose recorded changes lag, or have long had no snapshot to be replayed on."""
+    for host, recorder in status.backups.recorders.items() if status.backups else ():
+        journal = f"on the host: journalctl -u {backup.RECORDER}"
+        for location in [LOCAL] if LOCAL in recorder.lagging else recorder.lagging:
+            where = "recorded" if location == LOCAL else f"saved to {location}"
+            cause = recorder.errors.get(location, "the recorder is stopped or cannot keep up")
+            lag = timedelta(seconds=recorder.lag[location])
+            yield HealthProblem(host, f"etcd's changes were last {where} {lag} ago: {cause}", f"fix that; {journal}")
+        if recorder.waiting is not None and recorder.waiting > MAX_WAITING_SECONDS:
+            yield HealthProblem(
+                host,
+                f"its recorded changes have lacked a snapshot for {timedelta(seconds=recorder.waiting)}",
+                f"`kbootstrap backup run --limit {host}`; {journal}",
+            )
+
+
 def _runs(status: Status, _: Settings) -> Iterator[HealthProblem]:
     run = status.last_run
     if run is None or status.lock is not None or run.outcome == "ok":
@@ -263,5 +282,14 @@ def _resume_advice(command: str, status: Status) -> str:
     return f"`kbootstrap {f'upgrade --to {upgrade[1]}' if upgrade else command}` resumes it"
 
 
-_MAINTENANCE = (drifted_files, _ready_nodes, _out_of_rotation, _cordons, _certificates, diagnose_backups, _runs)
+_MAINTENANCE = (
+    drifted_files,
+    _ready_nodes,
+    _out_of_rotation,
+    _cordons,
+    _certificates,
+    diagnose_backups,
+    _continuous_backups,
+    _runs,
+)
 """Sources of problems that need attention even though the cluster works."""

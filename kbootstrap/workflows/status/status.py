@@ -33,7 +33,7 @@ from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import needs_renewal
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.hosts import BACKUPS
+from kbootstrap.workflows.backups.hosts import BACKUPS, CHANGES
 from kbootstrap.workflows.backups.overview import Overview, summarize
 from kbootstrap.workflows.certificates.check import renew_before
 from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
@@ -227,6 +227,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     if host.is_etcd:
         found += [etcd.STATUS, _ETCD_LIST, _ETCD_DISK]
         found += [BACKUPS] if cluster.settings.backup.on else []
+        found += [CHANGES] if cluster.settings.backup.continuous else []
     return found
 
 
@@ -252,6 +253,7 @@ def build_status(
     etcd_facts = {host.name: seen[host.name] for host in cluster.etcd_members if host.name in seen}
     members = {name: facts[etcd.STATUS] for name, facts in etcd_facts.items()}
     backups = {name: facts[BACKUPS] for name, facts in etcd_facts.items() if cluster.settings.backup.on}
+    changes = {name: facts[CHANGES] for name, facts in etcd_facts.items() if cluster.settings.backup.continuous}
     declared = [host.name for host in cluster.nodes]
     registered = [node.name for node in api.nodes] if api else []
     return Status(
@@ -280,7 +282,7 @@ def build_status(
         missing_nodes=tuple(name for name in declared if name not in registered) if api else (),
         non_members=_non_members(cluster, etcd_facts.values()),
         foreign_nodes=tuple(name for name in registered if name not in declared),
-        backups=summarize(backups, None, members.values(), now) if cluster.settings.backup.on else None,
+        backups=summarize(backups, None, members.values(), now, changes) if cluster.settings.backup.on else None,
         certificates={name: next(iter(found), None) for name, found in expiries.items()},
         due_certificates={name: due for name, found in expiries.items() if (due := _first_due(cluster, found, now))},
         drills={name: mark for name, facts in seen.items() if (mark := facts[_DRILL]) is not None},

@@ -37,7 +37,7 @@ from kbootstrap.workflows.converge.versions import UpgradePath
 from kbootstrap.workflows.hosts import access, leaders
 from kbootstrap.workflows.nodes import assessment, preview
 from kbootstrap.workflows.reset import reset
-from kbootstrap.workflows.restore import planner, restore, undo
+from kbootstrap.workflows.restore import database, planner, restore, undo
 from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.validation import Loss
 from kbootstrap.workflows.upgrade import upgrade
@@ -87,7 +87,7 @@ class World:
         monkeypatch.setenv("XDG_STATE_HOME", str(directory / "state"))
         monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
         archive = SimpleNamespace(manifest=MANIFEST)
-        backup = SimpleNamespace(listing=MANIFEST, directory=directory, where="cp1")
+        backup = SimpleNamespace(archive=archive, where="cp1")
         members = tuple(Member(name, MemberState.HEALTHY, id=number) for number, name in enumerate(NAMES[:3]))
         replacements: Mapping[Any, Mapping[str, object]] = {
             access: {"connect_all": self.connect},
@@ -114,12 +114,14 @@ class World:
                 "_require_quorum": nothing,
                 "gather_pki": lambda *_: "keys",
             },
-            restore: {
-                "fetch_backup": lambda *_: nullcontext(backup),
-                "open_archive": lambda *_: nullcontext(archive),
-                "require_versions": nothing,
+            database: {
                 "_binaries": lambda _cluster, _emit, *names: [directory / "key" for _ in names],
                 "why_not_runnable": lambda *_: "this machine cannot run etcdutl",
+            },
+            restore: {
+                "open_backup": lambda *_: nullcontext(backup),
+                "_unfinished_restore": nothing,
+                "require_versions": nothing,
                 "gather_and_preflight": lambda *_: {},
                 "_validate": restorable,
             },
@@ -186,11 +188,13 @@ def plan(playbook: Any) -> Plan:
 
 
 def restorable(
-    cluster: Cluster, archive: Any, where: str, hosts: Any, looks: Any, held: Any
+    cluster: Cluster, backup: Any, _request: str, hosts: Any, looks: Any, held: Any, **_options: bool
 ) -> restore.PreparedRestore:
     keys: Any = Facts()
     lost = Loss(60, running=True, revisions=42)
-    return restore.PreparedRestore(cluster, archive, where, hosts, looks, keys, RECORD, lost, False, False, held)
+    return restore.PreparedRestore(
+        cluster, backup.archive, backup.where, hosts, looks, keys, RECORD, lost, False, False, held
+    )
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.workflows.archives.archive import open_archive
 from kbootstrap.workflows.planning.planner import InitialFacts
-from kbootstrap.workflows.restore.restore import PreparedRestore, RestoreOptions, _volume_warnings
+from kbootstrap.workflows.restore.restore import PreparedRestore, _volume_warnings
 from tests.golden import contexts
 from tests.unit.contracts.loopback_cluster import Loopback, made
 from tests.unit.workflows.restore.backups import BACKUP, CLUSTER
@@ -51,7 +51,7 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
             resumed=False,
             run=Mock(emit=ignore),
         )
-        created, *deleted = _volume_warnings(ready, RestoreOptions(Path()))
+        created, *deleted = _volume_warnings(ready, dry_run=False)
         assert created == (
             "Claim shop/db got the volume second after the backup: its data remains at /srv/second on w1,"
             " but nothing uses or deletes it."
@@ -60,8 +60,8 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
             "Claim shop/cache lost the volume deleted",
             "Claim shop/db lost the volume first",
         ]
-        [unknown] = _volume_warnings(replace(ready, looks={"cp1": InitialFacts(Facts(), 0.0)}), RestoreOptions(Path()))
+        [unknown] = _volume_warnings(replace(ready, looks={"cp1": InitialFacts(Facts(), 0.0)}), dry_run=False)
         assert unknown.endswith("cannot be listed: the API does not respond.")
         archive.database.write_bytes(b"damaged")
-        [unknown] = _volume_warnings(ready, RestoreOptions(Path()))
+        [unknown] = _volume_warnings(ready, dry_run=False)
         assert "cannot be listed" in unknown

@@ -204,6 +204,7 @@ def make_world(tmp_path: Path) -> World:
         bandwidth="40M",
         members={name: name for name in ("cp1", "cp2", "cp3")},
         servers={},
+        changes_hours=48,
         targets={"offsite": "offsite:bucket/demo", "vault": "vault:bucket/demo"},
         directory=at / "backups",
         seen=at / "backups/.targets",

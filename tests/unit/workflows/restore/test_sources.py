@@ -9,7 +9,8 @@ import pytest
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Event, Note, ignore
 from kbootstrap.workflows.archives.errors import BackupIncomplete, BackupMissing
-from kbootstrap.workflows.archives.sources import DirectoryPath, HostDirectory, choose_backup, fetch_backup
+from kbootstrap.workflows.archives.opening import BackupSelection, find_backup
+from kbootstrap.workflows.archives.sources import DirectoryPath, HostDirectory, choose_backup
 from tests.fakes import FakeConnection
 from tests.unit.workflows.looks import cluster
 from tests.unit.workflows.restore.backups import BACKUP, BackupFactory
@@ -34,6 +35,10 @@ class FakeSource:
 
     def write(self, name: str, content: bytes) -> None:
         self.kept[name] = content
+
+
+def fetch(backup: str, origin: str, *targets: FakeSource):
+    return find_backup(cluster(), BackupSelection(Path(), backup, origin, targets), ignore)
 
 
 def complete(*ids: str) -> tuple[str, ...]:
@@ -76,14 +81,15 @@ def test_named_backup_is_chosen_even_if_unfinished(tmp_path: Path) -> None:
     (tmp_path / f"{BACKUP}.json").unlink()
     with (
         pytest.raises(BackupIncomplete, match="never finished"),
-        fetch_backup(cluster(), BACKUP, str(tmp_path), ignore),
+        fetch(BACKUP, str(tmp_path)),
     ):
         pass
 
 
 def test_local_directory(tmp_path: Path) -> None:
     BackupFactory(tmp_path).make()
-    with fetch_backup(cluster(), "latest", str(tmp_path), ignore) as backup:
+    with fetch("latest", str(tmp_path)) as found:
+        backup = found.fetched
         assert backup.listing.id == BACKUP
         assert (backup.directory / f"{BACKUP}.tar.age").read_bytes() == (tmp_path / f"{BACKUP}.tar.age").read_bytes()
         backup.source.write(f"{BACKUP}.rehearsed.json", b"{}")
@@ -93,7 +99,7 @@ def test_local_directory(tmp_path: Path) -> None:
 
 
 def test_missing_directory() -> None:
-    with pytest.raises(BackupMissing, match="cannot be read"), fetch_backup(cluster(), "latest", "/nowhere", ignore):
+    with pytest.raises(BackupMissing, match="cannot be read"), fetch("latest", "/nowhere"):
         pass
 
 
@@ -101,7 +107,7 @@ def test_a_target_by_its_name(tmp_path: Path) -> None:
     place = FakeSource("offsite", complete(NEW))
     from kbootstrap.workflows.archives.errors import BackupDamaged
 
-    with pytest.raises(BackupDamaged, match="is empty"), fetch_backup(cluster(), NEW, "offsite", ignore, [place]):
+    with pytest.raises(BackupDamaged, match="is empty"), fetch(NEW, "offsite", place):
         pass
 
 

@@ -5,6 +5,17 @@ from io import BytesIO
 _VARINT, _DELIMITED = 0, 2
 _FIXED_BYTES = {1: 8, 5: 4}
 """The size of fixed-width values, by wire type."""
+_MAGIC = b"k8s\0"
+"""Precedes the protobuf of a stored object."""
+_RAW = 2
+"""The field of the envelope that has the object (k8s.io/apimachinery/pkg/runtime, generated.proto)."""
+
+
+def stored_field(value: bytes, *path: int) -> bytes:
+    """Return a field of a Kubernetes object as etcd stores it. Raises ValueError unless that is plain protobuf."""
+    if not value.startswith(_MAGIC):
+        raise ValueError("the objects in the backup are encrypted, or not stored as protobuf")
+    return field(value.removeprefix(_MAGIC), _RAW, *path)
 
 
 def field(message: bytes, *path: int) -> bytes:

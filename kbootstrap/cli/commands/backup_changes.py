@@ -1,0 +1,37 @@
+"""The lines of `backup list` and `status` about continuous backups."""
+
+from collections.abc import Iterator
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from rich.markup import escape
+
+from kbootstrap.cli.terminal.formatting import format_duration
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.backups.overview import Overview
+
+GAP_SHOWN_SECONDS = 24 * 3600
+
+
+def describe_period(since: datetime, until: datetime) -> str:
+    """Format a period in this machine's time zone, so that `--to` accepts both ends."""
+    return " to ".join(time.astimezone().isoformat(timespec="seconds") for time in (since, until))
+
+
+def describe_recorders(found: "Overview") -> Iterator[str]:
+    """Yield rich markup for how far each location lags behind etcd, and for each host's errors and recent gap."""
+    locations = dict.fromkeys(location for recorder in found.recorders.values() for location in recorder.lag)
+    for location in locations:
+        newest = min(
+            (one for one in found.recorders.values() if location in one.lag), key=lambda one: one.lag[location]
+        )
+        mark = "[red]✗[/]" if location in newest.lagging else "[green]✓[/]"
+        where = "the etcd hosts" if location == "local" else location
+        yield f"{mark} changes saved to {escape(where)} {format_duration(newest.lag[location])} ago"
+    for host, recorder in found.recorders.items():
+        yield from (f"[red]✗[/] {escape(host)}: {escape(error)}" for error in recorder.errors.values())
+        if recorder.gap_age is not None and recorder.gap_age < GAP_SHOWN_SECONDS:
+            state = "closed by a snapshot" if recorder.waiting is None else "waiting for a snapshot"
+            ago = format_duration(recorder.gap_age)
+            yield f"[yellow]![/] {escape(host)}: a gap in its changes {ago} ago ({escape(recorder.gap)}), {state}"

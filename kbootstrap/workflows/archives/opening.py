@@ -1,0 +1,118 @@
+"""Find, fetch and decrypt the backup that a user selects: a snapshot, or a moment between snapshots."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from kbootstrap.events import Sink
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.private import private_dir
+from kbootstrap.workflows.archives.archive import Archive, open_archive
+from kbootstrap.workflows.archives.chain_search import ChainSearch
+from kbootstrap.workflows.archives.chains import Chain
+from kbootstrap.workflows.archives.changes import Changes, read_changes
+from kbootstrap.workflows.archives.export import read_exported_keys
+from kbootstrap.workflows.archives.moments import Moment, describe_time, parse_moment
+from kbootstrap.workflows.archives.sources import (
+    LATEST,
+    FetchedBackup,
+    Source,
+    choose_backup,
+    fetch_backup,
+    open_sources,
+)
+from kbootstrap.workflows.converge.phases import reported_phase
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSelection:
+    """Which backup to open. `identity` is the age private key, and `origin` a directory, a host or a target.
+
+    An ID alone selects that snapshot. `latest` includes the changes recorded since, and `to` those up to a time or
+    revision. `keys` is an export of the cluster's keys (see export.py), for a backup that lacks them.
+    """
+
+    identity: Path
+    backup_id: str = LATEST
+    origin: str | None = None
+    targets: Sequence[Source] = ()
+    keys: Path | None = None
+    to: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FoundBackup:
+    """A snapshot on this machine, still encrypted, and the chain of segments beside it that leads to `moment`."""
+
+    fetched: FetchedBackup
+    chain: Chain | None = None
+    moment: Moment | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class OpenBackup:
+    """A decrypted snapshot from the location `where`, and the changes to replay on it to reach `moment`."""
+
+    archive: Archive
+    where: str
+    changes: Changes | None = None
+    moment: Moment | None = None
+
+    @property
+    def revision(self) -> int:
+        """The etcd revision that the backup restores."""
+        return self.changes.revision if self.changes else self.archive.manifest.revision
+
+    @property
+    def at(self) -> datetime:
+        """The time of the backup's last change."""
+        return self.changes.at if self.changes else self.archive.manifest.made
+
+    def describe(self) -> str:
+        """Say which moment the backup restores, with the time zone."""
+        time = describe_time(self.moment if isinstance(self.moment, datetime) else self.at)
+        last = f", written at {self.at.astimezone():%H:%M:%S}" if isinstance(self.moment, datetime) else ""
+        changes = " and the changes recorded after it" if self.changes else ""
+        return f"{time} (revision {self.revision}{last}: {self.archive.manifest.id}{changes})"
+
+
+@contextmanager
+def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Iterator[FoundBackup]:
+    """Fetch the selected backup for the duration of the context. Raises InvalidInput or BackupUnusable."""
+    moment = None if selection.to is None else parse_moment(selection.to, datetime.now(UTC))
+    with open_sources(cluster, selection.origin, selection.targets, emit) as sources, private_dir() as directory:
+        with reported_phase(emit, "fetch"):
+            found = None
+            if moment is not None or selection.backup_id == LATEST:
+                found = ChainSearch(cluster.name, sources, directory, emit).fetch(selection.backup_id, moment)
+            if found is None:
+                source, backup_id = choose_backup(cluster.name, selection.backup_id, sources, emit)
+                backup = FoundBackup(fetch_backup(source, backup_id, directory, emit))
+            else:
+                backup = FoundBackup(*found, moment)
+        yield backup
+
+
+@contextmanager
+def decrypt_backup(
+    cluster: Cluster, found: FoundBackup, selection: BackupSelection, emit: Sink
+) -> Iterator[OpenBackup]:
+    """Decrypt and verify a fetched backup for the duration of the context. Raises BackupUnusable."""
+    fetched, identity = found.fetched, selection.identity
+    with ExitStack() as stack:
+        with reported_phase(emit, "decrypt"):
+            keys = read_exported_keys(selection.keys, identity, cluster.name) if selection.keys else {}
+            archive = stack.enter_context(
+                open_archive(fetched.directory, fetched.listing.id, identity, cluster.name, keys)
+            )
+            changes = read_changes(found.chain, fetched.directory, identity, found.moment) if found.chain else None
+        yield OpenBackup(archive, fetched.where, changes, found.moment)
+
+
+@contextmanager
+def open_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Iterator[OpenBackup]:
+    """Fetch, decrypt and verify the selected backup. Raises InvalidInput or BackupUnusable."""
+    with find_backup(cluster, selection, emit) as found, decrypt_backup(cluster, found, selection, emit) as backup:
+        yield backup

@@ -1,0 +1,67 @@
+"""The periods in which continuous backups can restore any moment. Pure functions."""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+
+from kbootstrap.facts.installed.backups import BackupCopy
+from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment
+
+_SAME = timedelta(seconds=3 * ROUND_SECONDS)
+"""Locations whose periods end within this time of each other are listed together."""
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """A period of which any moment can be restored from the backups at each of the `locations` alone."""
+
+    since: datetime
+    until: datetime
+    first_revision: int
+    last_revision: int
+    locations: tuple[str, ...]
+
+
+def restorable_windows(
+    chains: Mapping[str, Iterable[Segment]], snapshots: Mapping[str, Collection[BackupCopy]]
+) -> tuple[Window, ...]:
+    """Return the restorable periods, newest first. Both arguments are by location: a host or a target."""
+    found: list[Window] = []
+    for location, here in chains.items():
+        for window in _merge(_window(location, chain, snapshots.get(location, ())) for chain in here):
+            twin = next((other for other in found if _is_alike(other, window)), None)
+            if twin is None:
+                found.append(window)
+            else:
+                found[found.index(twin)] = _combine(twin, window)
+    return tuple(sorted(found, key=lambda window: window.until, reverse=True))
+
+
+def _window(location: str, chain: Segment, snapshots: Collection[BackupCopy]) -> Window | None:
+    """The part of a chain of changes from its oldest usable snapshot on; None if it has no snapshot."""
+    bases = [one for one in snapshots if one.usable and chain.extends(one.cluster_id, one.revision, one.created)]
+    if not bases:
+        return None
+    base = min(bases, key=lambda one: one.created)
+    since = min(base.created + timedelta(seconds=1), chain.until)  # a snapshot's time is rounded down
+    return Window(since, chain.until, base.revision, chain.last, (location,))
+
+
+def _merge(windows: Iterable[Window | None]) -> list[Window]:
+    """Join the overlapping periods of one location, which different hosts recorded."""
+    merged: list[Window] = []
+    for window in sorted(filter(None, windows), key=lambda window: window.since):
+        if not merged or window.since > merged[-1].until:
+            merged.append(window)
+        elif window.until > merged[-1].until:
+            merged[-1] = replace(merged[-1], until=window.until, last_revision=window.last_revision)
+    return merged
+
+
+def _is_alike(one: Window, other: Window) -> bool:
+    return one.since == other.since and abs(one.until - other.until) <= _SAME
+
+
+def _combine(one: Window, other: Window) -> Window:
+    """The period that both have, at the locations of both."""
+    return replace(min(one, other, key=lambda window: window.until), locations=one.locations + other.locations)
