@@ -66,7 +66,7 @@ JSON_FIELDS = {
     "probes.spec.ReplicaCount": "target path interval",
     "probes.spec.Credentials": "server_name authority=ca certificate key",
     "probes.spec.Probe": (
-        "name targets path kept=connections secure body rate many=slow_after prefix credentials strict"
+        "name targets path kept=connections secure body rate many=slow_after prefix credentials strict throttled"
     ),
     "probes.spec.Spec": "samples credentials probes census=replicas watch patience=timeout limit",
     "probes.spec.Target": "host port name",

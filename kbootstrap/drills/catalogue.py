@@ -16,6 +16,7 @@ from kbootstrap.drills.faults import (
     partition,
     power,
     real_server,
+    total_loss,
 )
 from kbootstrap.drills.faults.alerts import ETCD_UNAVAILABLE, HOST_SILENT, with_alert
 from kbootstrap.drills.model.drill import Drill
@@ -45,6 +46,7 @@ DRILLS: tuple[Drill, ...] = (
     members.MEMBER_WIPE,
     power.COLD_RESTART,
     with_alert(ETCD_UNAVAILABLE, members.QUORUM_LOSS),
+    total_loss.TOTAL_LOSS,
 )
 
 

@@ -70,10 +70,13 @@ class Probe:
     prefix: str = ""
     credentials: Credentials | None = None
     strict: bool = True
+    throttled: bool = True
+    """Whether the prober's rate limit applies. If not, the probe is a constant load."""
 
     def interval(self, serial: int, limit: float) -> float:
-        """Return the seconds until the next request, at no more than `limit` requests a second."""
-        return 1 / min(limit, self.rate / (SLOWDOWN if self.body and serial >= self.slow_after else 1))
+        """Return the seconds until the next request, at no more than `limit` requests a second if throttled."""
+        rate = self.rate / (SLOWDOWN if self.body and serial >= self.slow_after else 1)
+        return 1 / (min(limit, rate) if self.throttled else rate)
 
     def content(self, serial: int) -> bytes:
         """Return the body of request number `serial`; empty for a GET."""

@@ -131,14 +131,14 @@ def run(opts: DrillFlags, names: Names) -> int:
 def suite(opts: DrillFlags, without: Without = None) -> int:
     """Run all drills that this cluster supports.
 
-    The `verify` tests run before and after them.
+    The `verify` tests run before and after them. `total-loss-restore` is never included: use `drill run`.
     """
     from kbootstrap.drills.catalogue import DRILLS, find_drills  # noqa: PLC0415 - heavy; not for --help
 
     cluster = options.load(opts.inventory)
     excluded = {drill.name for drill in find_drills(without or [])}
     chosen = []
-    for drill in DRILLS:
+    for drill in (drill for drill in DRILLS if drill.in_suite):
         reason = "excluded with --without" if drill.name in excluded else drill.needs(cluster)
         if reason is None:
             chosen.append(drill)

@@ -55,6 +55,8 @@ class Evidence:
     moments: Sequence[TimelineEvent]
     observation: Observation
     met_at: Mapping[str, float] = field(default_factory=dict)
+    durable_until: float | None = None
+    """The time after which a restore was allowed to lose writes; None if there was no restore."""
 
     @property
     def fault_at(self) -> float:
@@ -92,3 +94,7 @@ class Drill:
     recovery_timeout: float = STEADY_SECONDS
     alert: str | None = None
     """The alert that the add-on `monitoring` must raise; None if the fault ends before anybody should be paged."""
+    in_suite: bool = True
+    """Whether `drill suite`, and so a schedule, includes the drill. Otherwise it runs only when it is named."""
+    write_rate: float = 0.0
+    """Writes per second that go to etcd even while the other probes slow down; 0 lets them all slow down."""

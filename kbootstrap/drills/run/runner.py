@@ -153,6 +153,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
         entry="nodes" if cluster.settings.endpoint.mode == "external" else "endpoint",
         watch=True,
         etcd=True,
+        etcd_rate=min(drill.write_rate, rate),
         worker_rate=min(cluster.settings.drills.probe_rates.worker, rate),
         fault_hosts=lambda: fault().hosts,
         readers=member_readers(cluster, ctx.connections),

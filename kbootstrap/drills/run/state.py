@@ -75,7 +75,7 @@ def evaluate(state: DrillState) -> DrillResult:
     seen, drill = state.observation, state.drill
     if seen is None:
         raise AssertionError("a drill that was not refused must have an observation")
-    course = Evidence(state.timeline.moments(), seen, state.met_at)
+    course = Evidence(state.timeline.moments(), seen, state.met_at, state.durable_until)
     measured = [rule.measure(rule.limit, course) for rule in drill.budget(state.cluster)]
     unsent = [
         one for one in measured if one.limit.probes == EDGE and one.seconds is None and not active_tracks(seen, EDGE)

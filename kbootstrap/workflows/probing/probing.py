@@ -90,6 +90,8 @@ class ProbeSettings:
     through: str = ""
     watch: bool = False
     etcd: bool = False
+    etcd_rate: float = 0.0
+    """A constant rate for the direct writes to etcd, without ramp-up or backoff; 0 paces them like the other probes."""
     worker_rate: float = 0.0
     fault_hosts: Callable[[], Collection[str]] = tuple
     readers: Mapping[str, Reader] = field(default_factory=dict)
@@ -123,7 +125,7 @@ def probe_cluster(
         probes = (
             *_request_probes(here, stage, settings.rate),
             *(_request_probes(worker, stage, settings.worker_rate) if worker else ()),
-            *(_etcd_probe(routes, hurt, stage, settings.rate, emit) if settings.etcd else ()),
+            *(_etcd_probe(routes, hurt, stage, settings, emit) if settings.etcd else ()),
             *_ingress_probes(routes, settings, emit),
             *applications.probes(routes, settings.rate, emit),
         )
@@ -145,7 +147,7 @@ def probe_cluster(
         stack.callback(_read_back, recording, api, settings.readers, stage)
         stack.enter_context(probing(spec, recording, settings.samples))
         ramp_up(recording, settings.rate, settings.needed_rate)
-        rates = ", ".join(f"{probe.name} {min(probe.rate, recording.limit):g}/s" for probe in probes)
+        rates = ", ".join(f"{probe.name} {1 / probe.interval(0, recording.limit):g}/s" for probe in probes)
         emit(Note(f"probing through {endpoint.host}: {rates}"))
         yield recording
 
@@ -213,7 +215,7 @@ def _timing_note(origin: Origin) -> str:
 
 
 def _etcd_probe(
-    routes: Routes, hurt: Collection[str], stage: ProbeNamespace, rate: float, emit: Sink
+    routes: Routes, hurt: Collection[str], stage: ProbeNamespace, settings: ProbeSettings, emit: Sink
 ) -> Iterator[Probe]:
     """Yield the probe that writes directly to etcd, if a member stays reachable throughout."""
     cluster, connections = routes.cluster, routes.connections
@@ -221,7 +223,8 @@ def _etcd_probe(
         client = etcd_writes.credentials(_control_plane(cluster, connections))
         members = etcd_writes.member_connections(cluster, connections, hurt)
         lease = routes.stack.enter_context(etcd_writes.grant_lease(members, emit))
-        yield etcd_writes.probe(targets, client, stage, lease, rate)
+        probe = etcd_writes.probe(targets, client, stage, lease, settings.etcd_rate or settings.rate)
+        yield replace(probe, throttled=not settings.etcd_rate)
 
 
 def _delete_writes(

@@ -5,12 +5,15 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.cli.commands import drill_verify
 from kbootstrap.cli.main import run
+from kbootstrap.drills.faults.total_loss import TOTAL_LOSS
 from kbootstrap.drills.results.result import DrillResult, Verdict
 from kbootstrap.drills.run import runner
+from kbootstrap.model.load import load_inventory
 from kbootstrap.verify.reports.report import Outcome, Reason, Report
 from kbootstrap.verify.reports.report import OutcomeStatus as Found
 
@@ -54,6 +57,19 @@ def test_verification_results_are_added_to_the_drill_result(
     assert len(world.ran) > 1
     *_, last = results(capsys)
     assert last["remarks"] == ["1 tests of `verify` passed before the drills, 1 after them"]
+
+
+def test_a_suite_never_includes_the_total_loss(world: World, inventory: str) -> None:
+    path = Path(inventory)
+    target = "{type: s3, path: bucket, options: {provider: Other}}"
+    recipient = pyrage.x25519.Identity.generate().to_public()
+    path.write_text(
+        f"{path.read_text()}\nbackup: {{continuous: true, recipients: [{recipient}], targets: {{s: {target}}}}}"
+    )
+    assert run(["drill", "suite", "-i", inventory, "--no-verify"]) == 0
+    assert "quorum-loss-restore" in world.ran
+    assert TOTAL_LOSS.needs(load_inventory(path)) is None
+    assert TOTAL_LOSS.name not in world.ran
 
 
 def test_no_drill_runs_if_verification_fails(world: World, inventory: str, capsys: pytest.CaptureFixture[str]) -> None:

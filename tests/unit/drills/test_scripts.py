@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.drills.faults import disk, members, network, partition, power, units
+from kbootstrap.drills.faults import disk, members, network, partition, power, total_loss, units
 from kbootstrap.drills.run.arm import UNDO_SCRIPT, arm_script, drill_marker
 from kbootstrap.drills.run.monitor import script
 from tests.unit.drills.stage import OWNER, VIP
@@ -22,6 +22,8 @@ SCRIPTS = {
     "wipe": members.WIPE,
     "lose": members.MOVE_DATA_AWAY,
     "find": members.MOVE_DATA_BACK,
+    "kill-all": total_loss.KILL,
+    "start-all": total_loss.START,
     "share": disk.CHECK_SHARED,
     "fill": disk.FILL,
     "empty": disk.REMOVE_FILLER,

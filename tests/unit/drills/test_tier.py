@@ -67,17 +67,20 @@ def limits(drill: Drill, cluster: Cluster) -> dict[str, float]:
 
 def test_drills_that_are_impossible_with_load_balancers() -> None:
     kept = "backups are disabled in the inventory"
+    continuous = "the inventory has no continuous backups to a remote target"
     nameless = "no application in the inventory has a hostname on the load balancers"
     assert missing(NGINX) == {
         "edge-stop": nameless,
         "real-server-kill": "no load balancer forwards to the API by LVS",
         "quorum-loss-restore": kept,
+        "total-loss-restore": continuous,
     }
     for cluster in (DR, NAT):
         assert missing(cluster) == {
             "nginx-stop": "LVS forwards to the API: requests do not pass through an Nginx on the VIP holder",
             "edge-stop": nameless,
             "quorum-loss-restore": kept,
+            "total-loss-restore": continuous,
         }
 
 

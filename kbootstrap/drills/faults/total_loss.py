@@ -1,0 +1,146 @@
+"""The drill in which all etcd hosts fail without warning, and the cluster is restored from a backup target alone.
+
+etcd's data stays in place until the restore moves it aside, so `restore --undo` can bring the lost writes back. Without
+their data, members that were rebooted during the fault would start a new, empty cluster.
+"""
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from pathlib import Path
+
+from kbootstrap.components.control_plane import backup, etcd
+from kbootstrap.drills.faults.members import BACKUP_SECONDS, RESTORE_SECONDS
+from kbootstrap.drills.model.context import DrillContext
+from kbootstrap.drills.model.drill import Drill, Fault
+from kbootstrap.drills.model.errors import NotPossible
+from kbootstrap.drills.model.lost_writes import loses_at_most
+from kbootstrap.drills.results.result import EventKind
+from kbootstrap.drills.run.arm import arm, drill_marker
+from kbootstrap.engine.lock import new_owner
+from kbootstrap.errors import CheckFailed
+from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
+from kbootstrap.workflows.backups.targets import target_sources
+from kbootstrap.workflows.restore.record import IN_PROGRESS
+from kbootstrap.workflows.restore.restore import RestoreOptions, prepare_restore, restore
+
+WRITE_RATE = 50.0
+
+_UNITS = f"{backup.RECORDER} {backup.SERVICE} {etcd.UNIT}"
+
+KILL = f"""\
+systemctl kill --signal=KILL {_UNITS} || true
+systemctl stop {backup.TIMER} 2>/dev/null || true
+systemctl stop {_UNITS}"""
+"""Kills every process of these units, including running uploads. `kill` may fail for a unit that is not running."""
+
+START = f"""\
+[ ! -e {IN_PROGRESS} ] || exit 0
+systemctl start --no-block {etcd.UNIT} {backup.RECORDER} || exit 1
+if systemctl is-enabled --quiet {backup.TIMER} 2>/dev/null; then systemctl start {backup.TIMER}; fi"""
+"""The undo script. It does nothing while a restore is unfinished."""
+
+IS_STOPPED = f'[ "$(systemctl show --property=MainPID --value {etcd.UNIT})" = 0 ]'
+
+
+def _remote_target(cluster: Cluster) -> str | None:
+    """Return the name of the inventory's first backup target that is not a directory on the hosts."""
+    return next((name for name, target in cluster.settings.backup.targets.items() if target.type != "local"), None)
+
+
+@contextmanager
+def _select_latest(ctx: DrillContext, identity: Path) -> Iterator[BackupSelection]:
+    """Select the newest state at the backup target. Raises CheckFailed if this machine cannot read targets."""
+    origin = _remote_target(ctx.cluster)
+    with target_sources(ctx.cluster, ctx.timeline.emit) as targets:
+        if not targets:
+            raise CheckFailed(f"the backup target {origin} cannot be read from this machine", hint="install rclone")
+        yield BackupSelection(identity, origin=origin, targets=targets)
+
+
+def _require_recent(ctx: DrillContext, end: datetime, moment: float) -> None:
+    """Raise CheckFailed if a backup's `end` is more than the budget before the CLOCK_MONOTONIC time `moment`."""
+    host = ctx.connections[ctx.targets[0]]  # the backup's times are from the hosts' clocks
+    now = float(host.run("date +%s.%N").require("cannot read the clock").text)
+    lag = now - (time.monotonic() - moment) - end.timestamp()
+    if lag > MAX_LAG_SECONDS:
+        raise CheckFailed(
+            f"a restore from {_remote_target(ctx.cluster)} would lose {lag:.0f} s of writes,"
+            f" and {MAX_LAG_SECONDS} s are allowed; nothing was restored, and nothing is lost",
+            hint="`kbootstrap backup list` shows what each target has",
+        )
+
+
+def _check_target(ctx: DrillContext, identity: Path) -> None:
+    """Open the backup, so that a wrong key or an unusable target causes no outage."""
+    began = time.monotonic()
+    with _select_latest(ctx, identity) as selection, open_backup(ctx.cluster, selection, ctx.timeline.emit) as found:
+        _require_recent(ctx, found.at, began)
+    # The probes can measure only a loss that is shorter than the time for which they have written.
+    time.sleep(max(0.0, ctx.recording.began + MAX_LAG_SECONDS - time.monotonic()))
+
+
+def _restore(ctx: DrillContext, identity: Path) -> None:
+    """Restore from the target, unless that would lose more than the budget. Until then, a timer can restart etcd."""
+    fault_at = ctx.timeline.first(EventKind.FAULT)
+    if fault_at is None:
+        return
+
+    def postpone_undo() -> None:
+        undo, mark = dict.fromkeys(ctx.targets, START), drill_marker(ctx.owner, TOTAL_LOSS.name)
+        arm(ctx.connections, undo, mark, RESTORE_SECONDS * ctx.scale)
+        ctx.run_on(
+            ctx.targets, lambda _name, host: host.run(IS_STOPPED).require("etcd is running: nothing is restored")
+        )
+
+    postpone_undo()
+    with (
+        _select_latest(ctx, identity) as selection,
+        ctx.unlocked(),
+        prepare_restore(ctx.cluster, RestoreOptions(selection), new_owner("restore"), ctx.timeline.emit) as ready,
+    ):
+        postpone_undo()
+        _require_recent(ctx, ready.archive.manifest.made, fault_at)
+        ctx.durable_until = fault_at - MAX_LAG_SECONDS
+        restore(ready)
+        ctx.timeline.note(EventKind.NOTE, f"restored {ready.moment or ready.archive.manifest.id} from {ready.source}")
+
+
+def _lose_all(ctx: DrillContext) -> Fault:
+    """Build the fault that kills etcd, the recording of its changes and all uploads, on all etcd hosts at once."""
+    identity = ctx.identity
+    if identity is None:
+        raise NotPossible("this drill restores a backup and needs the backups' private key: pass --identity FILE")
+    members = tuple(member.name for member in ctx.cluster.etcd_members)
+    return Fault(
+        title=f"kill etcd and its backups on {', '.join(members)}",
+        hosts=members,
+        before=lambda ctx: _check_target(ctx, identity),
+        before_seconds=BACKUP_SECONDS,
+        inject=dict.fromkeys(members, KILL),
+        undo=dict.fromkeys(members, START),
+        recover=lambda ctx: _restore(ctx, identity),
+        seconds=1.0,
+    )
+
+
+def _needs_continuous_backups(cluster: Cluster) -> str | None:
+    if cluster.settings.backup.continuous and _remote_target(cluster):
+        return None
+    return "the inventory has no continuous backups to a remote target"
+
+
+TOTAL_LOSS = Drill(
+    name="total-loss-restore",
+    title=f"All etcd hosts fail, and a restore from a target discards up to {MAX_LAG_SECONDS} s of everyone's writes",
+    budget=lambda _cluster: (loses_at_most(MAX_LAG_SECONDS),),
+    prepare=_lose_all,
+    needs=_needs_continuous_backups,
+    breaks_quorum=True,
+    recovery_timeout=300.0,
+    in_suite=False,
+    write_rate=WRITE_RATE,
+)
