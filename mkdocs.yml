@@ -55,6 +55,7 @@ nav:
           - how-to/backups.md
           - how-to/restore.md
           - how-to/disaster-recovery.md
+          - how-to/control-machine.md
       - Test:
           - how-to/drills.md
           - how-to/drill-reports.md

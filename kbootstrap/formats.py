@@ -80,6 +80,7 @@ JSON_FIELDS = {
     "workflows.backups.overview.Overview": "seen_at backups runs next revision pause=interval windows recorders",
     "workflows.backups.windows.Window": "since until first_revision last_revision locations",
     "workflows.certificates.check.Certificates": "listed unread",
+    "workflows.inventory.references.Reference": "kind name keys present copy",
     "workflows.certificates.check.CheckedCertificate": "host path purpose days_left issuer faults",
     "workflows.history.PastRun": "run at who command outcome changes seconds error",
     "workflows.hosts.gather.ReadFailure": "why=reason hint",

@@ -152,7 +152,7 @@ class Cluster:
     certificates_since: datetime | None = None
     """Certificates issued before this time are reissued. None: only expiring certificates are."""
     inventory: str = field(default="", repr=False, compare=False)
-    """The inventory's source text, which is stored with backups. It contains no secrets."""
+    """The inventory's source text, which is stored on hosts and in backups."""
     all_pairs: bool = field(default=False, compare=False)
     """Whether checks probe every pair of hosts, regardless of cluster size."""
 

@@ -11,7 +11,9 @@ from rich.markup import escape
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.new_inventory import Force, write_inventory
 from kbootstrap.cli.arguments.registration import add_command
+from kbootstrap.cli.commands.inventory_recover import recover
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
@@ -21,12 +23,10 @@ from kbootstrap.model.reference.topologies import TOPOLOGIES, InitOptions, Topol
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
 
-FILE_MODE = 0o644
 MAX_NOTE_LENGTH = 600
 """Maximum length of a note on the terminal, in characters."""
 _EXAMPLE = InitOptions()
 
-Force = Annotated[bool, typer.Option("--force", "-f", help="Replace the file if it exists.")]
 Kubernetes = Annotated[str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest.")]
 Addresses = Annotated[
     list[str] | None, typer.Option(metavar="ADDRESS", help="Address of a host with this role (repeatable).")
@@ -37,8 +37,11 @@ def register(app: typer.Typer) -> None:
     add_command(app, init)
     add_command(app, validate)
     add_command(app, schema)
-    inventory_app = typer.Typer(name="inventory", help="Import inventories from other tools.", no_args_is_help=True)
+    inventory_app = typer.Typer(
+        name="inventory", help="Import an inventory, or recover a lost one.", no_args_is_help=True
+    )
     add_command(inventory_app, import_, "import")
+    add_command(inventory_app, recover, exits=(4, 9))
     app.add_typer(inventory_app)
 
 
@@ -84,7 +87,7 @@ def init(
         ),
     )
     cluster = _parse(text, inventory)
-    _write(inventory, text, force=force)
+    write_inventory(inventory, text, force=force)
     to_stdout = inventory == options.STDIO
     if not to_stdout:
         Output().print(f"{escape(str(inventory))}: {_summary(cluster)}")
@@ -168,7 +171,7 @@ def import_(
     catalogue = load_catalogue()
     versions = Versions(kubernetes, str(catalogue.newest()), tuple(catalogue.releases))
     imported = import_ansible(source, name=name, versions=versions)
-    _write(inventory, imported.text, force=force)
+    write_inventory(inventory, imported.text, force=force)
     if json_:
         typer.echo(json.dumps({"inventory": str(inventory), "notes": imported.notes}))
         return
@@ -198,23 +201,6 @@ def _parse(text: str, path: Path) -> "Cluster":
 
     known = tuple(load_catalogue().releases)
     return load_document(parse_document(text, path), environ=os.environ, known=known, local=False, emit=ignore)
-
-
-def _write(path: Path, text: str, *, force: bool) -> None:
-    """Write a new inventory file, replacing an existing one only if `force` is set. Raises InvalidInput."""
-    if path == options.STDIO:
-        typer.echo(text, nl=False)
-        return
-    target = path.with_name(f".{path.name}.new") if force else path
-    flags = os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if force else os.O_EXCL)
-    try:
-        with os.fdopen(os.open(target, flags, FILE_MODE), "w", encoding="utf-8") as file:
-            file.write(text)
-        target.replace(path)
-    except FileExistsError:
-        raise InvalidInput(f"{path} already exists", hint="pass another name with -i, or --force to replace") from None
-    except OSError as error:
-        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from None
 
 
 def _summary(cluster: "Cluster") -> str:

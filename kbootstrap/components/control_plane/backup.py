@@ -14,6 +14,7 @@ from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
+from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.backup import Backup, Target
@@ -33,7 +34,6 @@ SCRIPT = LIBEXEC / "etcd-backup"
 RETENTION = LIBEXEC / "etcd-backup-retention.awk"
 CONFIG = CONFIG_DIR / "backup"
 RECIPIENTS = CONFIG / "recipients"
-INVENTORY = CONFIG / "inventory.yml"
 KEY_DIGESTS = CONFIG / "keys.sha256"
 RCLONE = CONFIG / "rclone.conf"
 DIRECTORY = STATE_DIR / "backups"
@@ -152,7 +152,7 @@ def uninstall() -> list[Step]:
     return [
         *_remove_recorder(),
         *_retire(TIMER, SERVICE, FAILURE_SERVICE),
-        *map(Absent, (RCLONE, RECIPIENTS, INVENTORY, KEY_DIGESTS, RETENTION)),
+        *map(Absent, (RCLONE, RECIPIENTS, FORMER_INVENTORY, KEY_DIGESTS, RETENTION)),
         _remove_script(),
     ]
 
@@ -164,7 +164,6 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
         Directory(CONFIG, 0o700),
         Directory(DIRECTORY, 0o700),
         File(RECIPIENTS, "".join(f"{key}\n" for key in wanted.recipients).encode(), 0o600),
-        File(INVENTORY, ctx.cluster.inventory.encode(), 0o600, secret=ctx.cluster.settings.has_inline_secrets),
         _key_digests(ctx),
         *(
             File(KNOWN_HOSTS / name, ctx.files[target.known_hosts], 0o600)
@@ -174,6 +173,7 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
         rclone if wanted.targets else Absent(RCLONE),
         File(RETENTION, render_file("backup/retention.awk.j2")),
         File(SCRIPT, render("backup/etcd-backup.sh.j2", script_variables(ctx, wanted)), 0o755),
+        Absent(FORMER_INVENTORY),
     ]
 
 

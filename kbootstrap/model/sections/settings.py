@@ -30,7 +30,7 @@ from kbootstrap.model.sections.image_registry import ImageRegistry
 from kbootstrap.model.sections.load_balancer import LoadBalancer
 from kbootstrap.model.sections.manifest_sources import ManifestEntry
 from kbootstrap.model.sections.proxy import Proxy
-from kbootstrap.model.sections.registries import Registry, registry_name, split_credentials
+from kbootstrap.model.sections.registries import Registry, registry_name
 from kbootstrap.model.sections.tenants import Tenant
 from kbootstrap.model.values.fields import (
     Address,
@@ -407,10 +407,3 @@ class Settings(Tuning):
     """All settings sections. In the inventory, the endpoint is under `cluster`."""
 
     endpoint: Endpoint = Endpoint()
-
-    @property
-    def has_inline_secrets(self) -> bool:
-        """Whether the inventory text contains a password, so that its diffs must be masked."""
-        mirrors = (address for registry in self.containerd.registries.values() for address in registry.mirrors)
-        has_login = any(split_credentials(address)[1] for address in (*mirrors, self.artifacts.mirror or ""))
-        return has_login or any(target.inline_secrets for target in self.backup.targets.values())

@@ -26,6 +26,7 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.baseline import updating_baseline
+from kbootstrap.workflows.converge.inventory_copy import storing_inventory
 from kbootstrap.workflows.converge.losses import ALLOW_DATA_LOSS, Confirm, confirm_losses, decline
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.catalogue import GUARDS
@@ -77,6 +78,7 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
     with (
         serve_artifacts(plan_ctx.artifacts.all, addresses, settings.delivery, settings.servers) as deliver,
         journaled_run(connections, plan_ctx.plan, run),
+        storing_inventory(cluster, connections, plan_ctx.plan.playbook, run.emit),
         updating_baseline(connections, plan_ctx),
     ):
         Runner(

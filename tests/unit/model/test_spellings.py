@@ -160,8 +160,6 @@ def test_a_login_in_a_mirror_is_sent_and_never_shown(desk: InventoryLoader) -> N
     assert '[host."https://m.example/v2/a"]' in toml.content.decode()
     assert b"Basic " + base64.b64encode(b"me:hunter@2") in toml.content
     assert toml.secret
-    assert cluster.settings.has_inline_secrets
-    assert not desk.load(BASE).settings.has_inline_secrets
 
 
 def test_flags_stay_one_word_of_one_line(desk: InventoryLoader) -> None:
@@ -186,7 +184,7 @@ def test_paths_stay_one_word_in_units(desk: InventoryLoader) -> None:
 def test_an_inline_secret_reaches_rclone_and_no_diff(desk: InventoryLoader) -> None:
     cluster = desk.load(backed_up("targets: {t: {type: s3, path: b, options: {secret_access_key: hunter2}}}"))
     files = [step for step in backup(ctx(cluster, "cp1")) if isinstance(step, File) and b"hunter2" in step.content]
-    assert [(file.path.name, file.secret) for file in files] == [("inventory.yml", True), ("rclone.conf", True)]
+    assert [(file.path.name, file.secret) for file in files] == [("rclone.conf", True)]
 
 
 REPOSITORY = f"""{BASE}\

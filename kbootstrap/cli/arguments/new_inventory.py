@@ -1,0 +1,29 @@
+"""Writing a new inventory file, which replaces an existing one only with `--force`."""
+
+import os
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.errors import InvalidInput
+
+Force = Annotated[bool, typer.Option("--force", "-f", help="Replace the file if it exists.")]
+
+
+def write_inventory(path: Path, text: str, *, force: bool, mode: int = 0o644) -> None:
+    """Write a new inventory file, replacing an existing one only if `force` is set. Raises InvalidInput."""
+    if path == options.STDIO:
+        typer.echo(text, nl=False)
+        return
+    target = path.with_name(f".{path.name}.new") if force else path
+    flags = os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if force else os.O_EXCL)
+    try:
+        with os.fdopen(os.open(target, flags, mode), "w", encoding="utf-8") as file:
+            file.write(text)
+        target.replace(path)
+    except FileExistsError:
+        raise InvalidInput(f"{path} already exists", hint="pass another name with -i, or --force to replace") from None
+    except OSError as error:
+        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from None
