@@ -99,6 +99,10 @@ CASES = {
     "VirtualAddressTwice": Case(180, dict(zip(on(VIP, "cp1", "cp2"), ((1, 1), (GONE, 1)), strict=True))),
     "BackupFailed": Case(30, {**SCHEDULED, LAST_RUN: (1, 0)}),
     "BackupOld": Case(360, {**SCHEDULED, "kbootstrap_backup_last_good_timestamp_seconds": (EPOCH, EPOCH - 3600)}),
+    "BackupChangesLag": Case(
+        120, {'kbootstrap_backup_changes_saved_timestamp_seconds{target="s3"}': (EPOCH + 9000, EPOCH - 3600)}
+    ),
+    "BackupChangesGap": Case(30, {"kbootstrap_backup_changes_waiting_timestamp_seconds": (GONE, EPOCH - 3600)}),
     "BackupMetricsMissing": Case(1020, {**SCHEDULED, LAST_RUN: (1, GONE)}),
     "BackupNotReported": Case(8400, {**SCHEDULED, LAST_RUN: (1, GONE)}),
     "DrillFailed": Case(120, {'kbootstrap_drill_success{drill="partition"}': (1, 0)}),

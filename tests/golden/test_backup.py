@@ -83,7 +83,7 @@ def test_every_host_waits_for_the_ones_before_it() -> None:
 def test_without_recipients_the_timer_and_the_secrets_go() -> None:
     made = steps({})
     units = {step.file.name for step in made if isinstance(step, RetiredUnit)}
-    assert units == {backup.TIMER, backup.SERVICE, backup.FAILURE_SERVICE}
+    assert units == {backup.RECORDER, backup.TIMER, backup.SERVICE, backup.FAILURE_SERVICE}
     assert {step.path for step in made if isinstance(step, Absent)} >= {backup.RCLONE, backup.RECIPIENTS}
 
 
@@ -120,3 +120,14 @@ def test_systemd_accepts_the_units(tmp_path: Path) -> None:
         place(tmp_path, UNIT_DIRECTORY / f"{target}.target", b"[Unit]\nDescription=there\n")
     names = [unit.path.name for unit in units]
     assert run("systemd-analyze", "verify", "--man=no", f"--root={tmp_path}", *names) == ""
+
+
+@pytest.mark.parametrize("schedule", [None, "daily"])
+def test_continuous_backups_run_the_recorder_and_can_start_a_backup(schedule) -> None:
+    made = steps({**SECTION, "continuous": True, "schedule": schedule})
+    retired = {step.file.name for step in made if isinstance(step, RetiredUnit)}
+    assert retired == (set() if schedule else {backup.TIMER})
+    units = {step.path.name: step.content.decode() for step in made if isinstance(step, File)}
+    assert "record-changes" in units[backup.RECORDER]
+    assert "ProtectSystem=strict" in units[backup.RECORDER]
+    assert backup.SERVICE in units

@@ -3,11 +3,13 @@
 import io
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import PurePosixPath
 
 from rich.console import Console
 
 from kbootstrap.cli.commands.status import show_status
 from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.backups.overview import Overview, summarize
 from kbootstrap.workflows.status.diagnosis import HealthProblem, diagnose
@@ -73,3 +75,40 @@ def test_overdue_backup() -> None:
     (problem,) = problems(late, "hourly")
     assert problem.what == "overdue: the last valid one is 3:00:00 old, and one is due every 1:30:00"
     assert "(unproven), overdue" in shown(late)
+
+
+def continuous(*lines: str, copy: BackupCopy = GOOD) -> Overview:
+    """A host that has recorded changes for four hours, at the time 9000 of its own clock."""
+    since, until = (int(time.timestamp() * 1000) for time in (CREATED - timedelta(hours=1), NOW))
+    chain = f"chain local {since}-{until}-10-99-{'0' * 16}-abc-cp1.gz.age"
+    output = "\n".join(("now 9000", "started 100", "saved local 8995 ", "saved offsite 8990 ", chain, *lines))
+    changes = {"cp1": HostChanges(PurePosixPath()).value(output.encode())}
+    return summarize({"cp1": BackupListing({LOCAL: (replace(copy, cluster_id="abc"),)})}, None, [], NOW, changes)
+
+
+def test_the_window_begins_at_the_first_usable_snapshot() -> None:
+    (window,) = continuous().windows
+    assert (window.since, window.until) == (CREATED + timedelta(seconds=1), NOW)
+    assert (window.first_revision, window.last_revision, window.locations) == (40, 99, ("cp1",))
+    assert "any moment from" in shown(continuous())
+    assert problems(continuous()) == []
+    for unusable in ({"complete": False}, {"revision": 9}, {"created": CREATED - timedelta(hours=2)}):
+        assert continuous(copy=replace(GOOD, **unusable)).windows == ()
+
+
+def test_lagging_changes_are_a_problem_except_just_after_a_start() -> None:
+    away = "saved offsite 8900 the credentials are refused"
+    (problem,) = problems(continuous(away))
+    assert problem.what == "etcd's changes were last saved to offsite 0:01:40 ago: the credentials are refused"
+    assert "✗ changes saved to offsite" in shown(continuous(away))
+    assert problems(continuous(away, "started 8990")) == []
+    (problem,) = problems(continuous(away, "saved local 8900 "))
+    assert "last recorded 0:01:40 ago" in problem.what
+
+
+def test_a_gap_is_shown_and_is_a_problem_if_no_snapshot_closes_it() -> None:
+    gap = "gap 8000 etcd was compacted"
+    assert "(etcd was compacted), closed by a snapshot" in shown(continuous(gap))
+    assert problems(continuous(gap, "waiting 8900")) == []
+    (problem,) = problems(continuous(gap, "waiting 8000"))
+    assert "lacked a snapshot for 0:16:40" in problem.what

@@ -1,0 +1,251 @@
+"""The recorder of etcd's changes and their replay, with the real etcd, etcdctl, age, jq and rclone."""
+
+import base64
+import json
+import os
+import random
+import shutil
+import signal
+import subprocess
+import time
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from functools import partial
+from ipaddress import IPv4Address
+from pathlib import Path
+
+import pyrage
+import pytest
+
+from kbootstrap.events import ignore
+from kbootstrap.facts.installed.changes import HostChanges, parse_segment
+from kbootstrap.model.cluster import Cluster, Host, Role
+from kbootstrap.model.versions import Version
+from kbootstrap.pki.create import create_pki
+from kbootstrap.pki.files import pki_files
+from kbootstrap.workflows.archives.errors import BackupUnusable, Unproven
+from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
+from kbootstrap.workflows.rehearsal.replay import read_keys, require_same_keys
+from kbootstrap.workflows.rehearsal.scratch import free_ports
+from kbootstrap.workflows.rehearsal.serve import scratch_etcd
+from kbootstrap.workflows.restore.database import with_changes
+from tests.e2e.conftest import wait_until
+from tests.unit.components.control_plane.backup_world import World, make_world
+from tests.unit.contracts.cached import program
+
+CLUSTER = Cluster("demo", Version.parse("1.36.4"), (Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.ETCD})),))
+PKI = create_pki("demo", datetime.now(UTC), 1)
+SYSTEMCTL = '#!/bin/sh\n"$WORLD/etcd-backup" run >>"$WORLD/runs" 2>&1 &\n'
+wait = partial(wait_until, seconds=40)
+
+
+@dataclass
+class Recording:
+    """An etcd, and the backup script's recorder on it, with one-second segments and a directory as the target."""
+
+    world: World
+    port: int
+    etcd: subprocess.Popen | None = None
+    recorder: subprocess.Popen | None = None
+
+    @property
+    def target(self) -> Path:
+        return self.world.root / "target/demo"
+
+    def start_etcd(self):
+        client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.port + 1}"
+        flags = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
+        flags += [f"--data-dir={self.world.root}/data", "--unsafe-no-fsync", "--log-level=fatal"]
+        self.etcd = subprocess.Popen([program("etcd"), *flags, "--heartbeat-interval=20", "--election-timeout=200"])
+        self.etcdctl("--dial-timeout=20s", "--command-timeout=20s", "put", "/registry/namespaces/kube-system", "x")
+
+    def stop_etcd(self):
+        self.etcd.kill()
+        self.etcd.wait()
+
+    def start(self):
+        self.recorder = self.world.start("record-changes")
+
+    def stop(self):
+        with suppress(ProcessLookupError):
+            os.killpg(self.recorder.pid, signal.SIGKILL)
+        assert "unbound variable" not in self.recorder.communicate()[1]
+
+    def etcdctl(self, *arguments, stdin=None):
+        command = [program("etcdctl"), f"--endpoints=127.0.0.1:{self.port}", *arguments, "--write-out=json"]
+        return subprocess.run(command, input=stdin, capture_output=True, text=True, check=True).stdout
+
+    def put(self, key, value="x", *options):
+        return json.loads(self.etcdctl("put", key, *options, stdin=value))["header"]["revision"]
+
+    def segments(self):
+        return sorted(
+            filter(None, (parse_segment(f.name) for f in self.target.glob("changes/*"))), key=lambda s: s.name
+        )
+
+    def snapshots(self):
+        return [json.loads(file.read_text()) for file in sorted(self.target.glob("*Z-cp1.json"))]
+
+    def settle(self):
+        """Write until the target has a snapshot of the current chain, and changes that are newer than it."""
+
+        def is_restorable():
+            now = self.put("/tick")
+            state = self.state()
+            if not (self.segments() and self.snapshots() and state and state.waiting is None):
+                return False
+            last, snapshot = self.segments()[-1], self.snapshots()[-1]
+            is_later = last.until.timestamp() > datetime.fromisoformat(snapshot["made"]).timestamp() + 1
+            return is_later and snapshot["revision"] < last.last <= now and last.last >= first
+
+        first = self.put("/tick")
+        wait(is_restorable, what="a snapshot and later changes at the target")
+
+    def state(self):
+        return HostChanges(Path()).value(self.world.run("show-changes")[1].encode()).recorder
+
+    def open(self, to=None):
+        selection = BackupSelection(self.world.root / "key", origin=str(self.target), to=to and str(to))
+        return open_backup(CLUSTER, selection, ignore)
+
+    @contextmanager
+    def replayed(self, to=None):
+        with self.open(to) as backup, scratch_etcd(CLUSTER, backup, ignore) as etcd:
+            yield backup, partial(etcd.member.run_etcdctl, etcd.scratch)
+
+
+@pytest.fixture
+def recording(tmp_path):
+    world, key = make_world(tmp_path), pyrage.x25519.Identity.generate()
+    for name in ("age", "rclone", "etcdctl", "etcdutl"):
+        (tmp_path / "bin" / name).unlink()
+        if name.startswith("etcd"):
+            (tmp_path / "bin" / name).symlink_to(program(name))
+        elif shutil.which(name) is None:
+            pytest.skip(f"{name} is not installed")
+    (tmp_path / "bin/systemctl").write_text(SYSTEMCTL)
+    (tmp_path / "bin/systemctl").chmod(0o755)
+    (tmp_path / "bin/tar").write_text(f'#!/bin/sh\nexec /bin/tar --transform="s|^{str(tmp_path)[1:]}/root/||" "$@"\n')
+    (tmp_path / "bin/tar").chmod(0o755)
+    for name in ("renice", "ionice"):
+        (tmp_path / "bin" / name).symlink_to("/bin/true")
+    keys = {tmp_path / "root" / file.path.relative_to("/"): file.content for file in pki_files(PKI)}
+    for path, content in keys.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+    (tmp_path / "key").write_text(f"{key}\n")
+    (tmp_path / "recipients").write_text(f"{key.to_public()}\n")
+    (tmp_path / "rclone.conf").write_text("[offsite]\ntype = local\n")
+    (port,) = free_ports(1)
+    script = replace(
+        world.program,
+        keys=tuple(str(path)[1:] for path in keys),
+        members={"cp1": f"127.0.0.1:{port}"},
+        targets={"offsite": f"offsite:{tmp_path}/target/demo"},
+        round_seconds=1,
+        record_spare=1,
+    )
+    environment = {**world.environment, "ETCDCTL_ENDPOINTS": f"127.0.0.1:{port}"}
+    found = Recording(World(tmp_path, script, environment).write(), port)
+    found.start_etcd()
+    found.start()
+    try:
+        found.settle()
+        yield found
+    finally:
+        found.stop()
+        found.stop_etcd()
+
+
+def test_any_moment_equals_etcd_at_that_moment(recording):
+    """With leases that expire, a value near etcd's limit, a killed recorder, a restarted etcd and a later snapshot."""
+    chance, moments = random.Random(39), {}
+    lease = json.loads(recording.etcdctl("lease", "grant", "600"))["ID"]
+    short = json.loads(recording.etcdctl("lease", "grant", "2"))["ID"]
+    for number in range(30):
+        key = f"/registry/things/{chance.randrange(8)}"
+        match number:
+            case 3 | 4:
+                recording.put(f"/leased/{number}", "x", f"--lease={(lease, short)[number - 3]:x}")
+            case 8:
+                recording.put("/large", base64.b64encode(chance.randbytes(1_000_000)).decode())
+            case 10:
+                recording.stop()
+            case 13:
+                recording.start()
+            case 18:
+                recording.stop_etcd()
+                recording.start_etcd()
+            case 22:
+                recording.world.made()
+            case _ if chance.random() < 0.3:
+                recording.etcdctl("del", key[:-1], "--prefix")
+        moments[number] = recording.put(key, str(number))
+    recording.settle()
+    before = recording.put("/timed", "before")
+    time.sleep(1)
+    moment = datetime.now(UTC).isoformat()
+    recording.put("/timed", "after")
+    recording.settle()
+    for to, revision in [*((moments[number],) * 2 for number in (4, 12, 29)), (moment, before)]:
+        with recording.replayed(to) as (backup, etcdctl):
+            assert backup.revision == revision
+            require_same_keys(etcdctl, recording.etcdctl, revision)
+    with recording.replayed() as (backup, etcdctl):
+        assert json.loads(etcdctl("get", "/leased/3"))["kvs"][0]["lease"] == lease
+        with pytest.raises(Unproven, match=r"differ from the cluster .* first in /t"):
+            require_same_keys(etcdctl, recording.etcdctl, before)
+    with recording.open(before) as backup:  # as `restore` does
+        archive = with_changes(CLUSTER, backup, PKI, ignore, dry_run=False)
+        assert archive.manifest.revision == before
+        assert b"before" in archive.database.read_bytes()
+    assert recording.state().gap == ""
+
+
+def test_gaps_are_reported_and_closed_and_damage_is_named(recording):
+    recording.stop()
+    lost = recording.put("/in/the/gap")
+    recording.etcdctl("compact", str(recording.put("/tick")))
+    recording.start()
+    wait(lambda: "compacted" in recording.state().gap, what="the gap is reported")
+    wait(lambda: recording.snapshots()[-1]["revision"] > lost, what="a new snapshot")
+    recording.settle()
+    with pytest.raises(BackupUnusable, match=f"cannot restore revision {lost}") as caught, recording.open(lost):
+        pass
+    assert f"(revisions {lost} to " in caught.value.output or "are missing" in caught.value.output
+    with recording.replayed() as (_, etcdctl):
+        assert "/in/the/gap" in dict(read_keys(etcdctl))
+
+    # Another history with the same cluster ID, and already more revisions: only the anchor tells.
+    recording.stop()
+    recording.stop_etcd()
+    shutil.rmtree(recording.world.root / "data")
+    recording.start_etcd()
+    position = int((recording.world.directory / "changes/.state/position").read_text().split()[1])
+    while recording.put("/other/history") <= position:
+        pass
+    count = len(recording.snapshots())
+    recording.start()
+    wait(lambda: "differs from the recorded one" in recording.state().gap, what="the new history is noticed")
+    wait(lambda: len(recording.snapshots()) > count, what="a new snapshot")
+    recording.settle()
+    with recording.replayed() as (backup, etcdctl):
+        require_same_keys(etcdctl, recording.etcdctl, backup.revision)
+
+    good = recording.segments()[-1]
+    recording.settle()
+    recording.settle()
+    recording.stop()
+    piece, last = next(one for one in recording.segments() if one.since == good.until), recording.segments()[-1]
+    file = recording.target / "changes" / piece.name
+    file.write_bytes(file.read_bytes()[:-1])
+    code, out, _ = recording.world.run("verify", "all")
+    assert (code, f"damaged offsite changes/{piece.name}" in out, "ok local changes" in out) == (1, True, True)
+    for fault in (f"{piece.name} is corrupt", f"(revisions {piece.after + 1} to {piece.last}) are missing"):
+        with pytest.raises(BackupUnusable) as caught, recording.open(last.last):
+            pass
+        assert fault in caught.value.output
+        with recording.open(caught.value.hint.rpartition("--to ")[2]) as backup:
+            assert backup.revision == good.last
+        file.unlink(missing_ok=True)
