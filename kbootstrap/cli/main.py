@@ -36,6 +36,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "support_bundle": ("support-bundle",),
     "history": ("history", "unlock"),
     "restore": ("restore",),
+    "recover": ("recover",),
     "drill": ("drill",),
     "reset": ("reset",),
     "playbook": ("playbook",),

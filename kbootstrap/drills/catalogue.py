@@ -46,6 +46,7 @@ DRILLS: tuple[Drill, ...] = (
     members.MEMBER_WIPE,
     power.COLD_RESTART,
     with_alert(ETCD_UNAVAILABLE, members.QUORUM_LOSS),
+    with_alert(ETCD_UNAVAILABLE, members.QUORUM_RECOVERY),
     total_loss.TOTAL_LOSS,
 )
 

@@ -1,6 +1,8 @@
-"""Drills in which one etcd member loses its data and rejoins, or a majority does and a backup is restored."""
+"""Drills in which one etcd member loses its data and rejoins, or a majority does and etcd is rebuilt."""
 
 import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -19,6 +21,7 @@ from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.workflows.archives.opening import BackupSelection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.restore.record import IN_PROGRESS
+from kbootstrap.workflows.restore.recover import RecoverOptions, prepare_recovery, recover
 from kbootstrap.workflows.restore.restore import RestoreOptions, prepare_restore, restore
 
 STOP_SECONDS = kube_apiserver.STOP_MARGIN_SECONDS
@@ -115,12 +118,40 @@ BACKUP_SECONDS = 600.0
 """Timeout for the backup. The undo is already armed and must not run before the fault."""
 
 
+def _majority(cluster: Cluster) -> tuple[str, ...]:
+    members = cluster.etcd_members
+    return tuple(member.name for member in members[len(members) // 2 :])
+
+
+def _lose_majority(cluster: Cluster, rebuild: Callable[[DrillContext], None]) -> Fault:
+    """Build the fault that removes the data of so many etcd members that the quorum is lost."""
+    lost = _majority(cluster)
+    return Fault(
+        title=f"remove the etcd data on {', '.join(lost)}",
+        hosts=lost,
+        inject=dict.fromkeys(lost, MOVE_DATA_AWAY),
+        undo=dict.fromkeys(lost, MOVE_DATA_BACK),
+        recover=rebuild,
+        seconds=3.0,
+    )
+
+
+@contextmanager
+def _rebuilding(ctx: DrillContext, drill: Drill) -> Iterator[None]:
+    """Unlock the hosts for a restore or recovery. Until that stops etcd, a timer can move the lost data back."""
+    lost = _majority(ctx.cluster)
+    mark = drill_marker(ctx.owner, drill.name)
+    arm(ctx.connections, dict.fromkeys(lost, MOVE_DATA_BACK), mark, RESTORE_SECONDS * ctx.scale)
+    with ctx.unlocked():
+        yield
+    ctx.run_on(lost, lambda _name, host: host.run(f"rm -rf {LOST}").require(f"cannot remove {LOST}"))
+
+
 @dataclass(slots=True)
 class _BackupRestore:
     """A backup that is taken before a majority of etcd members lose their data, and restored afterward."""
 
     member: Host
-    lost: tuple[str, ...]
     identity: Path
     backup: str = ""
 
@@ -130,33 +161,23 @@ class _BackupRestore:
         ctx.timeline.note(EventKind.NOTE, f"created the backup {self.backup}", self.member.name)
 
     def restore(self, ctx: DrillContext) -> None:
-        """Restore the backup as an operator would. Until the restore starts, a timer can move etcd's data back."""
-        mark = drill_marker(ctx.owner, QUORUM_LOSS.name)
-        arm(ctx.connections, dict.fromkeys(self.lost, MOVE_DATA_BACK), mark, RESTORE_SECONDS * ctx.scale)
+        """Restore the backup as an operator would."""
         order = RestoreOptions(BackupSelection(self.identity, self.backup))
-        with ctx.unlocked(), prepare_restore(ctx.cluster, order, new_owner("restore"), ctx.timeline.emit) as ready:
+        with (
+            _rebuilding(ctx, QUORUM_LOSS),
+            prepare_restore(ctx.cluster, order, new_owner("restore"), ctx.timeline.emit) as ready,
+        ):
             restore(ready)
         ctx.timeline.note(EventKind.NOTE, f"restored {self.backup}")
-        ctx.run_on(self.lost, lambda _name, host: host.run(f"rm -rf {LOST}").require(f"cannot remove {LOST}"))
 
 
 def _lose_quorum(ctx: DrillContext) -> Fault:
-    """Build the fault that removes the data of a majority of etcd members, so that quorum is lost."""
+    """Build the fault that takes a backup, breaks the quorum, and restores the backup."""
     if ctx.identity is None:
         raise NotPossible("this drill restores a backup and needs the backups' private key: pass --identity FILE")
-    members = ctx.cluster.etcd_members
-    lost = tuple(member.name for member in members[len(members) // 2 :])
-    recovery = _BackupRestore(members[0], lost, ctx.identity)
-    return Fault(
-        title=f"remove the etcd data on {', '.join(lost)}",
-        hosts=lost,
-        before=recovery.back_up,
-        before_seconds=BACKUP_SECONDS,
-        inject=dict.fromkeys(lost, MOVE_DATA_AWAY),
-        undo=dict.fromkeys(lost, MOVE_DATA_BACK),
-        recover=recovery.restore,
-        seconds=3.0,
-    )
+    recovery = _BackupRestore(ctx.cluster.etcd_members[0], ctx.identity)
+    fault = _lose_majority(ctx.cluster, recovery.restore)
+    return replace(fault, before=recovery.back_up, before_seconds=BACKUP_SECONDS)
 
 
 def _needs_backups(cluster: Cluster) -> str | None:
@@ -170,5 +191,27 @@ QUORUM_LOSS = Drill(
     prepare=_lose_quorum,
     needs=_needs_backups,
     breaks_quorum=True,
+    recovery_timeout=300.0,
+)
+
+
+def _recover(ctx: DrillContext) -> None:
+    """Rebuild etcd from the surviving members as an operator would."""
+    with (
+        _rebuilding(ctx, QUORUM_RECOVERY),
+        prepare_recovery(ctx.cluster, RecoverOptions(), new_owner("recover"), ctx.timeline.emit) as ready,
+    ):
+        recover(ready)
+    ctx.timeline.note(EventKind.NOTE, f"recovered from {ready.record.backup}")
+
+
+QUORUM_RECOVERY = Drill(
+    name="quorum-loss-recover",
+    title="Most etcd members lose their data, and a survivor's is used",
+    budget=lambda _cluster: (recovers_within("recovery", RECOVERY_SECONDS),),
+    prepare=lambda ctx: _lose_majority(ctx.cluster, _recover),
+    needs=quorum_to_spare,
+    breaks_quorum=True,
+    in_suite=False,  # it needs no key, so existing schedules would begin to take the API down
     recovery_timeout=300.0,
 )

@@ -163,7 +163,7 @@ def check_etcd(cluster: Cluster) -> Iterator[Issue]:
             message = f"etcd may only write to {ETCD_DATA}, and a restore does not replace a separate WAL"
             yield Issue(where, message, _MOUNT, warning=path.is_relative_to(ETCD_DATA))
         elif flag == "force-new-cluster" and value.lower() not in _FALSE:
-            hint = "to recover from a lost quorum, see docs/how-to/disaster-recovery.md"
+            hint = "to recover from a lost quorum, run `kbootstrap recover` (docs/how-to/disaster-recovery.md)"
             yield Issue(where, "with force-new-cluster, every etcd member would drop all others at each start", hint)
         elif flag == "config-file" and value:
             message = "with a configuration file, etcd ignores all flags, including those for TLS and its data"

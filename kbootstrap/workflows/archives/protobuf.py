@@ -1,5 +1,6 @@
-"""Read single fields of a protobuf message without its schema."""
+"""Read single fields of a protobuf message, and write a simple message, without its schema."""
 
+from collections.abc import Iterator
 from io import BytesIO
 
 _VARINT, _DELIMITED = 0, 2
@@ -21,25 +22,44 @@ def stored_field(value: bytes, *path: int) -> bytes:
 def field(message: bytes, *path: int) -> bytes:
     """Return the bytes of a protobuf field, given its nested field numbers; empty if absent. Raises ValueError."""
     for number in path:
-        message = _find(message, number)
+        values = (value for found, value in _fields(message) if found == number and isinstance(value, bytes))
+        message = next(values, b"")
     return message
 
 
-def _find(message: bytes, number: int) -> bytes:
+def integers(message: bytes, *numbers: int) -> list[int]:
+    """Return the values of a protobuf message's integer fields; 0 for an absent one. Raises ValueError."""
+    values = {number: value for number, value in _fields(message) if isinstance(value, int)}
+    return [values.get(number, 0) for number in numbers]
+
+
+def encode(*values: int | bytes) -> bytes:
+    """Return the protobuf message that has these values in its fields 1, 2, 3 and so on."""
+    return b"".join(
+        _to_varint(number * 8 + _VARINT) + _to_varint(value)
+        if isinstance(value, int)
+        else _to_varint(number * 8 + _DELIMITED) + _to_varint(len(value)) + value
+        for number, value in enumerate(values, 1)
+    )
+
+
+def _fields(message: bytes) -> Iterator[tuple[int, int | bytes]]:
     stream = BytesIO(message)
     while stream.tell() < len(message):
-        found, wire_type = divmod(_varint(stream), 8)
+        number, wire_type = divmod(_varint(stream), 8)
         if wire_type == _VARINT:
-            _varint(stream)
+            yield number, _varint(stream)
         elif wire_type == _DELIMITED:
-            value = stream.read(_varint(stream))
-            if found == number:
-                return value
+            yield number, stream.read(min(_varint(stream), len(message)))
         elif wire_type in _FIXED_BYTES:
             stream.read(_FIXED_BYTES[wire_type])
         else:
             raise ValueError(f"unknown protobuf wire type {wire_type}")
-    return b""
+
+
+def _to_varint(value: int) -> bytes:
+    rest, low = divmod(value, 0x80)
+    return bytes([low | 0x80]) + _to_varint(rest) if rest else bytes([low])
 
 
 def _varint(stream: BytesIO) -> int:

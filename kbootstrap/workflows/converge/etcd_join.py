@@ -13,7 +13,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Member, MemberState, UnsafeChange, needs_all_reachable, next_change
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
-from kbootstrap.workflows.converge.member_hints import readd_hint, unknown_members
+from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE, readd_hint, unknown_members
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.etcd import (
     HAS_DATA,
@@ -118,6 +118,5 @@ def _require_listed(current: Collection[Member], with_data: set[str]) -> None:
         raise PreflightFailed(
             "etcd hosts have data but are not members of the cluster; nothing was changed",
             [Problem(f"{name}: {etcd.DATA}/member is from a removed member or another cluster") for name in unlisted],
-            hint=f"on each: systemctl stop {etcd.UNIT} && mv {etcd.DATA}/member $(mktemp -d -p {etcd.DATA});"
-            " then `kbootstrap up` adds them as new members",
+            hint=f"on each: {SET_DATA_ASIDE}; then `kbootstrap up` adds them as new members",
         )

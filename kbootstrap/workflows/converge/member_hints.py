@@ -2,9 +2,18 @@
 
 from collections.abc import Collection
 
+from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Member
+
+SET_DATA_ASIDE = f"systemctl stop {etcd.UNIT} && mv {etcd.DATA}/member $(mktemp -d -p {etcd.DATA})"
+"""The shell command that lets a host with the data of a former etcd cluster join as a new member."""
+
+
+def recover_command(without: Collection[str]) -> str:
+    """Return the command that recovers from a lost quorum without these hosts, quoted for a message."""
+    return f"`{' --without '.join(('kbootstrap recover', *without))}`"
 
 
 def unknown_members(cluster: Cluster, members: Collection[Member]) -> list[Problem]:

@@ -9,7 +9,7 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
-from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, ListedMember
+from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, ListedMember, MemberStatus
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import (
@@ -50,7 +50,22 @@ def etcd_facts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, Facts]:
 
 def member_list(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[ListedMember, ...]:
     """Return etcd's member list; empty without a quorum."""
-    return next((facts[MEMBER_LIST] for facts in etcd_facts(cluster, seen).values() if facts[MEMBER_LIST]), ())
+    return current_list(
+        cluster, {name: (one[STATUS], one[MEMBER_LIST]) for name, one in etcd_facts(cluster, seen).items()}
+    )
+
+
+def current_list(
+    cluster: Cluster, views: Mapping[str, tuple[MemberStatus | None, tuple[ListedMember, ...]]]
+) -> tuple[ListedMember, ...]:
+    """Choose among the member lists that hosts report, each with the status of the host's member.
+
+    Hosts that a restore or recovery abandoned can return with a quorum of the former cluster. Their list is recognized
+    by a host that now belongs to another cluster.
+    """
+    ids = {etcd.peer_url(cluster.host(name)): status.cluster for name, (status, _) in views.items() if status}
+    lists = [listed for _, listed in views.values() if listed]
+    return min(lists, key=lambda one: len({ids[url] for x in one for url in x.peer_urls if url in ids}), default=())
 
 
 def members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Member, ...]:
@@ -108,7 +123,7 @@ def require_members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Member
         raise CheckFailed(
             "no etcd member returned the member list: there is no quorum",
             hint=f"start stopped members with `systemctl start {etcd.UNIT}`; `kbootstrap status` shows what else is"
-            " wrong with them; if they are permanently lost: `kbootstrap restore`",
+            " wrong with them; if they are permanently lost: `kbootstrap recover`",
         )
     return found
 

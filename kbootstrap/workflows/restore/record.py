@@ -34,6 +34,10 @@ class RestoreRecord(BaseModel):
     """What the user asked for, such as `latest --to 10m ago`, which would select something else when repeated."""
     bump: int = BUMP_REVISION
     """What is added to etcd's revision."""
+    survivor: str = ""
+    """The host whose etcd data `recover` uses; empty if a backup is restored."""
+    members: tuple[str, ...] = ()
+    """The etcd hosts on which `recover` starts the new cluster."""
 
     @property
     def arguments(self) -> str:

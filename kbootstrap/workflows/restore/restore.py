@@ -18,7 +18,7 @@ from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.errors import CommandFailed
-from kbootstrap.events import Sink
+from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes
@@ -45,12 +45,14 @@ from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gath
 from kbootstrap.workflows.restore.database import backup_volumes, check_snapshot, with_changes
 from kbootstrap.workflows.restore.keys import restored_keys
 from kbootstrap.workflows.restore.planner import plan_restore
-from kbootstrap.workflows.restore.record import IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
+from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.steps import FINISHED, SNAPSHOT, STAGE
 from kbootstrap.workflows.restore.validation import (
     ETCD_FACTS,
     Loss,
     estimate_loss,
+    read_unfinished,
+    recovery_advice,
     require_free_space,
     require_no_other_restore,
     require_versions,
@@ -126,8 +128,8 @@ def prepare_restore(
 def _unfinished_restore(cluster: Cluster, request: str) -> RestoreRecord | None:
     """Return the record of an unfinished restore that was requested with the same arguments."""
     with connect_reachable(cluster, cluster.etcd_members) as (connections, _):
-        records = on_all(connections, lambda _name, host: read_record(read_facts(host, RECORD_FACTS), IN_PROGRESS))
-    return next((record for record in records.values() if record and record.request == request), None)
+        records = read_unfinished(cluster, connections)
+    return next((record for record in records.values() if record.request == request), None)
 
 
 def _volume_warnings(ready: PreparedRestore, *, dry_run: bool) -> tuple[str, ...]:
@@ -175,8 +177,10 @@ def _validate(
     require_no_other_restore(records, record.arguments)
     pki = restored_keys(cluster, seen, backup.archive.keys, datetime.now(UTC))
     archive = with_changes(cluster, backup, pki, run.emit, dry_run=dry_run)
-    require_free_space(archive.manifest, seen, cluster)
+    require_free_space(archive.manifest.db_bytes, seen, cluster)
     data = [host.name for host in cluster.etcd_members if _has_data(connections[host.name])]
+    if not records and (advice := recovery_advice(archive.manifest, seen, cluster)):
+        run.emit(Note(advice, level="warning"))
     return PreparedRestore(
         cluster=cluster,
         archive=archive,
@@ -204,7 +208,7 @@ def restore(ready: PreparedRestore) -> None:
     members = {host.name: ready.connections[host.name] for host in cluster.etcd_members}
     # Replaying twice need not give the same file, and all members must start from one.
     if not (ready.resumed and ready.record.revision and _have_same_snapshot(members)):
-        on_all(members, lambda name, host: _send_snapshot(name, host, ready.archive, emit))
+        on_all(members, lambda name, host: send_snapshot(name, host, ready.archive.database, emit))
     plan_ctx = plan_restore(ready, builtin_playbook("restore"))
     execute_plan(cluster, ready.connections, plan_ctx, ready.run)
     if not ready.fresh:
@@ -231,17 +235,17 @@ def _have_same_snapshot(members: Mapping[str, Connection]) -> bool:
     return all(sums.values()) and len(set(sums.values())) == 1
 
 
-def _send_snapshot(name: str, connection: Connection, archive: Archive, emit: Sink) -> None:
+def send_snapshot(name: str, connection: Connection, database: Path, emit: Sink) -> None:
     """Upload the snapshot to an etcd host, readable only by root."""
     with reported_phase(emit, "send", name):
-        digest = sha256_of(archive.database)
+        digest = sha256_of(database)
         checksum = f"printf '%s  %s\\n' {digest} {SNAPSHOT} | sha256sum --check --status"
         if connection.run(checksum, timeout=SEND_SECONDS).ok:
             return
         connection.run(f"mkdir -p -m 700 {STAGE} && chmod 700 {STAGE}").require("cannot create the snapshot directory")
-        connection.put_file(str(archive.database), str(SNAPSHOT), mode=0o600)
+        connection.put_file(str(database), str(SNAPSHOT), mode=0o600)
         connection.run(checksum, timeout=SEND_SECONDS).require(
-            "the uploaded snapshot is corrupt: its SHA-256 differs from the backup's", hint="run the restore again"
+            "the uploaded snapshot is corrupt: its SHA-256 differs from the original's", hint="run the command again"
         )
 
 

@@ -1,4 +1,4 @@
-"""Decide whether a backup can be restored on these hosts, and what would be lost. Pure functions."""
+"""Decide whether a backup can be restored on these hosts, and what would be lost."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -10,13 +10,16 @@ from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import PreflightFailed, Problem
-from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
+from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.errors import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest
+from kbootstrap.workflows.hosts.etcd import HAS_DATA
+from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.restore.record import BUMP_REVISION, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
 from kbootstrap.workflows.restore.steps import STAGE
 
@@ -47,7 +50,7 @@ def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) 
             )
 
 
-def require_free_space(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> None:
+def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster) -> None:
     """Raise PreflightFailed unless every etcd host has free space for the snapshot and the restored data."""
     problems = []
     for host in cluster.etcd_members:
@@ -55,7 +58,7 @@ def require_free_space(manifest: Manifest, seen: Mapping[str, Facts], cluster: C
         free: dict[str, int] = {}
         for fact in SPACES.values():
             space = seen[host.name][fact]
-            needed[space.mount] = needed.get(space.mount, SPARE_BYTES) + manifest.db_bytes
+            needed[space.mount] = needed.get(space.mount, SPARE_BYTES) + db_bytes
             free[space.mount] = space.free_bytes
         problems += [
             Problem(f"{host.name}: {mount or 'a disk'} has {free[mount] // 2**20} MiB free, {size // 2**20} are needed")
@@ -72,6 +75,11 @@ def require_free_space(manifest: Manifest, seen: Mapping[str, Facts], cluster: C
 
 def require_no_other_restore(record: Mapping[str, RestoreRecord], backup: str) -> None:
     """Raise PreflightFailed if a restore of other data than the arguments `backup` select is in progress."""
+    if any(each.survivor for each in record.values()):
+        raise PreflightFailed(
+            "a recovery from a lost quorum is unfinished; nothing was changed",
+            hint="resume it with `kbootstrap recover`, or roll it back with `kbootstrap restore --undo`",
+        )
     others = sorted({each.arguments for each in record.values()} - {backup})
     if others:
         raise PreflightFailed(
@@ -84,6 +92,28 @@ def unfinished_restores(seen: Mapping[str, Facts]) -> dict[str, RestoreRecord]:
     """The restores in progress, by host."""
     records = {name: read_record(facts, IN_PROGRESS) for name, facts in seen.items() if RECORD_FACTS[0] in facts}
     return {name: record for name, record in records.items() if record}
+
+
+def read_unfinished(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, RestoreRecord]:
+    """Read the restores in progress from the connected etcd hosts, by host."""
+    hosts = {host.name: connections[host.name] for host in cluster.etcd_members if host.name in connections}
+    return unfinished_restores(on_all(hosts, lambda _name, host: read_facts(host, RECORD_FACTS)))
+
+
+def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> str:
+    """Return advice to use `recover` if etcd has no quorum and a member may be newer than the backup; else ""."""
+    states = {host.name: seen[host.name][STATUS] for host in cluster.etcd_members}
+    if any(state and state.leader for state in states.values()):
+        return ""
+    for name, state in states.items():
+        if state is None and seen[name][HAS_DATA]:
+            newer = "data that may be newer than the backup"
+        elif state and (state.revision > manifest.revision or state.cluster != int(manifest.cluster_id, 16)):
+            newer = "newer data than the backup"
+        else:
+            continue
+        return f"etcd has no quorum, and {name} has {newer}: `kbootstrap recover` uses that instead"
+    return ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.facts.installed.etcd import AlarmKind
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE, recover_command
 from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.status import Status
 
@@ -44,8 +45,12 @@ def replacement_advice(status: Status, host: str) -> str:
     if others >= quorum(len(status.members)):
         return f"`kbootstrap node replace {host} --force`"
     if len(status.members) > 2:
-        return f"bring the other members back first; if their data is damaged too, {RESTORE}"
-    return f"etcd has no quorum without this member: {RESTORE}"
+        return f"bring the other members back first; if they are lost or damaged too, {_recover(status)}"
+    return f"etcd has no quorum without this member: {_recover(status)}"
+
+
+def _recover(status: Status) -> str:
+    return f"{recover_command(status.unreachable)} rebuilds etcd from the newest data that is left"
 
 
 def _quorum(status: Status) -> Iterator[HealthProblem]:
@@ -54,15 +59,19 @@ def _quorum(status: Status) -> Iterator[HealthProblem]:
     members = status.members.keys() - status.non_members
     unknown = sum(host in status.unreachable for host in members)
     needed = quorum(len(members))
+    bring_back = f"bring back the hosts that cannot be read; if they are lost permanently, {_recover(status)}"
     if len(responding) + unknown < needed:
         yield HealthProblem(
             "etcd",
             f"{len(responding)} of {len(members)} members respond, quorum is {needed}: nothing can be written",
-            f"bring the other members back, as listed below; if they are lost permanently, {RESTORE}",
+            f"bring the other members back, as listed below; if they are lost permanently, {_recover(status)}",
         )
     elif responding and not any(member.leader for member in responding):
-        advice = "bring back the hosts that cannot be read" if len(responding) < needed else _OPEN_PEER_PORT
+        advice = bring_back if len(responding) < needed else _OPEN_PEER_PORT
         yield HealthProblem("etcd", "no member has a leader: nothing can be written", advice)
+    elif not responding and unknown < len(members) and not status.endpoint.responded:
+        # A member that was restarted does not respond until it has a quorum.
+        yield HealthProblem("etcd", "no member responds: the quorum may be lost", bring_back)
 
 
 def _alarms(status: Status, settings: Settings) -> Iterator[HealthProblem]:
@@ -102,18 +111,24 @@ def _reconnect_advice(status: Status) -> str:
 
 
 def _members(status: Status, settings: Settings) -> Iterator[HealthProblem]:
-    newest = max((member.raft_index for member in status.members.values() if member), default=0)
+    current = [member for host, member in status.members.items() if member and host not in status.non_members]
+    newest = max((member.raft_index for member in current), default=0)
+    has_former_cluster = len({member.cluster for member in status.members.values() if member}) > 1
     stopped = {service.host for service in status.stopped if service.unit == etcd.UNIT}
     for host, member in status.members.items():
         if member is None:
             if host not in status.unreachable and host not in stopped:  # those are reported with their cause
                 yield HealthProblem(host, "its etcd member does not respond", status.restart_advice(host, etcd.UNIT))
             continue
+        if has_former_cluster and host in status.non_members:
+            what = "its etcd member belongs to the cluster from before a restore or recovery, and serves stale data"
+            yield HealthProblem(host, what, f"on the host: `{SET_DATA_ASIDE}`; then `kbootstrap up`")
+            continue
         if member.learner:
             yield HealthProblem(
                 host, "its etcd member is still a learner and cannot vote", "`kbootstrap up` finishes adding it"
             )
-        if host in status.stale_member_lists:
+        if host in status.stale_member_lists and not has_former_cluster:
             yield HealthProblem(
                 host, "its etcd member still lists removed members", f"`kbootstrap node replace {host} --force`"
             )

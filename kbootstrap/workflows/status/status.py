@@ -1,6 +1,6 @@
 """`status`: the state of each cluster component. Works on a broken cluster, and reports why a value is unknown."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import cached_property
@@ -37,6 +37,7 @@ from kbootstrap.workflows.backups.hosts import BACKUPS, CHANGES
 from kbootstrap.workflows.backups.overview import Overview, summarize
 from kbootstrap.workflows.certificates.check import renew_before
 from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
+from kbootstrap.workflows.hosts.etcd import current_list
 from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts, gather_facts_over
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL
 from kbootstrap.workflows.status.balancing import (
@@ -280,7 +281,7 @@ def build_status(
         stopped=tuple(_stopped_units(cluster, seen)),
         api=api,
         missing_nodes=tuple(name for name in declared if name not in registered) if api else (),
-        non_members=_non_members(cluster, etcd_facts.values()),
+        non_members=_non_members(cluster, etcd_facts),
         foreign_nodes=tuple(name for name in registered if name not in declared),
         backups=summarize(backups, None, members.values(), now, changes) if cluster.settings.backup.on else None,
         certificates={name: next(iter(found), None) for name, found in expiries.items()},
@@ -334,9 +335,13 @@ def _charts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, str]:
     return {name: states.get(ReleaseKey(one.namespace, name), "") for name, one in cluster.settings.charts.items()}
 
 
-def _non_members(cluster: Cluster, etcd_facts: Iterable[Facts]) -> tuple[str, ...]:
-    leaders = (facts for facts in etcd_facts if (member := facts[etcd.STATUS]) and member.leader == member.member)
-    urls = {url for facts in leaders for member in facts[_ETCD_LIST] for url in member.peer_urls}
+def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str, ...]:
+    views = {
+        name: (member, facts[_ETCD_LIST] if member.leader == member.member else ())
+        for name, facts in etcd_facts.items()
+        if (member := facts[etcd.STATUS])
+    }
+    urls = {url for member in current_list(cluster, views) for url in member.peer_urls}
     return tuple(host.name for host in cluster.etcd_members if urls and etcd.peer_url(host) not in urls)
 
 

@@ -88,10 +88,10 @@ def disk_facts(data: tuple[str, int], stage: tuple[str, int]) -> dict[str, Facts
 def test_free_space_is_counted_by_file_system(data: tuple[str, int], stage: tuple[str, int], fits: bool) -> None:
     seen = disk_facts(data, stage)
     if fits:
-        require_free_space(manifest(), seen, cluster())
+        require_free_space(manifest().db_bytes, seen, cluster())
         return
     with pytest.raises(PreflightFailed) as error:
-        require_free_space(manifest(), seen, cluster())
+        require_free_space(manifest().db_bytes, seen, cluster())
     assert {problem.message.partition(":")[0] for problem in error.value.problems} == {"cp1", "cp2", "cp3"}
 
 

@@ -1,0 +1,130 @@
+"""`recover`: a cluster that has lost etcd's quorum serves again with a survivor's data, and gets its members back."""
+
+import json
+import re
+import secrets
+from ipaddress import IPv4Network
+
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.continuous import Continuous
+from tests.e2e.drilling import require_passed
+from tests.e2e.topology import FIVE_ETCD, require
+
+PENDING, UNREACHABLE, REFUSED = 2, 4, 5
+LOST = ("cp1", "cp2")
+"""They come first in the inventory, so that they are asked first when they return."""
+WITHOUT = ("--without", "cp1", "--without", "cp2")
+
+
+def write(bed: Bed, host: str) -> str:
+    """Create an object that no backup has yet, and return its name for kubectl."""
+    name = f"configmap/recover-{secrets.token_hex(4)}"
+    bed.kubectl(f"create {name.replace('/', ' ')}", host=host)
+    return name
+
+
+def cluster_id(bed: Bed, host: str) -> int:
+    return json.loads(bed.ssh(host, "etcdctl endpoint status --write-out=json"))[0]["Status"]["header"]["cluster_id"]
+
+
+def wait_for_no_quorum(bed: Bed, host: str) -> None:
+    status = "etcdctl endpoint status --write-out=json"
+    wait_until(lambda: "no leader" in bed.ssh(host, status, check=False), seconds=30, what="etcd has no leader")
+
+
+def require_three_members(bed: Bed, written: str) -> None:
+    assert len({cluster_id(bed, host) for host in bed.control_planes}) == 1
+    assert len(bed.ssh("cp1", "etcdctl endpoint health --cluster").splitlines()) == 3
+    bed.kubectl(f"delete {written}", host="cp1")
+    wait_until(lambda: bed.run("status").code == 0, seconds=60, what="`status` finds no problem")
+    bed.require_converged()
+
+
+def test_two_hosts_are_lost_and_return_with_their_old_disks(continuous: Continuous) -> None:
+    bed = continuous.bed
+    bed.run("recover", "--yes").expect(REFUSED, "etcd has a quorum")
+    former, written = cluster_id(bed, "cp3"), write(bed, "cp3")
+    with bed.without_power("cp1"):
+        bed.ssh("cp2", "systemctl stop etcd")
+        wait_for_no_quorum(bed, "cp3")
+        bed.run("recover", "--yes", *WITHOUT).expect(REFUSED, "cp2: this machine can log in")
+        rule = f"ip saddr {bed.spec.subnet[1]} tcp dport 22 tcp flags syn reject with tcp reset"
+        bed.ssh(
+            "cp2", "nft -f -", stdin=f"table ip cut {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}\n"
+        )
+        bed.run("recover", "--yes", *WITHOUT).expect(REFUSED, "may still be running", ":22 accepts connections from")
+        with bed.without_power("cp2"):
+            assert "`kbootstrap recover --without cp1 --without cp2`" in bed.run("status", "--json").out
+            bed.kill_after(("recover", "--yes", *WITHOUT), '"phase": "etcd"')
+            outcome = bed.run("recover", "--yes", "--no-verify", *WITHOUT)
+            bed.note(outcome.timing)
+            outcome.expect(0, "Resuming the recovery", "recovered from cp3", "etcd has 1 member. To get back to 3")
+            assert cluster_id(bed, "cp3") != former
+            bed.kubectl(f"get {written}", host="cp3")
+            assert bed.ready_nodes(host="cp3") == ["cp3", "w1", "w2"]
+            written = write(bed, "cp3")
+    wait_until(
+        lambda: bed.ssh("cp1", "etcdctl endpoint health || true") != "", seconds=60, what="the old quorum is back"
+    )
+    bed.run("up").expect(REFUSED, "cp1: /var/lib/etcd/member is from a removed member or another cluster")
+    status = bed.run("status", "--json").out
+    [command] = set(re.findall(r"on the host: `(systemctl stop etcd[^`]*)`; then `kbootstrap up`", status))
+    bed.on_all(command, LOST)
+    bed.run("up").expect()
+    require_three_members(bed, written)
+
+
+def test_the_advice_leads_back_to_three_members(continuous: Continuous) -> None:
+    """cp1 is lost. cp2 is reachable but its database is damaged, and cp3's etcd does not start."""
+    bed = continuous.bed
+    written = write(bed, "cp3")
+    bed.lab.power_off("cp1")
+    try:
+        stop = "systemctl kill --signal=KILL etcd; systemctl stop etcd"
+        bed.ssh("cp2", f"{stop}; dd if=/dev/urandom of=/var/lib/etcd/member/snap/db bs=1M count=1 conv=notrunc")
+        bed.ssh("cp3", f"{stop}; rm /opt/kbootstrap/etcd/current/etcd")
+        bed.run("recover", "--yes").expect(UNREACHABLE, "`kbootstrap recover --without cp1`")
+        continuous.run("restore", "--without", "cp1", "--dry-run").expect(PENDING, "`kbootstrap recover` uses that")
+        bed.run("recover", "--without", "cp1", "--dry-run").expect(PENDING, "cp3: Raft index", "nothing was changed")
+        outcome = bed.run("recover", "--without", "cp1", "--yes", "--no-verify")
+        bed.note(outcome.timing)
+        outcome.expect(0, "cp2: its data is unusable", "recovered from cp3", "fresh operating system on cp1")
+    finally:
+        bed.lab.reinstall("cp1")
+        bed.lab.wait_ssh(["cp1"])
+    bed.run("up").expect()
+    require_three_members(bed, written)
+
+
+def test_the_drill_loses_no_acknowledged_write(continuous: Continuous) -> None:
+    require_passed(continuous.bed, "quorum-loss-recover")
+
+
+def test_five_dedicated_members_without_backups(new_bed: BedFactory) -> None:
+    """Of the two that survive, one has lagged. Of the three others, one is reinstalled and two return later."""
+    bed = new_bed(FIVE_ETCD.lab(f"{PREFIX}recover", IPv4Network("198.18.141.0/24")))
+    try:
+        bed.boot()
+        bed.run("up").expect()
+        lagging, newest, bare, *lost = (name for name, host in bed.spec.hosts.items() if "etcd" in host.roles)
+        bed.ssh(lagging, "systemctl stop etcd")
+        written = write(bed, "cp1")
+        for host in lost:
+            bed.lab.power_off(host)
+        bed.lab.reinstall(bare)
+        bed.lab.wait_ssh([bare])
+        wait_for_no_quorum(bed, newest)
+        without = [word for host in lost for word in ("--without", host)]
+        outcome = bed.run("recover", "--yes", "--json", *without).expect()
+        [result] = (json.loads(line) for line in outcome.out.splitlines() if '"Recovered"' in line)
+        bed.note(f"recovered in {result['seconds']} s")
+        assert (result["survivor"], result["members"]) == (newest, [lagging, newest, bare])
+        bed.kubectl(f"get {written}")
+        for host in lost:
+            bed.lab.reinstall(host)
+        bed.lab.wait_ssh(lost)
+        bed.run("up").expect()
+        require(bed, FIVE_ETCD)
+    finally:
+        bed.lab.down()
