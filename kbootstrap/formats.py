@@ -43,6 +43,8 @@ JSON_FIELDS = {
         "member leader version revision raft_term raft_index raft_applied db_bytes db_used_bytes learner alarms cluster"
     ),
     "facts.installed.health.HealthResult": "code seconds error",
+    "facts.installed.volume_backups.VolumeResult": "name namespace claim error last_good",
+    "facts.installed.volume_backups.VolumeRun": "at error volumes",
     "facts.kubernetes.nodes.ApiService": "name service message",
     "facts.kubernetes.nodes.ApiView": "nodes leases dead_services=unavailable_services dns",
     "facts.kubernetes.nodes.Lease": "name holder renewed",
@@ -77,7 +79,9 @@ JSON_FIELDS = {
     "workflows.backups.overview.StoredBackup": (
         "id host made=created revision keys bytes good=valid damaged verified rehearsed"
     ),
-    "workflows.backups.overview.Overview": "seen_at backups runs next revision pause=interval windows recorders",
+    "workflows.backups.overview.Overview": (
+        "seen_at backups runs next revision pause=interval windows recorders volumes"
+    ),
     "workflows.backups.windows.Window": "since until first_revision last_revision locations",
     "workflows.certificates.check.Certificates": "listed unread",
     "workflows.inventory.references.Reference": "kind name keys present copy",

@@ -3,9 +3,13 @@ name: backup
 description: backups of etcd as the inventory says
 phases:
   - phase: packages
-    hosts: etcd
+    hosts: [etcd, node]
     components: [packages]
 
   - phase: backup
     hosts: etcd
     components: [backup]
+
+  - phase: volume-backup
+    hosts: node
+    components: [volume-backup]

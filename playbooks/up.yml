@@ -175,6 +175,11 @@ phases:
     after: [packages]
     after_all: [nodes]
 
+  - phase: volume-backup        # of local-path volumes, if enabled in the inventory
+    hosts: node
+    components: [volume-backup]
+    after: [packages, nodes]
+
   - phase: retire               # remove what an earlier inventory installed, once no daemon connects through it
     components: [cleanup]
     after_all: [controllers, nodes]

@@ -12,6 +12,7 @@ from kbootstrap.components.cluster.core_addons import coredns, rbac
 from kbootstrap.components.cluster.node_labels import node_labels
 from kbootstrap.components.cluster.registrations import node_cidrs, registrations
 from kbootstrap.components.cluster.service_cidrs import service_cidrs
+from kbootstrap.components.cluster.volume_backup import volume_backup
 from kbootstrap.components.context import Component
 from kbootstrap.components.control_plane.alarms import disarm_alarms
 from kbootstrap.components.control_plane.backup import backup
@@ -53,6 +54,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "former-etcd-member": former_member,
         "snapshot": snapshot,
         "backup": backup,
+        "volume-backup": volume_backup,
         "control-plane-binaries": control_plane_binaries,
         "admin": admin,
         "kube-apiserver": kube_apiserver,

@@ -12,6 +12,7 @@ from kbootstrap.checks import endpoints
 from kbootstrap.components import binaries, reporting
 from kbootstrap.components.binaries import Binaries
 from kbootstrap.components.certificates import key_pair
+from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.cluster.admin import KUBECTL_COMMAND
 from kbootstrap.components.control_plane import backup, etcd, kube_apiserver, kube_scheduler
 from kbootstrap.components.control_plane import kube_controller_manager as manager
@@ -25,6 +26,7 @@ from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.model.cluster import (
     Cluster,
     Host,
+    backs_up_volumes,
     has_application_proxy,
     has_proxy,
     has_registry,
@@ -103,6 +105,13 @@ DAEMONS = (
         backup.RECORDER,
         lambda cluster, host: host.is_etcd and cluster.settings.backup.continuous,
         files=None,
+        stops_for_restore=True,
+    ),
+    Daemon(
+        volume_backup.TIMER,
+        lambda cluster, host: backs_up_volumes(cluster, host) and cluster.settings.backup.schedule is not None,
+        files=None,
+        triggers=(volume_backup.SERVICE,),
         stops_for_restore=True,
     ),
     Daemon(

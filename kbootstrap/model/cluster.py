@@ -336,6 +336,12 @@ def has_registry(cluster: Cluster, host: Host) -> bool:
     return host.is_control_plane and cluster.settings.registry.on
 
 
+def backs_up_volumes(cluster: Cluster, host: Host) -> bool:
+    """Whether the host backs up local-path volumes. Those on a shared file system need only the control plane."""
+    is_shared = getattr(addons.settings_of(cluster.settings.addons, "local-path"), "shared", False)
+    return cluster.settings.backup.volumes and (host.is_control_plane if is_shared else host.is_node)
+
+
 def is_real_server(cluster: Cluster, host: Host) -> bool:
     """Whether LVS directors forward connections to the host without NAT, so that it needs the virtual IP too."""
     return host.is_control_plane and cluster.lvs is not None and cluster.lvs.method != "nat"

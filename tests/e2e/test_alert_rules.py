@@ -22,7 +22,7 @@ GONE = None
 def groups() -> list[dict]:
     """The rules of a cluster with three control planes, a VIP and backups."""
     cluster = TOPOLOGIES["vip"]
-    backup = cluster.settings.backup.model_copy(update={"recipients": ("age1",)})
+    backup = cluster.settings.backup.model_copy(update={"recipients": ("age1",), "volumes": True})
     addons = Addons.model_validate({"monitoring": {"backup_hours": 1}})
     cluster = replace(cluster, settings=cluster.settings.model_copy(update={"addons": addons, "backup": backup}))
     [rules] = [one["data"] for one in objects("monitoring", cluster) if one["metadata"]["name"] == "alerts"]
@@ -105,6 +105,11 @@ CASES = {
     "BackupChangesGap": Case(30, {"kbootstrap_backup_changes_waiting_timestamp_seconds": (GONE, EPOCH - 3600)}),
     "BackupMetricsMissing": Case(1020, {**SCHEDULED, LAST_RUN: (1, GONE)}),
     "BackupNotReported": Case(8400, {**SCHEDULED, LAST_RUN: (1, GONE)}),
+    "VolumeBackupFailed": Case(30, {'kbootstrap_volume_backup_ok{namespace="shop", claim="data"}': (1, 0)}),
+    "VolumeBackupRunFailed": Case(30, {"kbootstrap_volume_backup_last_run_ok": (1, 0)}),
+    "VolumeBackupOld": Case(
+        360, {**SCHEDULED, "kbootstrap_volume_backup_last_run_timestamp_seconds": (EPOCH, EPOCH - 3600)}
+    ),
     "DrillFailed": Case(120, {'kbootstrap_drill_success{drill="partition"}': (1, 0)}),
     "NodeNotReady": Case(240, {'kube_node_status_condition{condition="Ready", status="true"}': (1, 0)}),
     "NodeUnderPressure": Case(180, {'kube_node_status_condition{condition="DiskPressure", status="true"}': (0, 1)}),

@@ -320,6 +320,7 @@ def steps(of: Cluster, name: str) -> list[tuple[str, list[Step]]]:
         **dict.fromkeys(("charts", "custom-objects"), False),  # nothing but what a plan finds due
         "vip-cleanup": member.is_control_plane and bool(of.load_balancers),
         "backup": False,  # compared in test_backup.py
+        "volume-backup": False,  # compared in test_volume_backup.py
         "reboot": False,  # leaves nothing on a host
     }
     place = ctx(of, name)

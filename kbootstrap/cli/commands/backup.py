@@ -47,13 +47,14 @@ def run(
     """Create a backup and copy it to the targets.
 
     The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
+    With `backup.volumes` in the inventory, the nodes first back up their volumes.
     """
-    from kbootstrap.workflows.backups.operations import take_backups  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.backups.operations import run_backups  # noqa: PLC0415 - heavy; not for --help
 
     cluster = options.load(inventory)
     console = Output(stderr=json_)
     with timed_progress(console, f"backup run {cluster.name}") as (emit, timings):
-        created = take_backups(cluster, tuple(limit or ()), emit)
+        created = run_backups(cluster, tuple(limit or ()), emit)
     Output(stderr=json_, aside=True).print(timings.table())
     if json_:
         typer.echo(json.dumps(created))
@@ -114,7 +115,22 @@ def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
         console.print(f"Any moment from {period} ({revisions}) can be restored from {locations}.")
     for line in describe_recorders(found):
         console.print(line)
+    _show_volumes(found, console, wide=wide)
     console.print(_recovery_point(found))
+
+
+def _show_volumes(found: "Overview", console: Output, *, wide: bool) -> None:
+    """Print a table of the volumes in each host's last volume backup, and the failures."""
+    table = Table("", "volume of claim", "host", "last good backup", wide=wide)
+    volumes = [(host, volume) for host, run in found.volumes.items() for volume in run.volumes]
+    for host, volume in volumes:
+        mark = ("✗", "red") if volume.error else ("✓", "green")
+        table.row(mark, f"{volume.namespace}/{volume.claim}", host, volume.last_good or ("none", "red"))
+    if volumes:
+        console.print(table)
+    for host, run in found.volumes.items():
+        for failure in run.failures:
+            console.print(f"[red]✗[/] [bold]{escape(host)}[/]: the last volume backup failed: {escape(failure)}")
 
 
 def _backup_row(kept: "StoredBackup", found: "Overview") -> tuple[Cell, ...]:

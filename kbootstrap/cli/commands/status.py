@@ -255,6 +255,10 @@ def _backups(found: "Status") -> Iterator[str]:
     for host, last in found.backups.runs.items():
         if not last.ok:
             yield f"{BAD} {escape(host):<10} the last backup failed"
+    if runs := found.backups.volumes.values():
+        volumes = [volume for run in runs for volume in run.volumes]
+        mark, good = BAD if any(run.failures for run in runs) else GOOD, sum(not one.error for one in volumes)
+        yield f"{mark} {good} of {len(volumes)} volumes backed up in the nodes' last runs"
     if found.backups.windows:  # from the hosts' disks; `backup list` also queries the targets
         since = min(one.since for one in found.backups.windows if one.until >= found.backups.windows[0].since)
         yield f"{GOOD} any moment from {describe_period(since, found.backups.windows[0].until)}"

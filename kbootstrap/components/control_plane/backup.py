@@ -202,14 +202,19 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         bandwidth=wanted.bandwidth,
         members={member.name: client_url(member) for member in cluster.etcd_members},
         targets={name: shlex.quote(remote_path(name, target, cluster.name)) for name, target in wanted.targets.items()},
-        servers={
-            name: shlex.quote(f"{target.options.get('port', 22)} {target.options.get('host', '')}")
-            for name, target in wanted.targets.items()
-            if target.has_host_key
-        },
+        servers=sftp_servers(wanted),
         images=str(REGISTRY_STORAGE) if ctx.host.is_control_plane and cluster.settings.registry.backed_up else "",
         running_encryption=paths.ENCRYPTION_CONFIG if reloads else paths.RUNNING_ENCRYPTION_CONFIG,
     )
+
+
+def sftp_servers(wanted: Backup) -> dict[str, str]:
+    """The shell-quoted `PORT HOST` of each SFTP target whose host key kbootstrap manages."""
+    return {
+        name: shlex.quote(f"{target.options.get('port', 22)} {target.options.get('host', '')}")
+        for name, target in wanted.targets.items()
+        if target.has_host_key
+    }
 
 
 def rclone_config(wanted: Backup, files: Mapping[Path, bytes], known: Mapping[str, PurePath]) -> bytes:

@@ -3,7 +3,7 @@
 from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
-from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy, has_registry
+from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes, has_application_proxy, has_proxy, has_registry
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.model.sections.addons import packages as of_addons
 from kbootstrap.steps.command import Command
@@ -22,11 +22,12 @@ _LVS = ("ipvsadm", "kmod")
 _EDGE = ("nginx", "libnginx-mod-stream", "logrotate")
 _REGISTRY = ("docker-registry", "nginx", "syncthing")
 _BACKUP = ("age", "jq")
+_VOLUME_BACKUP = (*_BACKUP, "rclone", "restic")
 _SFTP = ("openssh-client",)
 """For ssh-keyscan."""
 _ADDONS = {package for addon in known_addons().values() for package in addon.packages}
 ALL = tuple(
-    sorted({*_BASE, *_NODE, *_IPVS, *_PROXY, *_VIP, *_LVS, *_EDGE, *_REGISTRY, *_BACKUP, *_SFTP, *_ADDONS, "rclone"})
+    sorted(set().union(_BASE, _NODE, _IPVS, _PROXY, _VIP, _LVS, _EDGE, _REGISTRY, _VOLUME_BACKUP, _SFTP, _ADDONS))
 )
 """Every package that any host may need."""
 _SERVICES = {
@@ -96,7 +97,9 @@ def wanted_packages(cluster: Cluster, host: Host) -> tuple[str, ...]:
         wanted.update(_BACKUP)
         if cluster.settings.backup.targets:
             wanted.add("rclone")
-        if any(target.has_host_key for target in cluster.settings.backup.targets.values()):
-            wanted.update(_SFTP)
+    if backs_up_volumes(cluster, host):
+        wanted.update(_VOLUME_BACKUP)
+    if "rclone" in wanted and any(target.has_host_key for target in cluster.settings.backup.targets.values()):
+        wanted.update(_SFTP)
     wanted.update(of_addons(cluster.settings.addons))
     return tuple(sorted(wanted))

@@ -40,7 +40,7 @@ class LocalVolumes(CommandFact[tuple[LocalVolume, ...] | None]):
             for item in lists["PersistentVolumeClaimList"]
             if "deletionTimestamp" not in item["metadata"]
         }
-        found = (_parse_volume(item) for item in lists["PersistentVolumeList"])
+        found = (parse_volume(item) for item in lists["PersistentVolumeList"])
         return tuple(volume for volume in found if volume.nodes and (volume.namespace, volume.claim) in claims)
 
 
@@ -53,10 +53,11 @@ class ClaimedVolumes(CommandFact[tuple[LocalVolume, ...] | None]):
 
     def value(self, output: bytes) -> tuple[LocalVolume, ...] | None:
         response = next(parse_responses(output), None)
-        return None if response is None else tuple(item for item in map(_parse_volume, items(response)) if item.claim)
+        return None if response is None else tuple(item for item in map(parse_volume, items(response)) if item.claim)
 
 
-def _parse_volume(volume: Mapping[str, Any]) -> LocalVolume:
+def parse_volume(volume: Mapping[str, Any]) -> LocalVolume:
+    """Read the claim, nodes and path of a PersistentVolume."""
     spec = volume["spec"]
     claim = spec.get("claimRef") or {}
     terms = ((spec.get("nodeAffinity") or {}).get("required") or {}).get("nodeSelectorTerms") or ()

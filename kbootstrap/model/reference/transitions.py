@@ -99,6 +99,8 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 backup.targets.options backup.targets.secrets backup.targets.secrets.file backup.targets.known_hosts
                 backup.keep backup.keep.last backup.keep.hourly backup.keep.daily backup.keep.weekly backup.keep.monthly
                 backup.keep.changes_hours backup.continuous
+                backup.volumes backup.targets.volume_account backup.targets.volume_account.options
+                backup.targets.volume_account.secrets backup.targets.volume_account.secrets.file
                 backup.upload backup.bandwidth backup.on_failure backup.metrics
             """,
             "flanneld restarts, host by host; pods are unaffected": "flannel flannel.backend",

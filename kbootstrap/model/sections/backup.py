@@ -75,6 +75,21 @@ def target_path(text: str) -> str:
 OptionName = Annotated[str, AfterValidator(option_name)]
 
 
+class VolumeAccount(Section):
+    """The account with which nodes reach a target. It needs access only to `PATH/CLUSTER/volumes/`."""
+
+    options: dict[OptionName, Annotated[ScalarText, AfterValidator(one_line)]] = Field(
+        {}, description="rclone options that differ from the target's, such as access_key_id or user"
+    )
+    secrets: dict[OptionName, SecretSource] = Field({}, description="these replace all of the target's secrets")
+
+    @model_validator(mode="after")
+    def _reject_inline_secrets(self) -> Self:
+        if name := next(filter(_SECRETS.fullmatch, self.options), None):
+            raise InvalidValue(f"{name!r} is a secret", f"secrets: {{{name}: {{file: PATH}}}}")
+        return self
+
+
 class Target(Section):
     """Remote storage for backups. The type and options are those of rclone's configuration file."""
 
@@ -90,6 +105,17 @@ class Target(Section):
         None,
         description="sftp only: a file with the server's host keys, in ssh-keyscan format; default: trust on first use",
     )
+    volume_account: VolumeAccount | None = Field(
+        None, description="with `backup.volumes`: a restricted account for the nodes; default: the target's own"
+    )
+
+    def for_volumes(self) -> Self:
+        """Return the target as nodes use it: with a volume account, it has none of its own secrets."""
+        if self.volume_account is None:
+            return self
+        public = {name: value for name, value in self.options.items() if name not in self.inline_secrets}
+        options = {**public, **self.volume_account.options}
+        return self.model_copy(update={"options": options, "secrets": self.volume_account.secrets})
 
     @property
     def inline_secrets(self) -> list[str]:
@@ -140,6 +166,7 @@ class Backup(Section):
     continuous: bool = Field(
         False, description="also save etcd's changes every 15 s, so that any moment can be restored"
     )
+    volumes: bool = Field(False, description="also back up the volumes of the add-on local-path to the targets")
     keep: Keep = Keep()
     upload: Literal["all", "one"] = Field(
         "all", description="one: only the etcd leader's host uploads its backup to the targets"
@@ -166,6 +193,8 @@ class Backup(Section):
             raise InvalidValue(
                 "backups are encrypted and need at least one recipient", "recipients: [age1…] (age-keygen)"
             )
+        if self.volumes and not self.targets:
+            raise InvalidValue("volumes are backed up only to targets, and there is none", "targets: {NAME: {…}}")
         if len(set(self.recipients)) != len(self.recipients):
             raise InvalidValue("a backup recipient (age public key) is listed twice")
         if self.continuous and self.upload == "one":

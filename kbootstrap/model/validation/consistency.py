@@ -56,7 +56,7 @@ def check_consistency(
         (registry_checks.check_unused(cluster), ["containerd"]),
         (registry_checks.check_port(cluster), ["registry", "ssh", "groups", "cluster", "network", "applications"]),
         (registry_checks.check_backup(cluster), ["registry", "backup", "groups", "hosts"]),
-        (settings_checks.check_backups(cluster), ["backup", "groups"]),
+        (settings_checks.check_backups(cluster), ["backup", "groups", "addons"]),
         (settings_checks.check_unused(inventory, cluster), ["cluster", "network"]),
         (load_balancer_checks.check_roles(cluster), ["cluster", "hosts", "groups"]),
         (load_balancer_checks.check_preferred_hosts(cluster), ["load_balancer", "hosts", "groups"]),

@@ -65,6 +65,9 @@ def check_local_files(
         for option, source in target.secrets.items():
             location = ("backup", "targets", name, "secrets", option, "file")
             yield from _check_file(location, source.file, Privacy.REQUIRED)
+        for option, source in (target.volume_account.secrets if target.volume_account else {}).items():
+            where = ("backup", "targets", name, "volume_account", "secrets", option, "file")
+            yield from _check_file(where, source.file, Privacy.REQUIRED)
         if target.known_hosts is not None:
             yield from _check_file(("backup", "targets", name, "known_hosts"), target.known_hosts)
     for name, application in settings.applications.items():

@@ -78,11 +78,14 @@ def check_metrics_directory(cluster: Cluster) -> Iterator[Issue]:
 
 
 def check_backups(cluster: Cluster) -> Iterator[Issue]:
-    """Warn about backups that would be lost with the hosts, or that lack the CAs."""
+    """Report backups that would be lost with the hosts, lack the CAs, or have no volumes to back up."""
     backup = cluster.settings.backup
     if backup.on and not backup.targets:
         message = "without targets, backups are lost together with the hosts"
         yield Issue(("backup",), message, "targets: {NAME: {type: …, path: …}}", warning=True)
+    if backup.volumes and settings_of(cluster.settings.addons, "local-path") is None:
+        message = "only volumes of the add-on local-path are backed up, and it is not enabled"
+        yield Issue(("backup", "volumes"), message, "addons: {local-path: {}}")
     if backup.on and not any(host.is_control_plane for host in cluster.etcd_members):
         message = "dedicated etcd hosts do not have the cluster's CAs: back those up yourself"
         yield Issue(("backup",), message, "see docs/how-to/backups.md", warning=True)

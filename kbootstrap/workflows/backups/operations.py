@@ -7,13 +7,14 @@ from typing import TypeVar
 
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import CommandFailed, InvalidInput, KbootstrapError
-from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
+from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import LOCAL
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.backups.hosts import BACKUPS, etcd_hosts
+from kbootstrap.workflows.backups.volumes import back_up_volumes
 from kbootstrap.workflows.hosts.leaders import leads_etcd
 from kbootstrap.workflows.hosts.parallel import on_all, raise_failures
 
@@ -30,6 +31,31 @@ class CopyCheck:
     id: str
     ok: bool
     reason: str = ""
+
+
+def run_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str, str]:
+    """Back up the volumes, if enabled, and then etcd, on the hosts in `limit`. Return etcd's backup IDs by host.
+
+    etcd is backed up even if a volume fails. Raises the errors of `back_up_volumes` and `take_backups`.
+    """
+    hosts = apply_limit(cluster, limit) if limit else cluster.hosts
+    with_volumes = [host for host in hosts if backs_up_volumes(cluster, host)]
+    others = [host.name for host in hosts if limit and (host.is_etcd or host not in with_volumes)]
+    failures, backup_ids = [], {}
+    try:
+        if with_volumes:
+            back_up_volumes(cluster, with_volumes, emit)
+    except KbootstrapError as error:
+        failures.append(error)
+    if others or not limit:
+        try:
+            backup_ids = take_backups(cluster, others, emit)
+        except KbootstrapError as error:
+            failures.append(error)
+    for host, backup in backup_ids.items() if failures else ():
+        emit(Note(f"etcd was backed up as {backup}", host))
+    raise_failures(failures)
+    return backup_ids
 
 
 def take_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str, str]:

@@ -1,7 +1,7 @@
 """Which backups exist, where they are stored, and the current recovery point."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
 
@@ -12,10 +12,12 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.facts.installed.changes import RecordedChanges, Recorder
 from kbootstrap.facts.installed.etcd import MemberStatus
+from kbootstrap.facts.installed.volume_backups import VolumeRun
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.hosts import BACKUPS, CHANGES, etcd_hosts
 from kbootstrap.workflows.backups.program import refresh
+from kbootstrap.workflows.backups.volumes import last_volume_runs
 from kbootstrap.workflows.backups.windows import Window, restorable_windows
 from kbootstrap.workflows.hosts.parallel import on_all
 
@@ -60,6 +62,8 @@ class Overview:
     windows: tuple[Window, ...] = ()
     """The periods that continuous backups can restore, newest first."""
     recorders: Mapping[str, Recorder] = field(default_factory=dict)
+    volumes: Mapping[str, VolumeRun] = field(default_factory=dict)
+    """The result of each host's last backup of its volumes."""
 
     @property
     def recovery_point(self) -> StoredBackup | None:
@@ -93,7 +97,8 @@ def list_backups(cluster: Cluster, emit: Sink) -> Overview:
     found = {name: facts[BACKUPS] for name, facts in seen.items()}
     members = [facts[STATUS] for facts in seen.values()]
     changes = {name: facts[CHANGES] for name, facts in seen.items()}
-    return summarize(found, refreshed, members, datetime.now(UTC), changes)
+    overview = summarize(found, refreshed, members, datetime.now(UTC), changes)
+    return replace(overview, volumes=last_volume_runs(cluster, emit))
 
 
 def next_backup_times(cluster: Cluster, emit: Sink) -> dict[str, str]:

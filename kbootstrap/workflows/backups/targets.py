@@ -70,6 +70,14 @@ class TargetDirectory:
         copy = ("copy", "--files-from=-", "--no-traverse", "--transfers=8", f"{self.path}/{CHANGES}", str(directory))
         self._require_success(self._rclone(*copy, stdin="\n".join(sizes).encode()), "its changes cannot be read")
 
+    def concatenate(self, directory: str, pattern: str) -> str:
+        """Return the contents of the files in a subdirectory whose names match a glob; empty if there are none."""
+        result = self._rclone("cat", f"--include=/{pattern}", f"{self.path}/{directory}", timeout=LIST_SECONDS)
+        if result.returncode == _NO_SUCH_DIRECTORY:
+            self.names()  # raises if the bucket is missing
+            return ""
+        return self._require_success(result, "cannot be read")
+
     def _lacks_bucket(self) -> bool:
         features = self._rclone("backend", "features", f"{self.name}:", timeout=LIST_SECONDS)
         if not json.loads(self._require_success(features, "cannot be read"))["Features"]["BucketBased"]:

@@ -140,6 +140,7 @@ def read_inventory_files(cluster: Cluster) -> dict[Path, bytes]:
     paths += [source.file for source in cluster.settings.registry.users.values()]
     targets = cluster.settings.backup.targets.values()
     paths += [source.file for target in targets for source in target.secrets.values()]
+    paths += [source.file for target in targets for source in target.for_volumes().secrets.values()]
     paths += [target.known_hosts for target in targets if target.known_hosts]
     served = cluster.settings.applications.values()
     paths += [path for application in served for path in (application.certificate, application.key) if path]

@@ -3,10 +3,11 @@
 Every possible check runs before anything is stopped. A restore can be killed at any point and run again.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
-from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes
+from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes, LocalVolume
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.ca import Pki
 from kbootstrap.steps.step import quote
@@ -60,6 +61,7 @@ from kbootstrap.workflows.restore.validation import (
     unfinished_restores,
 )
 from kbootstrap.workflows.restore.volumes import volume_changes
+from kbootstrap.workflows.volumes.restore import VolumeRestore, is_set_up, plan_directories, restore_volumes
 
 SEND_SECONDS = 900.0
 START_SECONDS = kube_apiserver.START_SECONDS + 30.0
@@ -100,6 +102,9 @@ class PreparedRestore:
     """Warnings about claims that the restore separates from their data."""
     moment: str = ""
     """A description of the moment that is restored, if changes are replayed."""
+    volumes: tuple[VolumeRestore, ...] = ()
+    """The local-path volumes whose directories are missing."""
+    selection: BackupSelection | None = None
 
 
 @contextmanager
@@ -122,7 +127,7 @@ def prepare_restore(
         run = stack.enter_context(start_run(cluster, connections, owner, emit, dry_run=options.dry_run))
         looks = gather_and_preflight(cluster, connections, connections, run.emit, _restore_facts)
         ready = _validate(cluster, backup, request, connections, looks, run, dry_run=options.dry_run)
-        yield replace(ready, without=options.without, volume_warnings=_volume_warnings(ready, dry_run=options.dry_run))
+        yield _with_volumes(replace(ready, without=options.without), options)
 
 
 def _unfinished_restore(cluster: Cluster, request: str) -> RestoreRecord | None:
@@ -132,7 +137,42 @@ def _unfinished_restore(cluster: Cluster, request: str) -> RestoreRecord | None:
     return next((record for record in records.values() if record.request == request), None)
 
 
-def _volume_warnings(ready: PreparedRestore, *, dry_run: bool) -> tuple[str, ...]:
+def _with_volumes(ready: PreparedRestore, options: RestoreOptions) -> PreparedRestore:
+    """Plan to restore the missing directories of local-path volumes, if they are backed up, and add the warnings."""
+    cluster, hint = ready.cluster, "to restore without volumes, set `backup: {volumes: false}` in the inventory"
+    stored = cache(lambda: backup_volumes(cluster, ready.archive, ready.pki, ready.run.emit, dry_run=options.dry_run))
+    if not cluster.settings.backup.volumes:
+        return replace(ready, volume_warnings=_volume_warnings(ready, stored))
+    try:
+        local = [volume for volume, is_claimed in stored().items() if is_claimed and volume.path]
+        stranded = [volume for volume in local if not volume.nodes <= ready.connections.keys()]
+        placed = [volume for volume in local if volume not in stranded]
+        plan = plan_directories(cluster, ready.connections, placed, ready.archive.manifest.made, options.selection)
+    except ValueError as error:
+        raise CommandFailed(f"the backup's volumes cannot be listed: {error}", hint=hint) from error
+    except CommandFailed as error:
+        message = f"the volumes cannot be restored: {error.message}"
+        raise CommandFailed(
+            message, output=error.output, hint="; or, ".join(filter(None, (error.hint, hint)))
+        ) from error
+    missing = tuple(one for one in plan if not one.exists)
+    warnings = (
+        *_volume_warnings(ready, stored, [one.volume for one in missing]),
+        *([f"Volumes that keep their current data: {kept}."] if (kept := len(plan) - len(missing)) else []),
+        *(one.describe() for one in missing),
+        *(
+            f"Volume of claim {one.namespace}/{one.claim}: NOT RESTORED, as its node {min(one.nodes)} is gone."
+            " Afterward, delete the claim and its PersistentVolume, and run"
+            f" `kbootstrap restore --namespace {one.namespace} --node NODE`."
+            for one in stranded
+        ),
+    )
+    return replace(ready, volumes=missing, selection=options.selection, volume_warnings=warnings)
+
+
+def _volume_warnings(
+    ready: PreparedRestore, stored: Callable[[], dict[LocalVolume, bool]], restored: Sequence[LocalVolume] = ()
+) -> tuple[str, ...]:
     """Return warnings about claims created or deleted since the backup, or one warning that the comparison failed."""
     if ready.fresh or ready.resumed:  # the API has no state from before the restore
         return ()
@@ -141,8 +181,7 @@ def _volume_warnings(ready: PreparedRestore, *, dry_run: bool) -> tuple[str, ...
     try:
         live = read_facts(ready.connections[host], [ClaimedVolumes()])[ClaimedVolumes()] if host else None
         if live is not None:
-            stored = backup_volumes(ready.cluster, ready.archive, ready.pki, ready.run.emit, dry_run=dry_run)
-            return tuple(volume_changes(stored, live))
+            return tuple(volume_changes(stored(), [*live, *restored]))
         reason = "the API does not respond"
     except (CommandFailed, Unproven, ValueError) as error:
         reason = str(error)
@@ -206,11 +245,18 @@ def restore(ready: PreparedRestore) -> None:
     """Replace etcd's data with the backup and start the cluster. After any interruption, running it again resumes."""
     cluster, emit = ready.cluster, ready.run.emit
     members = {host.name: ready.connections[host.name] for host in cluster.etcd_members}
+    # If possible, volumes are copied while the API still serves, so that a failure leaves the cluster as it is.
+    needs_setup = not all(is_set_up(ready.connections[host]) for host in {one.host for one in ready.volumes})
+    if not needs_setup:
+        _restore_volumes(ready)
     # Replaying twice need not give the same file, and all members must start from one.
     if not (ready.resumed and ready.record.revision and _have_same_snapshot(members)):
         on_all(members, lambda name, host: send_snapshot(name, host, ready.archive.database, emit))
     plan_ctx = plan_restore(ready, builtin_playbook("restore"))
     execute_plan(cluster, ready.connections, plan_ctx, ready.run)
+    if needs_setup:  # before the API starts, and with it any pod
+        _run_playbook("volumes", cluster, ready.connections, ready.run)
+        _restore_volumes(ready)
     if not ready.fresh:
         delete_leader_leases(cluster, ready.connections, emit)
         _delete_abandoned_nodes(ready)
@@ -221,6 +267,11 @@ def restore(ready: PreparedRestore) -> None:
     else:
         restart_dns(cluster, ready.connections, emit)
     finish(cluster, ready.connections, FINISHED)
+
+
+def _restore_volumes(ready: PreparedRestore) -> None:
+    if ready.selection is not None:
+        restore_volumes(ready.cluster, ready.connections, ready.volumes, ready.selection, ready.run.emit)
 
 
 def _delete_abandoned_nodes(ready: PreparedRestore) -> None:
@@ -251,9 +302,13 @@ def send_snapshot(name: str, connection: Connection, database: Path, emit: Sink)
 
 def start_cluster(cluster: Cluster, connections: Mapping[str, Connection], run: Run) -> None:
     """Run the `up` playbook after a restore: it installs everything on bare hosts, else starts what was stopped."""
+    _run_playbook("up", cluster, connections, run)
+
+
+def _run_playbook(name: str, cluster: Cluster, connections: Mapping[str, Connection], run: Run) -> None:
     looks = gather_initial_facts(cluster, connections)
     execute_plan(
-        cluster, connections, build_plan(cluster, connections, looks, builtin_playbook("up"), Path(), run.emit), run
+        cluster, connections, build_plan(cluster, connections, looks, builtin_playbook(name), Path(), run.emit), run
     )
 
 

@@ -1,4 +1,4 @@
-"""Volumes created or deleted since a backup: a restore reverts their objects, but not their data."""
+"""The volumes in a backup of etcd, and how they differ from those in the cluster."""
 
 import base64
 import json
@@ -8,19 +8,25 @@ from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.workflows.archives.protobuf import stored_field
 from kbootstrap.workflows.rehearsal.etcd import Member
 from kbootstrap.workflows.rehearsal.scratch import ScratchEnvironment
+from kbootstrap.workflows.volumes.restore import PROVISIONER
 
 _PREFIX = "/registry/persistentvolumes/"
 
 # Field numbers, from generated.proto in k8s.io/apimachinery/pkg/apis/meta/v1 and k8s.io/api/core/v1.
+_METADATA = 1
 _NAME = (1, 1)  # metadata.name
 _CLAIM_NAMESPACE = (2, 4, 2)  # spec.claimRef.namespace
 _CLAIM_NAME = (2, 4, 3)  # spec.claimRef.name
+_HOST_PATH = (2, 2, 3, 1)  # spec.hostPath.path
+_LOCAL_PATH = (2, 2, 20, 1)  # spec.local.path
+_NODE = (2, 9, 1, 1, 1, 3)  # spec.nodeAffinity.required.nodeSelectorTerms[0].matchExpressions[0].values[0]
 _PHASE = (3, 1)  # status.phase
 
 
 def stored_volumes(scratch: ScratchEnvironment, member: Member) -> dict[LocalVolume, bool]:
     """The claimed PersistentVolumes in an etcd member, each with whether its claim still existed.
 
+    Only those of the local-path add-on have a path and a node.
     Raises CommandFailed, and ValueError if they are not stored as plain protobuf.
     """
     found = {}
@@ -29,8 +35,12 @@ def stored_volumes(scratch: ScratchEnvironment, member: Member) -> dict[LocalVol
         name, namespace, claim, phase = (
             stored_field(value, *path).decode() for path in (_NAME, _CLAIM_NAMESPACE, _CLAIM_NAME, _PHASE)
         )
+        path = node = ""
+        if all(word.encode() in stored_field(value, _METADATA) for word in PROVISIONER):
+            path = (stored_field(value, *_LOCAL_PATH) or stored_field(value, *_HOST_PATH)).decode()
+            node = stored_field(value, *_NODE).decode()
         if claim:
-            found[LocalVolume(namespace, claim, frozenset(), name)] = phase != "Released"
+            found[LocalVolume(namespace, claim, frozenset(filter(None, [node])), name, path)] = phase != "Released"
     return found
 
 

@@ -25,6 +25,7 @@ from kbootstrap.workflows.status.host_diagnosis import (
 )
 from kbootstrap.workflows.status.problem import RESTORE_FILES, HealthProblem
 from kbootstrap.workflows.status.status import Status
+from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
 
 _Source = Callable[[Status, Settings], Iterator[HealthProblem]]
 
@@ -289,6 +290,7 @@ _MAINTENANCE = (
     _cordons,
     _certificates,
     diagnose_backups,
+    diagnose_volume_backups,
     _continuous_backups,
     _runs,
 )

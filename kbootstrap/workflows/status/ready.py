@@ -21,6 +21,7 @@ from kbootstrap.workflows.status.diagnosis import diagnose, diagnose_backups, fa
 from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.runtime import without_drift
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
+from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
 
 PHASE = "health"
 
@@ -66,7 +67,9 @@ def _require_healthy(
     def remaining(
         status: Status, find: Callable[[Status, Settings], list[HealthProblem]] = diagnose
     ) -> list[HealthProblem]:
-        return [one for one in find(status, cluster.settings) if not is_limited or one.where in plan_ctx.contexts]
+        ignored = set(diagnose_volume_backups(status, cluster.settings))  # a tenant's hook must not fail `up`
+        found = (one for one in find(status, cluster.settings) if one not in ignored)
+        return [one for one in found if not is_limited or one.where in plan_ctx.contexts]
 
     def except_backups(status: Status) -> list[HealthProblem]:
         backup_problems = set(diagnose_backups(status, cluster.settings))

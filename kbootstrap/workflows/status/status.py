@@ -20,6 +20,7 @@ from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
 from kbootstrap.facts.installed.etcd import EtcdMembers, MemberStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines, LockOwnerFile
+from kbootstrap.facts.installed.volume_backups import LastVolumeRun
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
 from kbootstrap.facts.kubernetes.releases import RELEASES, ReleaseKey, known_releases, latest_revisions
 from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadReplicas
@@ -27,7 +28,7 @@ from kbootstrap.facts.system.boot import RebootDue
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.units import UnitState
-from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.policy.membership import divergent_hosts
 from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.pki import paths
@@ -221,6 +222,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     found += [] if is_director(cluster, host) else [_endpoint(cluster, host)]
     found += [UnitState(unit) for unit in expected_units(cluster, host)]
     found += balancing_facts(cluster, host)
+    found += [LastVolumeRun()] if backs_up_volumes(cluster, host) else []
     if host.is_control_plane:
         found += [*_health_checks(cluster, host).values(), _NODES]
         found += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
@@ -255,6 +257,7 @@ def build_status(
     members = {name: facts[etcd.STATUS] for name, facts in etcd_facts.items()}
     backups = {name: facts[BACKUPS] for name, facts in etcd_facts.items() if cluster.settings.backup.on}
     changes = {name: facts[CHANGES] for name, facts in etcd_facts.items() if cluster.settings.backup.continuous}
+    volumes = {name: run for name, facts in seen.items() if (run := facts.get(LastVolumeRun(), None))}
     declared = [host.name for host in cluster.nodes]
     registered = [node.name for node in api.nodes] if api else []
     return Status(
@@ -283,7 +286,9 @@ def build_status(
         missing_nodes=tuple(name for name in declared if name not in registered) if api else (),
         non_members=_non_members(cluster, etcd_facts),
         foreign_nodes=tuple(name for name in registered if name not in declared),
-        backups=summarize(backups, None, members.values(), now, changes) if cluster.settings.backup.on else None,
+        backups=replace(summarize(backups, None, members.values(), now, changes), volumes=volumes)
+        if cluster.settings.backup.on
+        else None,
         certificates={name: next(iter(found), None) for name, found in expiries.items()},
         due_certificates={name: due for name, found in expiries.items() if (due := _first_due(cluster, found, now))},
         drills={name: mark for name, facts in seen.items() if (mark := facts[_DRILL]) is not None},

@@ -1,0 +1,52 @@
+"""The result of a host's last backup of its volumes (see components/cluster/volume_backup.py)."""
+
+import json
+from dataclasses import dataclass
+from datetime import datetime
+
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.system.paths import STATE_DIR
+
+STATE = STATE_DIR / "volume-backups"
+LAST_RESULT = STATE / "last.json"
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeResult:
+    """The outcome for one PersistentVolume. `last_good` is when it last reached a target; empty if it never has."""
+
+    name: str
+    namespace: str
+    claim: str
+    error: str
+    last_good: str
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRun:
+    """A host's backup of its volumes. `error` is a failure of the run as a whole."""
+
+    at: datetime
+    error: str
+    volumes: tuple[VolumeResult, ...]
+
+    @property
+    def failures(self) -> list[str]:
+        """A message for each failure, of the run or of a volume."""
+        failed = [f"{one.namespace}/{one.claim}: {one.error}" for one in self.volumes if one.error]
+        return [self.error, *failed] if self.error else failed
+
+
+@dataclass(frozen=True, slots=True)
+class LastVolumeRun(CommandFact[VolumeRun | None]):
+    """A host's last backup of its volumes; None if there is no readable record of one."""
+
+    command = f"cat {LAST_RESULT}"
+
+    def value(self, output: bytes) -> VolumeRun | None:
+        try:
+            record = json.loads(output)
+            volumes = tuple(VolumeResult(**volume) for volume in record["volumes"])
+            return VolumeRun(datetime.fromisoformat(record["at"]), record["error"], volumes)
+        except (LookupError, TypeError, ValueError):
+            return None

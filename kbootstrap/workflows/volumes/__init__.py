@@ -1,0 +1,1 @@
+"""Restores of the local-path add-on's volumes from their restic backups."""

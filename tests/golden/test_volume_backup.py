@@ -1,0 +1,67 @@
+"""Check the volume backup files of a node, also with shellcheck and systemd."""
+
+from pathlib import Path, PurePosixPath
+
+import pytest
+from pydantic import ValidationError
+
+from kbootstrap.components.cluster import volume_backup
+from kbootstrap.components.host.packages import wanted_packages
+from kbootstrap.components.service import UNIT_DIRECTORY
+from kbootstrap.model.sections.backup import Backup
+from kbootstrap.steps.file import File
+from tests.golden import contexts
+from tests.golden.test_backup import SECTION
+from tests.golden.test_tools import needs, place, run
+
+
+def files(host: str = "w1", *, shared: bool = False, **changes: object) -> dict[PurePosixPath, File]:
+    settings = {"backup": {**SECTION, "volumes": True, **changes}, "addons": {"local-path": {"shared": shared}}}
+    cluster = contexts.cluster(contexts.TOPOLOGIES["local"].hosts, settings)
+    steps = volume_backup.volume_backup(contexts.ctx(cluster, host))
+    found = {step.path: step for step in steps if isinstance(step, File)}
+    assert ("restic" in wanted_packages(cluster, cluster.host(host))) == bool(found)
+    return found
+
+
+def test_workers_get_credentials_only_for_their_own_volumes() -> None:
+    assert files(volumes=False) == files(shared=True) == {}
+    for found in (files(), files("cp1", shared=True)):
+        [secret] = (file for file in found.values() if b"s3cret" in file.content)
+        assert (secret.path, secret.mode, secret.secret) == (volume_backup.RCLONE, 0o600, True)
+
+
+def test_a_volume_account_replaces_the_secrets_of_the_target() -> None:
+    target = {
+        "type": "s3",
+        "path": "bucket",
+        "options": {"provider": "Other", "access_key_id": "admin", "session_token": "inline"},
+        "secrets": {"secret_access_key": {"file": "/ca.pem"}},
+        "volume_account": {
+            "options": {"access_key_id": "nodes"},
+            "secrets": {"secret_access_key": {"file": "/password"}},
+        },
+    }
+    lines = files(targets={"offsite": target})[volume_backup.RCLONE].content.decode().splitlines()
+    assert lines[4:] == ["provider = Other", "access_key_id = nodes", "secret_access_key = s3cret"]
+
+
+def test_volumes_need_a_target() -> None:
+    with pytest.raises(ValidationError, match="only to targets"):
+        Backup.model_validate({"recipients": SECTION["recipients"], "volumes": True})
+
+
+@needs("shellcheck")
+def test_shellcheck_accepts_the_script(tmp_path: Path) -> None:
+    (file := tmp_path / "volume-backup").write_bytes(files()[volume_backup.SCRIPT].content)
+    run("shellcheck", str(file))
+
+
+@needs("systemd-analyze")
+def test_systemd_accepts_the_units(tmp_path: Path) -> None:
+    for file in files(on_failure=[]).values():
+        place(tmp_path, file.path, file.content, file.mode)
+    for target in ("network-online", "sysinit", "basic", "shutdown", "timers", "time-set", "time-sync", "slices"):
+        place(tmp_path, UNIT_DIRECTORY / f"{target}.target", b"[Unit]\nDescription=there\n")
+    units = (volume_backup.TIMER, volume_backup.SERVICE)
+    assert run("systemd-analyze", "verify", "--man=no", f"--root={tmp_path}", *units) == ""
