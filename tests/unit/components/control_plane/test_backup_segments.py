@@ -18,7 +18,7 @@ def stamp(time):
 
 @pytest.mark.parametrize("seed", range(8))
 def test_every_recorded_moment_of_the_window_keeps_a_snapshot_and_their_number_stays_small(seed):
-    """Hourly or rarer backups with `last: 1`, for a week; some are damaged, and some follow a gap. A revision is an hour."""
+    """A week of backups with `last: 1`; some are damaged, and some follow a gap. A revision is an hour."""
     chance, copies, starts, first = random.Random(seed), [], [0], {}
     for hour in sorted(chance.sample(range(1, 168), 60)):
         is_gap = chance.random() < 0.1
