@@ -49,6 +49,11 @@ phases:
     components: [backup]
     after: [etcd, packages]
 
+  - phase: etcd-defrag          # its timer, if the inventory has a schedule
+    hosts: etcd
+    components: [etcd-defrag]
+    after: [etcd, packages]
+
   - phase: deliver-control-plane # control-plane binaries, in parallel with etcd and the packages
     hosts: control-plane
     components: [control-plane-binaries]

@@ -31,6 +31,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "certs": ("certs",),
     "verify": ("verify",),
     "backup": ("backup",),
+    "etcd": ("etcd",),
     "registry": ("registry",),
     "kubeconfig": ("kubeconfig",),
     "support_bundle": ("support-bundle",),

@@ -16,6 +16,7 @@ from kbootstrap.components.cluster.volume_backup import volume_backup
 from kbootstrap.components.context import Component
 from kbootstrap.components.control_plane.alarms import disarm_alarms
 from kbootstrap.components.control_plane.backup import backup
+from kbootstrap.components.control_plane.defrag import scheduled_defrag
 from kbootstrap.components.control_plane.joining import member
 from kbootstrap.components.control_plane.kube_apiserver import kube_apiserver, token_issuer
 from kbootstrap.components.control_plane.kube_controller_manager import kube_controller_manager
@@ -50,6 +51,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "packages": packages,
         "etcd": member,
         "etcd-alarms": disarm_alarms,
+        "etcd-defrag": scheduled_defrag,
         "failed-etcd-member": failed_member,
         "former-etcd-member": former_member,
         "snapshot": snapshot,

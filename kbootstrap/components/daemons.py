@@ -14,7 +14,7 @@ from kbootstrap.components.binaries import Binaries
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.cluster.admin import KUBECTL_COMMAND
-from kbootstrap.components.control_plane import backup, etcd, kube_apiserver, kube_scheduler
+from kbootstrap.components.control_plane import backup, defrag, etcd, kube_apiserver, kube_scheduler
 from kbootstrap.components.control_plane import kube_controller_manager as manager
 from kbootstrap.components.endpoint import edge, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
@@ -113,6 +113,12 @@ DAEMONS = (
         files=None,
         triggers=(volume_backup.SERVICE,),
         stops_for_restore=True,
+    ),
+    Daemon(
+        defrag.TIMER,
+        lambda cluster, host: host.is_etcd and cluster.settings.etcd.defrag.schedule is not None,
+        files=None,
+        triggers=(defrag.SERVICE,),
     ),
     Daemon(
         kube_apiserver.UNIT,

@@ -18,11 +18,9 @@ from datetime import UTC, datetime, timedelta
 from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.version_record import RECORDED_VERSION, require_not_newer
 from kbootstrap.errors import CommandFailed, Locked
+from kbootstrap.facts.installed.runs import LOCK_FILE, OWNER_FILE
 from kbootstrap.formats import from_value, to_value
 from kbootstrap.transport.connection import Connection
-
-LOCK_FILE = "/run/kbootstrap/lock"
-OWNER_FILE = "/run/kbootstrap/lock.json"
 
 RUN_TIME = "%Y%m%d-%H%M%S"
 """Format of the timestamp that starts a run ID."""

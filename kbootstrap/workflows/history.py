@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kbootstrap.engine.journal import JournalEntry, parse_entries
-from kbootstrap.engine.lock import OWNER_FILE, UNLOCK, LockOwner, parse_owner_file
+from kbootstrap.engine.lock import UNLOCK, LockOwner, parse_owner_file
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.gather import query_hosts

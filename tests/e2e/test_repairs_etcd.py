@@ -142,8 +142,8 @@ def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
     require_reported(bed, "its etcd database uses", "quota_bytes")
     revision = "$(etcdctl del /filler/ --prefix --write-out=fields | sed -n 's/^\"Revision\" : //p')"
     bed.ssh("cp1", f"etcdctl --command-timeout=60s compaction --physical {revision}")
-    require_reported(bed, "etcdctl defrag")
-    assert set(damage.follow_advice(bed)) == {"etcdctl defrag"}
+    require_reported(bed, "kbootstrap etcd defrag")
+    assert set(damage.follow_advice(bed)) == {"kbootstrap etcd defrag"}
 
     bed.ssh("cp1", f"for n in $(seq 100); do {put} || break; done", timeout=300)
     [quota, *_] = re.findall(r"quota_bytes: (\d+)", require_reported(bed, "alarm:NOSPACE"))

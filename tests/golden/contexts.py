@@ -321,6 +321,7 @@ def steps(of: Cluster, name: str) -> list[tuple[str, list[Step]]]:
         "vip-cleanup": member.is_control_plane and bool(of.load_balancers),
         "backup": False,  # compared in test_backup.py
         "volume-backup": False,  # compared in test_volume_backup.py
+        "etcd-defrag": False,  # compared in test_defrag.py
         "reboot": False,  # leaves nothing on a host
     }
     place = ctx(of, name)

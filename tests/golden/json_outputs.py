@@ -13,7 +13,7 @@ from unittest.mock import Mock, patch
 from kbootstrap import events
 from kbootstrap.artifacts.store import index
 from kbootstrap.cli.arguments import options
-from kbootstrap.cli.commands import backup, bundle, certs, history, lab, preflight, status, up
+from kbootstrap.cli.commands import backup, bundle, certs, etcd, history, lab, preflight, status, up
 from kbootstrap.cli.terminal import console, failures
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.drills.results import serialization as drill_results
@@ -121,6 +121,9 @@ OUTPUTS: Mapping[str, Callable[[], str]] = {
     ),
     "drill-result": lambda: json.dumps(drill_results.as_value(examples.result())),
     "error": _error,
+    "etcd-status": lambda: _printed(
+        etcd.status, cluster_status, cluster_status.read_status, _fixture("etcd-status", etcd, etcd.show_members)
+    ),
     "events": _events,
     "history": _history,
     "host-files": _host_files,

@@ -16,6 +16,7 @@ from kbootstrap.cli.commands import (
     bundle,
     certs,
     drill,
+    etcd,
     history,
     lab,
     preflight,
@@ -232,6 +233,11 @@ def _status_of_many(console: Output) -> None:
     )
 
 
+def _etcd_status(console: Output) -> None:
+    found = test_status.status()
+    etcd.show_members(long(replace(found, members={**found.members, "cp3": None})), 8 * 2**30, console)
+
+
 def _timings(console: Output) -> None:
     spans = {
         "packages": _Span(0.1, 12.3, "cp1", 12.2, changes=31, hosts=5),
@@ -259,6 +265,7 @@ SCREENS: Mapping[str, Callable[[Output], None]] = {
     "drill-history": _drill_history,
     "drill-list": lambda console: drill.show_drills(looks.cluster(), console),
     "drill-run": lambda console: console.print(terminal.terminal(long(suite()))),
+    "etcd-status": _etcd_status,
     "history": _history,
     "lab-status": _lab,
     "plan": _plan,

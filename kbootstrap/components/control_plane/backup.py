@@ -40,6 +40,7 @@ DIRECTORY = STATE_DIR / "backups"
 TARGET_CACHE = DIRECTORY / ".targets"
 KNOWN_HOSTS = DIRECTORY / ".known_hosts"
 """A file for each SFTP target: its host keys, from the inventory or from the first contact."""
+RECORDER_STATE = DIRECTORY / CHANGES / ".state"
 LAST_RESULT = DIRECTORY / "last.json"
 BUSY_EXIT_CODE = 75
 """The script's exit code while another backup is running (EX_TEMPFAIL)."""
@@ -289,7 +290,7 @@ def _retire(*units: str) -> list[Step]:
 
 def _remove_recorder() -> list[Step]:
     """Remove the recorder, and its state and metrics, which would report a lag forever. Recorded changes stay."""
-    state = DIRECTORY / CHANGES / ".state"
+    state = RECORDER_STATE
     script = f'{_READ_METRICS}\nrm -rf "$METRICS/etcd-backup-changes.prom" {state.with_name(".queues")} {state}'
     return [*_retire(RECORDER), Command("remove the recorder's state", script, unless=f"[ ! -e {state} ]")]
 

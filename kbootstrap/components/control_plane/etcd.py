@@ -46,6 +46,9 @@ LOOPBACK = IPv4Address("127.0.0.1")
 FEATURE_GATES = Version(3, 6, 0)
 """The first etcd with feature gates; 3.7 drops the flags that they replace."""
 
+MIN_DISK_BYTES = 128 * 2**20
+"""Two segments of etcd's WAL: etcd preallocates each one, and exits if it cannot."""
+
 STOP_SECONDS = 60
 """A leader hands over in 0.06 s (measured) and stops writing; the rest is a margin for slow disks."""
 
@@ -188,7 +191,9 @@ def servers_for(cluster: Cluster, host: Host) -> str:
 
 def quota_hint(db_bytes: int) -> str:
     """Return the error hint for an etcd database of `db_bytes` that has reached its quota."""
-    return (
-        f"compact and defragment it (docs/how-to/maintenance.md), or set `etcd: {{quota_bytes: {2 * db_bytes}}}` in"
-        " the inventory; then run `kbootstrap up`"
-    )
+    return f"`kbootstrap etcd defrag --compact`; if that frees too little, {larger_quota_hint(db_bytes)}"
+
+
+def larger_quota_hint(db_bytes: int) -> str:
+    """Return the error hint for an etcd database of `db_bytes` whose current data fills its quota."""
+    return f"set `etcd: {{quota_bytes: {2 * db_bytes}}}` in the inventory, then run `kbootstrap up`"

@@ -11,7 +11,7 @@ from typing import Any
 from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane import backup, etcd
+from kbootstrap.components.control_plane import backup, defrag, etcd
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.render.renderer import render
@@ -69,6 +69,7 @@ def former_member(ctx: HostContext) -> list[Step]:
 def _removal(ctx: HostContext) -> list[Step]:
     return [
         *backup.uninstall(),
+        *defrag.uninstall(),
         RemoveMember(etcd.peer_url(ctx.host)),
         RetiredUnit(unit_path(etcd.UNIT)),
         # The binaries go last: while they are there, the next run continues the removal.

@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from kbootstrap.facts.fact import CommandFact
 
 HOST_JOURNAL = "/var/log/kbootstrap/journal.jsonl"
+LOCK_FILE = "/run/kbootstrap/lock"
+OWNER_FILE = "/run/kbootstrap/lock.json"
 
 
 @dataclass(frozen=True, slots=True)

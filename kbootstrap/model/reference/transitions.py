@@ -32,7 +32,10 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 ssh.jump ssh.sudo ssh.sudo_password groups.ssh hosts.ssh hosts.ssh_address artifacts artifacts.source
                 artifacts.mirror artifacts.delivery artifacts.servers artifacts.packages artifacts.images
             """,
-            "takes effect without a restart": "host host.manage_hosts_file host.journal_max_use host.sysctls host.swap",
+            "takes effect without a restart": """
+                host host.manage_hosts_file host.journal_max_use host.sysctls host.swap etcd.defrag
+                etcd.defrag.schedule etcd.defrag.min_unused_percent etcd.defrag.min_unused_bytes
+            """,
             "applies only to what is created afterward": """
                 certificates.ca_days certificates.days certificates.renew_before_days network.node_prefix
             """,

@@ -32,6 +32,7 @@ from kbootstrap.model.sections.manifest_sources import ManifestEntry
 from kbootstrap.model.sections.proxy import Proxy
 from kbootstrap.model.sections.registries import Registry, registry_name
 from kbootstrap.model.sections.tenants import Tenant
+from kbootstrap.model.values.calendar import to_calendar_event
 from kbootstrap.model.values.fields import (
     Address,
     Args,
@@ -187,6 +188,20 @@ class Flannel(Section):
     port: Port = Field(8472, description="UDP port for vxlan")
 
 
+class Defrag(Section):
+    """Scheduled defragmentation of etcd. A member is defragmented only if it reaches both minimums."""
+
+    schedule: Annotated[str, AfterValidator(to_calendar_event)] | None = Field(
+        None, description="'Sun 03:30' as in systemd, or '30 3 * * 0' as in cron; default: on demand only"
+    )
+    min_unused_percent: Annotated[int, Field(ge=0, le=99)] = Field(
+        40, description="share of the database that must be unused"
+    )
+    min_unused_bytes: Annotated[int, Field(ge=0, le=2**40)] = Field(
+        100 * 2**20, description="space in the database that must be unused"
+    )
+
+
 class Etcd(Section):
     """etcd, which stores the cluster's state.
 
@@ -206,6 +221,7 @@ class Etcd(Section):
     auto_compaction: Duration = Field(
         "8h", description="history that etcd retains; by default the apiservers compact it to 5 minutes"
     )
+    defrag: Defrag = Defrag()
     extra_args: Args = Field({}, description="additional flags, without leading dashes")
     environment: Environment = Field({}, description="environment variables, e.g. GOGC: 200 for less CPU, more memory")
 

@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 
 from kbootstrap.checks.catalogue import CheckContext
-from kbootstrap.engine.lock import OWNER_FILE, LockOwner, locked_error, new_owner, parse_owner_file
+from kbootstrap.engine.lock import LockOwner, locked_error, new_owner, parse_owner_file
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.installed.runs import LockOwnerFile
+from kbootstrap.facts.installed.runs import OWNER_FILE, LockOwnerFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run, applicable_checks, locked_run

@@ -15,7 +15,7 @@ from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.certificates.check import renewal_advice
 from kbootstrap.workflows.converge.member_hints import removal_hint, role_change_hint
 from kbootstrap.workflows.history import CUT_SHORT
-from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd
+from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags
 from kbootstrap.workflows.status.host_diagnosis import (
     broken_hosts,
     drifted_files,
@@ -48,6 +48,13 @@ def degraded(status: Status, settings: Settings) -> list[HealthProblem]:
     """The problems that currently impair the cluster's service or reduce its redundancy."""
     sources = (_unreachable, _endpoint, _vip, _forwarding, diagnose_etcd, stopped_units, unhealthy_units, _nodes)
     return _collect(sources, status, settings)
+
+
+def etcd_problems(status: Status, settings: Settings) -> list[HealthProblem]:
+    """The problems of etcd, with those of the hosts whose members do not respond."""
+    down = {host for host, member in status.members.items() if member is None}
+    causes = [problem for problem in _collect((_unreachable, stopped_units), status, settings) if problem.where in down]
+    return [*_collect((diagnose_etcd, failed_defrags), status, settings), *causes]
 
 
 def _collect(sources: Iterable[_Source], status: Status, settings: Settings) -> list[HealthProblem]:
@@ -292,6 +299,7 @@ _MAINTENANCE = (
     diagnose_backups,
     diagnose_volume_backups,
     _continuous_backups,
+    failed_defrags,
     _runs,
 )
 """Sources of problems that need attention even though the cluster works."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.control_plane import defrag, etcd
 from kbootstrap.facts.installed.etcd import AlarmKind
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
@@ -16,9 +16,6 @@ RAFT_LAG = 1_000
 DATABASE_SHARE = 0.8
 """Fraction of the quota above which the database size is reported. At 1, etcd rejects writes."""
 
-MIN_DISK_BYTES = 128 * 2**20
-"""Two segments of etcd's WAL: etcd preallocates each one, and exits if it cannot."""
-
 RESTORE = "restore a backup (`kbootstrap restore -h`)"
 _OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
 
@@ -29,11 +26,19 @@ def diagnose_etcd(status: Status, settings: Settings) -> Iterator[HealthProblem]
     yield from _alarms(status, settings)
     yield from _members(status, settings)
     for host, space in status.disks.items():
-        if space.mount and space.free_bytes < MIN_DISK_BYTES:
+        if space.mount and space.free_bytes < etcd.MIN_DISK_BYTES:
             free = f"{space.free_bytes / 2**20:.0f} MiB are left on {space.mount}"
             yield HealthProblem(
                 host, f"its etcd data disk is full: {free}", "free up space there; etcd then starts automatically"
             )
+
+
+def failed_defrags(status: Status, _: Settings) -> Iterator[HealthProblem]:
+    """Report etcd hosts whose last scheduled defragmentation failed."""
+    for host, runtime in status.host_runtimes.items():
+        if runtime.defrag_failed:
+            advice = f"`kbootstrap etcd defrag`; the cause is in journalctl -u {defrag.SERVICE} on the host"
+            yield HealthProblem(host, "the scheduled defragmentation of its etcd member failed", advice)
 
 
 def replacement_advice(status: Status, host: str) -> str:
@@ -142,7 +147,5 @@ def _members(status: Status, settings: Settings) -> Iterator[HealthProblem]:
             yield HealthProblem(
                 host,
                 f"its etcd database uses {member.db_bytes / 2**20:.0f} MiB of {settings.etcd.quota_bytes / 2**20:.0f}",
-                "on the host: `etcdctl defrag`, one member at a time"
-                if fragmented
-                else etcd.quota_hint(member.db_bytes),
+                "`kbootstrap etcd defrag`" if fragmented else etcd.quota_hint(member.db_bytes),
             )

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.components.cluster.core_addons import DNS_PORT, core_objects
+from kbootstrap.components.control_plane import defrag
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
@@ -23,13 +24,14 @@ from kbootstrap.facts.kubernetes.objects import MissingObjects
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
-from kbootstrap.facts.system.units import UnitState
+from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.unit import STARTS_AT_BOOT
 from kbootstrap.workflows.certificates.check import unusable_credentials
 from kbootstrap.workflows.hosts.etcd import HASH, STATUS
 
 _DRIFTED = DriftedFiles()
+_DEFRAG = UnitState(defrag.SERVICE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +50,8 @@ class HostRuntime:
     bad_credentials: tuple[str, ...]
     drifted: Mapping[str, str]
     """Managed files that changed since the last `up`, and how."""
+    defrag_failed: bool = False
+    """Whether the last scheduled defragmentation of its etcd member failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +79,7 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield VRRP_STATES
     if host.is_etcd:
         yield HASH
+        yield _DEFRAG
 
 
 def without_drift(cluster: Cluster) -> Facts:
@@ -101,6 +106,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
             drifted=facts[_DRIFTED],
+            defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",
         )
     objects = MissingObjects(core_objects(cluster))
     missing = dict.fromkeys(name for facts in seen.values() for name in facts.get(objects, ()))

@@ -12,14 +12,14 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
 from kbootstrap.engine.journal import parse_entries
-from kbootstrap.engine.lock import OWNER_FILE, LockOwner, parse_owner_file
+from kbootstrap.engine.lock import LockOwner, parse_owner_file
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.certificates import CertificateFiles, Expiry, by_expiry
 from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
 from kbootstrap.facts.installed.etcd import EtcdMembers, MemberStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
-from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines, LockOwnerFile
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines, LockOwnerFile
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
 from kbootstrap.facts.kubernetes.releases import RELEASES, ReleaseKey, known_releases, latest_revisions

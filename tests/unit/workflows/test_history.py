@@ -9,9 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.engine.journal import JournalEntry
-from kbootstrap.engine.lock import OWNER_FILE, UNLOCK
+from kbootstrap.engine.lock import UNLOCK
 from kbootstrap.errors import Unreachable
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.runs import OWNER_FILE
 from kbootstrap.formats import to_value
 from kbootstrap.workflows import history
 from kbootstrap.workflows.history import lock_owners, merge_runs, release_locks

@@ -86,7 +86,7 @@ def test_alarms(statuses: Statuses) -> None:
     alarms = {
         name: status.alarms for name, status in statuses.items() if any("alarm" in text for text in status.alarms)
     }
-    assert alarms == {}, "NOSPACE: etcd is read-only until compacted and defragmented; CORRUPT: members differ"
+    assert alarms == {}, "NOSPACE: etcd is read-only until `kbootstrap etcd defrag --compact`; CORRUPT: members differ"
 
 
 def test_space(statuses: Statuses, cluster: Cluster) -> None:

@@ -296,6 +296,12 @@ def test_a_corrupt_alarm_names_the_diverged_member_alone():
     assert "restore a backup" in advice
 
 
+def test_a_failed_scheduled_defragmentation_is_reported():
+    [(where, _, advice)] = reported(cp2={UnitState("etcd-defrag.service"): replace(RUNNING, active="failed")})
+    assert where == "cp2"
+    assert advice.startswith("`kbootstrap etcd defrag`")
+
+
 def test_a_full_database_is_reported_once():
     [(_, _, advice)] = reported(**alarmed("NOSPACE", db_bytes=CLUSTER.settings.etcd.quota_bytes))
     assert f"set `etcd: {{quota_bytes: {2 * CLUSTER.settings.etcd.quota_bytes}}}`" in advice

@@ -1,0 +1,120 @@
+"""`kbootstrap etcd`: show the members' databases, and reclaim their space."""
+
+import json
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
+from kbootstrap.cli.commands.screen import Screen
+from kbootstrap.cli.commands.status import show_problems
+from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import CheckFailed, InvalidInput
+from kbootstrap.formats import to_value
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.status.status import Status
+
+Force = Annotated[bool, typer.Option("--force", help="Compact even what continuous backups have not recorded.")]
+
+
+def register(app: typer.Typer) -> None:
+    group = typer.Typer(name="etcd", help="Show, compact and defragment etcd.", no_args_is_help=True)
+    add_command(group, status, exits=(7,))
+    add_command(group, defrag, exits=(CHANGES_PENDING, 4, 5, 6, 7))
+    add_command(group, compact, exits=(CHANGES_PENDING, 4, 5, 6))
+    app.add_typer(group)
+
+
+def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: options.Json = False) -> int:
+    """Show the members, the size of their databases, and alarms."""
+    from kbootstrap.components.control_plane.etcd import quota_bytes  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.status.diagnosis import etcd_problems  # noqa: PLC0415
+    from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
+
+    cluster = options.load(inventory)
+    with show_progress(Output(stderr=True), f"etcd status {cluster.name}"):
+        found = read_status(cluster)
+    problems, quota = etcd_problems(found, cluster.settings), quota_bytes(cluster)
+    if json_:
+        value = {"healthy": not problems, "problems": problems, "members": found.members, "disks": found.disks}
+        typer.echo(json.dumps({**to_value(value), "quota_bytes": quota}))
+    else:
+        console = Output()
+        show_members(found, quota, console)
+        show_problems(problems, console)
+    return CheckFailed.exit_code if problems else 0
+
+
+def defrag(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    compact_first: Annotated[bool, typer.Option("--compact", help="Drop the history first, to free more.")] = False,
+    force: Force = False,
+    dry_run: options.DryRun = False,
+    verbose: options.Verbose = False,
+    yes: options.IgnoredYes = False,
+    json_: options.Json = False,
+) -> int:
+    """Shrink the databases, one member at a time.
+
+    Each member's clients move to other hosts first, and the leader goes last. A NOSPACE alarm is disarmed afterward.
+    """
+    if force and not compact_first:
+        raise InvalidInput("--force applies only to the compaction", hint="add --compact, or leave out --force")
+    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    return _maintain(options.load(inventory), screen, compact=compact_first, defrag=True, force=force)
+
+
+def compact(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    force: Force = False,
+    dry_run: options.DryRun = False,
+    verbose: options.Verbose = False,
+    yes: options.IgnoredYes = False,
+    json_: options.Json = False,
+) -> int:
+    """Drop the history of changes.
+
+    Waits for continuous backups and watches to catch up first. etcd reuses the space; only `defrag` shrinks the files.
+    """
+    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    return _maintain(options.load(inventory), screen, compact=True, defrag=False, force=force)
+
+
+def _maintain(cluster: Cluster, screen: Screen, *, compact: bool, defrag: bool, force: bool) -> int:
+    from kbootstrap.workflows import etcd_maintenance as workflow  # noqa: PLC0415 - heavy; not for --help
+
+    wanted = workflow.Maintenance(compact, defrag, force)
+    apply = workflow.preview_maintenance if screen.dry_run else workflow.maintain
+    return screen.run(f"{wanted.command} {cluster.name}", lambda emit: apply(cluster, wanted, emit))
+
+
+def show_members(found: "Status", quota: int | None, console: Output) -> None:
+    """Print a line for each etcd member. `quota` is in bytes, or None if it is unknown."""
+    sizes = (Column(title, right=True) for title in ("size", "unused", "of quota", "free disk"))
+    table = Table("host", "role", Column("version", drop=1), Column("revision", right=True, drop=2), *sizes)
+    for host, member in found.members.items():
+        disk = found.disks.get(host)
+        free = _mib(disk.free_bytes) if disk and disk.mount else "?"
+        if member is None:
+            table.row(host, ("no response", "red"), "?", "?", "?", "?", "?", free)
+            continue
+        table.row(
+            host,
+            "learner" if member.learner else "leader" if member.member == member.leader else "follower",
+            member.version,
+            str(member.revision),
+            _mib(member.db_bytes),
+            f"{1 - member.db_used_bytes / max(member.db_bytes, 1):.0%}",
+            f"{member.db_bytes / quota:.0%}" if quota else "?",
+            free,
+        )
+    console.print(table)
+
+
+def _mib(size: int) -> str:
+    return f"{size / 2**20:,.0f} MiB"

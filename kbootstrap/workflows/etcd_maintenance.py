@@ -1,0 +1,246 @@
+"""`etcd compact` and `etcd defrag`: drop etcd's history, and return its unused space to the file system."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+
+from kbootstrap.checks.catalogue import ETCDCTL, CheckContext, etcd_replicating
+from kbootstrap.checks.check import Check
+from kbootstrap.components.control_plane import backup, defrag, etcd, kube_apiserver
+from kbootstrap.components.control_plane.alarms import DISARM
+from kbootstrap.engine.lock import new_owner
+from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.engine.runner import Runner, wait_for_check
+from kbootstrap.errors import CheckFailed, PreflightFailed, Problem
+from kbootstrap.events import Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.etcd import AlarmKind, MemberStatus
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.steps.step import Change, fingerprint, quote
+from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
+from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
+from kbootstrap.workflows.converge.apply import journaled_run, locked_run
+from kbootstrap.workflows.converge.dry_run import Preview, require_unlocked
+from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.guards.balancers import out_of_balancers
+from kbootstrap.workflows.guards.context import GuardContext
+from kbootstrap.workflows.hosts.access import connect_reachable, require_all
+from kbootstrap.workflows.hosts.etcd import RETRY_HINT
+from kbootstrap.workflows.hosts.parallel import on_all
+
+CATCH_UP_SECONDS = 15
+"""The age of the revision at which history is cut. Watches and paginated lists fail if they are further behind."""
+RECORDER_SECONDS = 45
+"""Timeout for continuous backups to record the current revision: three of their rounds."""
+
+_RUN_SCRIPT = "/run/kbootstrap/etcd-defrag"
+
+PLAYBOOK = Playbook(
+    name="etcd",
+    phases=(
+        Phase(phase="compact"),
+        Phase(phase="defrag", rolling=True),
+        Phase(phase="quota", always=True),
+        Phase(phase="disarm"),
+    ),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Maintenance:
+    """What to do to etcd. `force` compacts history that continuous backups have not recorded."""
+
+    compact: bool = False
+    defrag: bool = False
+    force: bool = False
+
+    @property
+    def command(self) -> str:
+        """The kbootstrap command that requests it."""
+        name = "etcd compact" if not self.defrag else "etcd defrag --compact" if self.compact else "etcd defrag"
+        return f"{name} --force" if self.force else name
+
+
+def preview_maintenance(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Preview:
+    """Return what `maintain` would do, after the same checks. Raises Unreachable, Locked and PreflightFailed."""
+    with _connect(cluster) as connections:
+        require_unlocked(connections)
+        return Preview(_checked_plan(cluster, connections, wanted, emit))
+
+
+def maintain(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Plan:
+    """Compact etcd, or defragment its members one at a time and then disarm a NOSPACE alarm, or both.
+
+    Raises Unreachable, Locked and PreflightFailed before any change; later CommandFailed and CheckFailed.
+    """
+    with _connect(cluster) as connections, locked_run(cluster, connections, new_owner(wanted.command), emit) as run:
+        plan = _checked_plan(cluster, connections, wanted, run.emit)
+
+        def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
+            host = cluster.host(task.host)
+            stops_apiserver = kube_apiserver.UNIT in defrag.units_to_stop(cluster, host) and not plan.tasks_of("disarm")
+            ctx = GuardContext(cluster, host, connections, run.owner.run, run.emit)
+            return [out_of_balancers(ctx)] if stops_apiserver else []
+
+        with journaled_run(connections, plan, run):
+            Runner(
+                plan=plan,
+                connections=connections,
+                deliver=lambda _connection, _digests: "",
+                checks=lambda task: _below_quota(cluster, wanted) if task.phase == "quota" else (),
+                guards=guards,
+                emit=run.emit,
+                scale=cluster.settings.timeouts.scale,
+            ).run()
+    return plan
+
+
+@contextmanager
+def _connect(cluster: Cluster) -> Iterator[Mapping[str, Connection]]:
+    """Connect to all etcd hosts, and to those other hosts that are reachable."""
+    with connect_reachable(cluster) as (connections, failures):
+        require_all({name: error for name, error in failures.items() if cluster.host(name).is_etcd})
+        yield connections
+
+
+def _checked_plan(cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, emit: Sink) -> Plan:
+    """Plan the maintenance. Raises PreflightFailed if it is not safe now."""
+    hosts = {host.name: connections[host.name] for host in cluster.etcd_members}
+    with reported_phase(emit, "check"):
+        statuses = _read_members(hosts)
+        revision = min(status.revision for status in statuses.values())
+        if wanted.defrag:
+            _require_defragmentable(cluster, hosts)
+        else:
+            first = cluster.etcd_members[0]
+            in_sync = etcd_replicating(CheckContext(cluster, first, cluster.hosts))
+            _require(cluster, {first.name: hosts[first.name]}, in_sync, "not all etcd members are healthy and in sync")
+        if wanted.compact and cluster.settings.backup.continuous and not wanted.force:
+            _require(cluster, hosts, recorded(revision), "continuous backups have not recorded etcd's history yet")
+    return make_plan(cluster, statuses, wanted, revision)
+
+
+def make_plan(cluster: Cluster, statuses: Mapping[str, MemberStatus], wanted: Maintenance, revision: int) -> Plan:
+    """Plan the maintenance of the members, whose `statuses` are by host. `revision` is the oldest one to keep."""
+    tasks = [Task("compact", name, (compaction(revision),)) for name in statuses] if wanted.compact else []
+    if wanted.defrag:
+        leader_last = sorted(statuses, key=lambda name: statuses[name].member == statuses[name].leader)
+        tasks += [
+            Task("defrag", name, (_defragmentation(cluster, name, statuses[name]),), serving=True)
+            for name in leader_last
+        ]
+        if any(status.has_alarm(AlarmKind.NOSPACE) for status in statuses.values()):
+            tasks += [
+                *(Task("quota", name, ()) for name in statuses),
+                Task("disarm", leader_last[0], (DISARM_NOSPACE,)),
+            ]
+    return Plan(PLAYBOOK, tuple(tasks))
+
+
+def _read_members(hosts: Mapping[str, Connection]) -> dict[str, MemberStatus]:
+    """Read the members' status. Raises PreflightFailed unless all respond, have a leader and are not corrupt."""
+    found = on_all(hosts, lambda _name, host: read_facts(host, (etcd.STATUS,))[etcd.STATUS])
+    statuses = {name: status for name in hosts if (status := found[name]) and status.leader}
+    problems = [
+        Problem(f"{name}: its etcd member {'has no leader' if found[name] else 'does not respond'}")
+        for name in hosts
+        if name not in statuses
+    ]
+    if any(status.has_alarm(AlarmKind.CORRUPT) for status in statuses.values()):
+        problems.append(Problem("etcd has a CORRUPT alarm"))
+    if problems:
+        raise PreflightFailed("etcd is not healthy; nothing was changed", problems, hint=RETRY_HINT)
+    return statuses
+
+
+def _require_defragmentable(cluster: Cluster, hosts: Mapping[str, Connection]) -> None:
+    """Run the script's checks on all members, so that none fails halfway through the run. Raises PreflightFailed."""
+    scripts = {name: defrag.script(cluster, cluster.host(name)) for name in hosts}
+    timeout = COMMAND_TIMEOUT * cluster.settings.timeouts.scale
+    results = on_all(hosts, lambda name, host: host.run("bash -s check", stdin=scripts[name], timeout=timeout))
+    problems = [Problem(f"{name}: {result.errors}") for name, result in results.items() if not result.ok]
+    if problems:
+        hint = "`kbootstrap status` shows the cluster's health; run the same command again after the repair"
+        raise PreflightFailed("etcd cannot be defragmented safely; nothing was changed", problems, hint=hint)
+
+
+def _require(cluster: Cluster, hosts: Mapping[str, Connection], check: Check, failure: str) -> None:
+    """Wait for a check to pass on the hosts. Raises PreflightFailed."""
+
+    def problem(name: str, _host: Connection) -> Problem | None:
+        try:
+            wait_for_check(check, name, hosts, cluster.settings.timeouts.scale)
+        except CheckFailed as error:
+            return Problem(f"{name}: {error.output or error.message}")
+        return None
+
+    if problems := [found for found in on_all(hosts, problem).values() if found]:
+        raise PreflightFailed(f"{failure}; nothing was changed", problems, hint=check.hint)
+
+
+def recorded(revision: int) -> Check:
+    """Check that the host's continuous backup has recorded etcd's changes up to `revision`."""
+    return Check(
+        "changes-recorded",
+        f'read -r _ last _ <{backup.RECORDER_STATE}/position && echo "recorded up to revision $last of {revision}"'
+        f' && [ "$last" -ge {revision} ]',
+        deadline=RECORDER_SECONDS,
+        hint="`kbootstrap status` shows why; `--force` compacts anyway, and leaves a gap until the next snapshot",
+    )
+
+
+def compaction(revision: int) -> Change:
+    """The change that drops etcd's history before `revision`, and waits until the host's member has freed the space.
+
+    The first request compacts all members. etcd rejects the others, but only once their member has finished.
+    """
+    return Change(
+        title=f"compact etcd's history up to revision {revision}",
+        script=f"sleep {CATCH_UP_SECONDS}\n"
+        f"reply=$({ETCDCTL} --command-timeout=10m compaction --physical {revision} 2>&1) ||\n"
+        """  case $reply in *'has been compacted'*) ;; *) echo "$reply" >&2; exit 1 ;; esac""",
+        fingerprint=fingerprint("compact", str(revision)),
+    )
+
+
+def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Change:
+    """The change that runs the defragmentation script as a unit, so that it finishes even if this machine is lost."""
+    host = cluster.host(name)
+    stopped = () if status.has_alarm(AlarmKind.NOSPACE) else defrag.units_to_stop(cluster, host)
+    moves = status.member == status.leader and len(cluster.etcd_members) > 1
+    return Change(
+        title="defragment the etcd member",
+        script=f"printf %s {quote(defrag.script(cluster, host).decode())} >{_RUN_SCRIPT}\n"
+        "result=$(systemd-run --quiet --collect --wait --pipe --unit=etcd-defrag-manual"
+        f" --property='ExecStopPost=/bin/bash {_RUN_SCRIPT} resume' /bin/bash {_RUN_SCRIPT} run)\n"
+        f'tell "$result"\nsystemctl reset-failed {defrag.SERVICE} 2>/dev/null || :',
+        fingerprint=fingerprint("defrag"),
+        diff=f"{status.db_used_bytes / 2**20:.0f} of {status.db_bytes / 2**20:.0f} MiB are in use"
+        + ("; another member becomes the leader" if moves else "")
+        + (f"; stops {' and '.join(stopped)} meanwhile" if stopped else "; requests to it wait meanwhile"),
+        disrupts=True,
+        extra_seconds=defrag.MEMBER_SECONDS,
+    )
+
+
+def _below_quota(cluster: Cluster, wanted: Maintenance) -> Sequence[Check]:
+    """Check that the host's etcd database is small enough for a NOSPACE alarm not to return at once."""
+    quota = etcd.quota_bytes(cluster)
+    if quota is None:
+        return ()
+    probe = (
+        f"""size=$({ETCDCTL} endpoint status --write-out=fields | sed -n 's/^"DBSize" : //p') &&"""
+        f' echo "the NOSPACE alarm stays: the database still has $size bytes, and etcd.quota_bytes is {quota}" &&'
+        f' [ "$size" -lt {int(quota * NOSPACE_THRESHOLD)} ]'
+    )
+    hint = etcd.larger_quota_hint(quota) if wanted.compact else etcd.quota_hint(quota)
+    return (Check("below-quota", probe, deadline=2, hint=hint),)
+
+
+DISARM_NOSPACE = Change(
+    title="disarm etcd's NOSPACE alarm",
+    # etcdctl disarms all alarms, and a compaction can reveal a corruption.
+    script=f'alarms=$({ETCDCTL} alarm list)\ncase $alarms in *CORRUPT*) echo "$alarms" >&2; exit 1 ;; esac\n{DISARM}',
+    fingerprint=fingerprint("disarm"),
+)
