@@ -132,7 +132,7 @@ def _lose_majority(cluster: Cluster, rebuild: Callable[[DrillContext], None]) ->
         inject=dict.fromkeys(lost, MOVE_DATA_AWAY),
         undo=dict.fromkeys(lost, MOVE_DATA_BACK),
         recover=rebuild,
-        seconds=3.0,
+        seconds=3 * max(1.0, cluster.settings.etcd.election_ms / 1000),  # until a surviving leader has stepped down
     )
 
 

@@ -33,7 +33,7 @@ from kbootstrap.workflows.converge.dry_run import start_run
 from kbootstrap.workflows.converge.member_hints import recover_command
 from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.versions import require_installed_version
+from kbootstrap.workflows.converge.versions import installed_versions, require_installed_version
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.deletion import delete_nodes
@@ -130,7 +130,7 @@ def prepare_recovery(
             lambda host: (*(ETCD_FACTS if host.is_etcd else ()), _HAS_APISERVER),
         )
         seen = {name: look.facts for name, look in looks.items()}
-        require_installed_version(cluster, seen)
+        _require_version(cluster, seen, run.emit)
         record = earlier or RestoreRecord(backup="", run="", began="")
         ready = PreparedRecovery(
             inventory, cluster, options.without, connections, looks, _keys(cluster, seen), record, run, bool(earlier)
@@ -158,6 +158,15 @@ def _require_named(failures: Mapping[str, KbootstrapError], without: Collection[
         )
 
 
+def _require_version(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+    """Raise PreflightFailed unless the hosts have the inventory's Kubernetes version, or were being upgraded to it."""
+    versions = {version for parts in installed_versions(seen).values() for version in parts.values()}
+    if len(versions) > 1 and max(versions) == cluster.kubernetes:  # `upgrade` cannot finish without a quorum
+        emit(Note(f"the unfinished upgrade to {cluster.kubernetes} is completed without drains", level="warning"))
+    else:
+        require_installed_version(cluster, seen)
+
+
 def _keys(cluster: Cluster, seen: Mapping[str, Facts]) -> Pki:
     pki = gather_pki(cluster, seen, datetime.now(UTC))
     if pki is None:
@@ -174,14 +183,17 @@ def _with_newest_data(ready: PreparedRecovery, options: RecoverOptions, director
     places = (etcd.DATA / "member", *([ready.record.aside / "member"] if ready.unfinished else []))
     listing = f"for place in {' '.join(map(str, places))}; do [ ! -d $place ] || echo $place; done | head -n 1"
     data = {name: PurePosixPath(place) for name in members if (place := ready.connections[name].run(listing).text)}
+    on_all(data, lambda name, member: _require_scratch_space(ready, name, member))
     snapshot = None if options.dry_run else directory / survivors.SNAPSHOT
     with ExitStack() as stack:
-        scratches = {name: stack.enter_context(_open_scratch(ready, name, data[name])) for name in data if snapshot}
+        scratches = {name: stack.enter_context(host_scratch(ready.connections[name], 0)) for name in data if snapshot}
 
         def examine(name: str, member: PurePosixPath) -> Survivor:
             with reported_phase(emit, "examine", name):
                 if options.dry_run:
-                    return survivors.read_survivor(ready.connections[name], member)
+                    status = ready.looks[name].facts[etcd.STATUS]
+                    survivor = survivors.read_survivor(ready.connections[name], member)
+                    return replace(survivor, revision=status.revision if status else 0)
                 return survivors.take_snapshot(scratches[name], _etcd_binaries(ready, scratches[name]), member)
 
         found = tuple(on_all(data, examine).values())
@@ -201,20 +213,17 @@ def _with_newest_data(ready: PreparedRecovery, options: RecoverOptions, director
     return replace(ready, record=record, survivors=found, snapshot=snapshot)
 
 
-@contextmanager
-def _open_scratch(ready: PreparedRecovery, name: str, member: PurePosixPath) -> Iterator[HostScratch]:
-    """Open a scratch environment with space for a copy of a member's directory, and for a snapshot of it."""
-    host, space = ready.connections[name], ready.looks[name].facts[SPACES[STAGE]]
-    sizes = host.run(f"du --summarize --bytes {member}; stat --format=%s {member}/snap/db").text
+def _require_scratch_space(ready: PreparedRecovery, name: str, member: PurePosixPath) -> None:
+    """Raise PreflightFailed unless a host has space for a copy of its member's directory, and for a snapshot of it."""
+    sizes = ready.connections[name].run(f"du --summarize --bytes {member}; stat --format=%s {member}/snap/db").text
     needed = SPARE_BYTES + sum(int(line.split()[0]) for line in sizes.splitlines())
+    space = ready.looks[name].facts[SPACES[STAGE]]
     if space.free_bytes < needed:
         raise PreflightFailed(
             f"{name}: {space.mount} has {space.free_bytes >> 20} MiB free, and a copy of etcd's data needs"
             f" {needed >> 20} MiB; nothing was changed",
             hint=f"free up space there, but keep {member}",
         )
-    with host_scratch(host, 0) as scratch:
-        yield scratch
 
 
 def _etcd_binaries(ready: PreparedRecovery, scratch: HostScratch) -> PurePath:

@@ -43,7 +43,7 @@ class Survivor:
     written: datetime
     """When its files last changed, by the host's clock."""
     revision: int = 0
-    """0 until a snapshot has been taken."""
+    """0 if it is unknown, because no snapshot was taken."""
     db_bytes: int = 0
     log_error: str = ""
     """Why etcd cannot replay the WAL, so that only the database file is used."""

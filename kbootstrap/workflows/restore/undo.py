@@ -64,9 +64,8 @@ def prepare_undo(cluster: Cluster, owner: LockOwner, emit: Sink, *, dry_run: boo
 def _record(seen: Mapping[str, Facts]) -> tuple[RestoreRecord, bool]:
     """Find the restore to undo, and whether it had finished. Raises PreflightFailed."""
     for path in (IN_PROGRESS, DONE):
-        for facts in seen.values():
-            if record := read_record(facts, path):
-                return record, path == DONE
+        if records := [record for facts in seen.values() if (record := read_record(facts, path))]:
+            return max(records, key=lambda record: record.began), path == DONE  # abandoned hosts have older ones
     raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
 
 

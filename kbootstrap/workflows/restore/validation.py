@@ -75,11 +75,6 @@ def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluste
 
 def require_no_other_restore(record: Mapping[str, RestoreRecord], backup: str) -> None:
     """Raise PreflightFailed if a restore of other data than the arguments `backup` select is in progress."""
-    if any(each.survivor for each in record.values()):
-        raise PreflightFailed(
-            "a recovery from a lost quorum is unfinished; nothing was changed",
-            hint="resume it with `kbootstrap recover`, or roll it back with `kbootstrap restore --undo`",
-        )
     others = sorted({each.arguments for each in record.values()} - {backup})
     if others:
         raise PreflightFailed(
@@ -89,15 +84,19 @@ def require_no_other_restore(record: Mapping[str, RestoreRecord], backup: str) -
 
 
 def unfinished_restores(seen: Mapping[str, Facts]) -> dict[str, RestoreRecord]:
-    """The restores in progress, by host."""
+    """The restores in progress, by host. An unfinished recovery is not among them: a restore may replace it."""
+    return {name: record for name, record in _in_progress(seen).items() if not record.survivor}
+
+
+def _in_progress(seen: Mapping[str, Facts]) -> dict[str, RestoreRecord]:
     records = {name: read_record(facts, IN_PROGRESS) for name, facts in seen.items() if RECORD_FACTS[0] in facts}
     return {name: record for name, record in records.items() if record}
 
 
 def read_unfinished(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, RestoreRecord]:
-    """Read the restores in progress from the connected etcd hosts, by host."""
+    """Read the restores and recoveries in progress from the connected etcd hosts, by host."""
     hosts = {host.name: connections[host.name] for host in cluster.etcd_members if host.name in connections}
-    return unfinished_restores(on_all(hosts, lambda _name, host: read_facts(host, RECORD_FACTS)))
+    return _in_progress(on_all(hosts, lambda _name, host: read_facts(host, RECORD_FACTS)))
 
 
 def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> str:

@@ -23,6 +23,7 @@ def test_runbook_lists_hosts_targets_and_keys(tmp_path: Path) -> None:
     assert text.count(f"--initial-cluster={peers} ") == 3
     assert "1 of 3 etcd members lost" in text
     assert "2 or more of 3 etcd members permanently lost" in text
+    assert "kbootstrap recover -i /srv/demo.yml --without HOST" in text
     assert str(secret) in text
     assert "very secret" not in text
 
