@@ -76,6 +76,7 @@ nav:
       - benchmarks.md
   - Explanation:
       - explanation/api-endpoint.md
+      - explanation/continuous-backups.md
       - explanation/drift.md
       - explanation/upgrades.md
       - explanation/probes.md
