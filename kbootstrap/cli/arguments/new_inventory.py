@@ -17,6 +17,8 @@ def write_inventory(path: Path, text: str, *, force: bool, mode: int = 0o644) ->
     if path == options.STDIO:
         typer.echo(text, nl=False)
         return
+    if os.access(path, os.F_OK) and path.is_dir():
+        raise InvalidInput(f"{path} is a directory", hint=f"pass a file name with -i, such as {path / 'inventory.yml'}")
     target = path.with_name(f".{path.name}.new") if force else path
     flags = os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if force else os.O_EXCL)
     try:

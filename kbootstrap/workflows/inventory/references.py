@@ -41,7 +41,7 @@ _COPIES = {
     "applications.*.key": f"{edge.DIRECTORY}/{{1}}.key on load balancers",
     "manifests.*": f"its objects: the Secret with the label {RECORD_LABEL}={{1}} in {RECORD_NAMESPACE}",
     "charts.*.chart": "its files, without subcharts: Helm's Secret with the label name={1}",
-    "charts.*.values_files.*": "merged with the other values: helm get values {1}",
+    "charts.*.values_files.*": "merged with the other values: helm get values {1} -n NAMESPACE",
     "addons.cert-manager.acme_ca_file": "spec.acme.caBundle of the ClusterIssuer acme",
     "addons.monitoring.alertmanager": "the Secret alertmanager in monitoring",
     "addons.monitoring.secrets.*": "{3} in the Secret alertmanager-secrets in monitoring",
@@ -63,7 +63,7 @@ class Reference:
 
 
 def list_references(document: Document, environ: Mapping[str, str]) -> list[Reference]:
-    """List what an inventory refers to, the missing first. Raises InvalidInput if it does not match the schema."""
+    """List what an inventory refers to, missing and SSH files first. Raises InvalidInput if it is not valid."""
     try:
         inventory = Inventory.model_validate(document.value)
     except ValidationError as error:
@@ -85,7 +85,7 @@ def list_references(document: Document, environ: Mapping[str, str]) -> list[Refe
         )
         for value, same in grouped(uses, lambda use: use[1]).items()
     ]
-    return sorted(references, key=lambda reference: reference.present)
+    return sorted(references, key=lambda reference: (reference.present, "ssh." not in reference.keys[0]))
 
 
 def _walk(value: object, keys: _Keys) -> Iterator[tuple[_Keys, Path | str]]:

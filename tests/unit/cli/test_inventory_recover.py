@@ -141,6 +141,11 @@ def test_a_different_file_is_replaced_only_with_force(store: Store) -> None:
     assert "inventory.yml is the same as" in store.out
 
 
+def test_a_directory_is_not_replaced(store: Store) -> None:
+    assert store.recover(store.backup(BASE), "-i", ".", "--force") == 3
+    assert "is a directory" in store.err
+
+
 def test_a_key_passed_with_i_is_never_replaced(store: Store) -> None:
     Path("id").write_text("-----BEGIN OPENSSH PRIVATE KEY-----\n")
     for key in (Path("id"), store.factory.identity):
