@@ -206,9 +206,7 @@ def shared(shared_cluster: Shared) -> Bed:
 @pytest.fixture(scope="session")
 def continuous(new_bed: BedFactory) -> Iterator[Continuous]:
     """A cluster of three control planes and two workers, with continuous backups and the add-on local-path."""
-    with continuous_cluster(
-        new_bed(standard(name=f"{PREFIX}continuous", subnet=IPv4Network("198.18.139.0/24")))
-    ) as found:
+    with continuous_cluster(new_bed(standard(name=f"{PREFIX}pitr", subnet=IPv4Network("198.18.139.0/24")))) as found:
         wait_until(lambda: found.has(0), seconds=120, what="the first snapshot and changes are in the object store")
         yield found
 
