@@ -54,6 +54,7 @@ nav:
           - how-to/troubleshooting.md
           - how-to/backups.md
           - how-to/restore.md
+          - how-to/restore-objects.md
           - how-to/disaster-recovery.md
           - how-to/control-machine.md
       - Test:

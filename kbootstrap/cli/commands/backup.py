@@ -9,6 +9,7 @@ from rich.markup import escape
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.backup_changes import describe_period, describe_recorders
+from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import format_duration
@@ -34,6 +35,8 @@ def register(app: typer.Typer) -> None:
     add_command(group, prune, exits=(CHANGES_PENDING, 4, 6))
     add_command(group, schedule, exits=CHANGE_EXITS)
     add_command(group, rehearse, exits=(4, 7, 8, 9))
+    add_command(group, kubectl, exits=(4, 8, 9))
+    add_command(group, diff, exits=(CHANGES_PENDING, 4, 8, 9))
     add_command(group, runbook)
     add_command(group, export_keys, exits=(4, 5, 9))
     app.add_typer(group)

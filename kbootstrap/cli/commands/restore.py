@@ -1,4 +1,4 @@
-"""The `restore` command: restore the cluster from a backup, or undo the last restore."""
+"""The `restore` command: restore the cluster or single objects from a backup, or undo the last restore."""
 
 import json
 import time
@@ -14,14 +14,17 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
+from kbootstrap.cli.commands.backup_objects import Namespaces, Objects, object_plan_value, show_object_plan
 from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.commands.verify import run_verification
+from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import CheckFailed, InvalidInput
 from kbootstrap.events import Event, Note, Sink, ignore
 
 if TYPE_CHECKING:
+    from kbootstrap.workflows.objects.restore import PreparedObjects
     from kbootstrap.workflows.restore.planner import RestoreInputs
     from kbootstrap.workflows.restore.restore import PreparedRestore
     from kbootstrap.workflows.restore.undo import PreparedUndo
@@ -39,6 +42,15 @@ def restore(
     origin: Origin = None,
     to: To = None,
     keys: ExportedKeys = None,
+    namespaces: Namespaces = None,
+    objects: Objects = None,
+    overwrite: Annotated[
+        bool, typer.Option("--overwrite", help="With --namespace or --object: also replace objects that exist.")
+    ] = False,
+    node: Annotated[
+        str | None,
+        typer.Option("--node", metavar="HOST", help="With --namespace or --object: restore volumes onto this node."),
+    ] = None,
     without: Annotated[
         list[str] | None,
         typer.Option("--without", metavar="HOST", help="Abandon this host and restore without it (repeatable)."),
@@ -50,21 +62,36 @@ def restore(
     verbose: options.Verbose = False,
     json_: options.Json = False,
 ) -> int:
-    """Restore the cluster from a backup.
+    """Restore the cluster, namespaces or objects from a backup.
 
-    Works on the original hosts or on new ones. Runs all checks and asks for confirmation first.
+    Works on the original hosts or on new ones. Runs all checks and asks for confirmation first. With --namespace or
+    --object, recreates only those objects, in the running cluster.
     """
     from kbootstrap.engine.lock import new_owner  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415
     from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
     from kbootstrap.workflows.nodes.remaining import cluster_without  # noqa: PLC0415
+    from kbootstrap.workflows.objects.restore import ObjectRestoreOptions, prepare_objects  # noqa: PLC0415
+    from kbootstrap.workflows.objects.scope import Scope  # noqa: PLC0415
     from kbootstrap.workflows.restore import restore as restores  # noqa: PLC0415
     from kbootstrap.workflows.restore import undo as undos  # noqa: PLC0415
 
+    if (namespaces or objects) and (undo or without):
+        raise InvalidInput("--undo and --without apply to the whole cluster, not to --namespace or --object")
+    if (overwrite or node) and not (namespaces or objects):
+        raise InvalidInput("--overwrite and --node need --namespace or --object")
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     screen = _RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)
     abandoned = tuple(without or ())
     with ExitStack() as stack:
+        if namespaces or objects:
+            scope, key = Scope(tuple(namespaces or ()), tuple(objects or ())), require_identity(identity)
+            with screen.stage():
+                targets = stack.enter_context(target_sources(cluster, screen.emit))
+                selection = BackupSelection(key, backup, origin, targets, keys, to)
+                request = ObjectRestoreOptions(selection, scope, overwrite, node, dry_run)
+                planned = stack.enter_context(prepare_objects(cluster, request, screen.emit))
+            return screen.finish_objects(planned, ask=not yes)
         if undo:
             with screen.stage():
                 owner = new_owner("restore --undo")
@@ -126,6 +153,27 @@ class _RestoreScreen(Screen):
         else:
             Output(aside=True).print(self.timings.table())
             self.print(f"Cluster [bold]{escape(name)}[/] restored in {seconds:.1f} s.")
+        return 0
+
+    def finish_objects(self, ready: "PreparedObjects", *, ask: bool) -> int:
+        """Show the plan for single objects and, unless this is a dry run, confirm and run it. Return the exit code."""
+        from kbootstrap.workflows.objects.restore import restore_objects  # noqa: PLC0415 - heavy; not for --help
+
+        show_object_plan(ready, self)
+        if self.dry_run:
+            typer.echo(json.dumps(object_plan_value(ready)) if self.json_ else "Dry run: nothing was changed.")
+            return CHANGES_PENDING if ready.changes else 0
+        if ask and ready.changes:
+            self.confirm_name(ready.cluster.name)
+        began = time.monotonic()
+        with self.stage():
+            restore_objects(ready)
+        seconds = time.monotonic() - began
+        if self.json_:
+            restored = {"event": "Restored", "cluster": ready.cluster.name, "seconds": round(seconds, 2)}
+            typer.echo(json.dumps(restored | object_plan_value(ready)))
+        elif ready.changes:
+            self.print(f"Restored {pluralize(ready.changes, 'object')} in {seconds:.1f} s; pods may still be starting.")
         return 0
 
 

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field, replace
+from typing import Protocol
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.checks.check import Check
@@ -112,8 +113,15 @@ def gates(plan: Plan, task: Task) -> list[str]:
     return [gate for gate in plan.phase(task.phase).gates if gate not in skipped]
 
 
+class Planned(Protocol):
+    """Any plan that counts its changes."""
+
+    @property
+    def changes(self) -> int: ...
+
+
 @contextmanager
-def journaled_run(connections: Mapping[str, Connection], plan: Plan, run: Run) -> Iterator[None]:
+def journaled_run(connections: Mapping[str, Connection], plan: Planned, run: Run) -> Iterator[None]:
     """Record the run's start and outcome in every host's journal, and the kbootstrap version on every host.
 
     A run without changes is recorded only after an unsuccessful run, to mark the recovery.

@@ -23,6 +23,8 @@ from kbootstrap.workflows.rehearsal.etcd import CERTIFICATE_DAYS, Member
 from kbootstrap.workflows.rehearsal.scratch import INCONCLUSIVE, LOOPBACK, ScratchEnvironment, wait_until_ready
 
 USER = CertificateSpec("kbootstrap-rehearsal", ("system:masters",), client=True)
+READER = CertificateSpec("kbootstrap-reader", client=True)
+"""A user who can read everything on a read-only API server, and change nothing."""
 
 START_SECONDS = 240.0
 """An emulated host took 72 s."""
@@ -58,19 +60,33 @@ egressSelections:
 """The webhooks, aggregated APIs and kubelets in the restored data belong to the running cluster, so all traffic to them
 is sent to a socket that does not exist."""
 
+_READER_POLICY = {
+    "apiVersion": "abac.authorization.kubernetes.io/v1beta1",
+    "kind": "Policy",
+    "spec": {
+        "user": READER.common_name,
+        "readonly": True,
+        **dict.fromkeys(("apiGroup", "namespace", "resource", "nonResourcePath"), "*"),
+    },
+}
+"""ABAC, unlike RBAC, adds no objects to the restored data, and no binding in that data can grant more."""
+
 
 @dataclass(frozen=True, slots=True)
 class Api:
-    """An admin client for the scratch API server."""
+    """An admin client for an API server on a loopback port: the scratch one, or a tunnel to the cluster's."""
 
     port: int
     tls: ssl.SSLContext
 
     def get(self, path: str) -> tuple[int, bytes]:
-        """Send a GET request and return the status and body. Raises OSError or HTTPException without a response."""
+        return self.request("GET", path, None, {})
+
+    def request(self, method: str, path: str, body: str | None, headers: Mapping[str, str]) -> tuple[int, bytes]:
+        """Send a request and return the status and body. Raises OSError or HTTPException without a response."""
         connection = http.client.HTTPSConnection(LOOPBACK, self.port, timeout=RESPONSE_SECONDS, context=self.tls)
         try:
-            connection.request("GET", path)
+            connection.request(method, path, body, headers)
             response = connection.getresponse()
             return response.status, response.read()
         finally:
@@ -130,9 +146,18 @@ def _message(body: bytes) -> str:
 
 
 def start_apiserver(
-    scratch: ScratchEnvironment, binary: Path, keys: Mapping[PurePosixPath, bytes], pki: Pki, member: Member
+    scratch: ScratchEnvironment,
+    binary: Path,
+    keys: Mapping[PurePosixPath, bytes],
+    pki: Pki,
+    member: Member,
+    *,
+    read_only: bool = False,
 ) -> Api:
-    """Start an API server on the scratch etcd, with the backup's keys, and return a client for it. Raises Unproven."""
+    """Start an API server on the scratch etcd, with the backup's keys, and return a client for it. Raises Unproven.
+
+    With `read_only`, it ignores the RBAC objects in the data and allows only READER to read, besides the admin.
+    """
     (port,) = scratch.ports(1)
     serving = CertificateSpec("kube-apiserver", addresses=(IPv4Address(LOOPBACK),), server=True)
     certificate, key = issue_certificate(pki.kubernetes, serving, datetime.now(UTC), CERTIFICATE_DAYS)
@@ -161,6 +186,9 @@ def start_apiserver(
         "watch-cache": "false",  # the cache would read everything before the server is ready
         "v": 1,
     }
+    if read_only:
+        policy = scratch.write("policy.jsonl", json.dumps(_READER_POLICY).encode())
+        arguments |= {"authorization-mode": "ABAC", "authorization-policy-file": policy}
     scratch.start("kube-apiserver", (binary, *(f"--{name}={value}" for name, value in arguments.items())))
     certificate, key = issue_certificate(pki.kubernetes, USER, datetime.now(UTC), CERTIFICATE_DAYS)
     client = Credentials(LOOPBACK, pki.kubernetes.certificate.decode(), certificate.decode(), key.decode())

@@ -75,7 +75,8 @@ def scratch_etcd(cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | Non
 def scratch_apiserver(etcd: ScratchEtcd, backup: OpenBackup, emit: Sink) -> Api:
     """Start an API server on a scratch etcd; it stops with that etcd. Raises Unproven."""
     with reported_phase(emit, "apiserver"), kms_aware(etcd.pki):
-        return start_apiserver(etcd.scratch, etcd.binaries.apiserver, backup.archive.keys, etcd.pki, etcd.member)
+        keys = backup.archive.keys
+        return start_apiserver(etcd.scratch, etcd.binaries.apiserver, keys, etcd.pki, etcd.member, read_only=True)
 
 
 def _fallback_host(cluster: Cluster, binaries: Binaries, emit: Sink) -> str | None:

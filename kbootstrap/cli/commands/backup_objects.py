@@ -1,0 +1,146 @@
+"""`backup kubectl` and `backup diff`, and the plan of `restore --namespace`: single objects in a backup."""
+
+import json
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING
+from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
+from kbootstrap.cli.commands.screen import DIFF_STYLES, Screen
+from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.terminal.formatting import pluralize
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.grouping import grouped
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.objects.api import Key
+    from kbootstrap.workflows.objects.restore import PreparedObjects
+
+Namespaces = Annotated[
+    list[str] | None, typer.Option("--namespace", "-n", metavar="NAME", help="Only this namespace (repeatable).")
+]
+Objects = Annotated[
+    list[str] | None,
+    typer.Option("--object", metavar="KIND/NAME", help="Only this object and what it owns (repeatable)."),
+]
+
+NAMES_SHOWN = 3
+"""Skipped objects that are named for each reason, without --verbose."""
+_CHANGE_STYLES = {"deleted": "red", "created": "green", "changed": "yellow"}
+
+
+def kubectl(
+    arguments: Annotated[list[str] | None, typer.Argument(metavar="-- ARGUMENTS", help="kubectl's arguments.")] = None,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    backup: Annotated[str, typer.Option("--backup", metavar="ID|latest", help="Backup ID.")] = "latest",
+    identity: Identity = None,
+    origin: Origin = None,
+    to: To = None,
+    keys: ExportedKeys = None,
+) -> int:
+    """Run kubectl against a backup, read-only.
+
+    Example: kbootstrap backup kubectl --to 14:02 -- get deploy -n shop. Once kubectl runs, its exit code is returned.
+    """
+    from kbootstrap.workflows.archives.opening import BackupSelection, open_backup  # noqa: PLC0415 - not for --help
+    from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
+    from kbootstrap.workflows.objects import backup as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.rehearsal.serve import scratch_apiserver, scratch_etcd  # noqa: PLC0415
+
+    workflow.require_kubectl_arguments(arguments or ())
+    cluster, key, console = options.load(inventory), require_identity(identity), Output(stderr=True, aside=True)
+    with ExitStack() as stack:
+        with show_progress(console, f"backup kubectl {cluster.name}") as emit, target_sources(cluster, emit) as targets:
+            selection = BackupSelection(key, backup, origin, targets, keys, to)
+            opened = stack.enter_context(open_backup(cluster, selection, emit))
+            binary = workflow.find_kubectl(cluster, opened, emit)
+            etcd = stack.enter_context(scratch_etcd(cluster, opened, emit))
+            port = scratch_apiserver(etcd, opened, emit).port
+        console.print(f"The cluster at {opened.describe()}:", markup=False)
+        return workflow.run_kubectl(binary, arguments or (), port, etcd.pki.kubernetes)
+
+
+def diff(
+    backup: BackupId = "latest",
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    identity: Identity = None,
+    origin: Origin = None,
+    to: To = None,
+    keys: ExportedKeys = None,
+    namespaces: Namespaces = None,
+    objects: Objects = None,
+    json_: options.Json = False,
+) -> int:
+    """Show the objects that differ between a backup and the cluster.
+
+    Values of Secrets are masked. Status, events, leases and objects that controllers generate are left out. Exits with
+    2 if there are differences, and with 1 if a kind could not be compared.
+    """
+    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
+    from kbootstrap.workflows.objects.diff import diff_backup  # noqa: PLC0415
+    from kbootstrap.workflows.objects.scope import Scope  # noqa: PLC0415
+
+    scope = Scope(tuple(namespaces or ()), tuple(objects or ()))
+    cluster, key = options.load(inventory), require_identity(identity)
+    with (
+        show_progress(Output(stderr=True), f"backup diff {cluster.name}") as emit,
+        target_sources(cluster, emit) as targets,
+    ):
+        selection = BackupSelection(key, backup, origin, targets, keys, to)
+        moment, differences, unreadable = diff_backup(cluster, selection, scope, emit)
+    if json_:
+        values = [{**_key_value(one.key), "change": one.change, "diff": one.diff} for one in differences]
+        typer.echo(json.dumps({"backup": moment, "differences": values, "unreadable": unreadable}))
+    else:
+        console = Output()
+        for one in differences:
+            console.print(f"{one.change} {one.key}", style=_CHANGE_STYLES[one.change], markup=False)
+            for line in one.diff.splitlines():
+                console.print(f"    {line}", style=DIFF_STYLES.get(line[:1]), markup=False)
+        for problem in unreadable:
+            console.print(f"not compared: {problem}", style="yellow", markup=False)
+        console.print(f"{pluralize(len(differences), 'difference')} since {moment}.", markup=False)
+    return 1 if unreadable else CHANGES_PENDING if differences else 0
+
+
+def show_object_plan(ready: "PreparedObjects", screen: Screen) -> None:
+    """Print what a restore of objects will do, in order. With --json, the prompt's stream is standard error."""
+    console = Output(stderr=screen.json_)
+    console.print(f"From [bold]{escape(ready.moment)}[/]:")
+    listed = [step for step in ready.steps if step.action != "skip" or step.warning]
+    table = Table("action", "object", Column("note", prose=True))
+    for step in listed:
+        table.row(step.action, str(step.key), (step.note, "yellow" if step.warning else ""))
+    if listed:
+        console.print(table)
+    skipped = (step for step in ready.steps if step.action == "skip" and not step.warning)
+    for reason, steps in grouped(skipped, lambda step: step.note).items():
+        names = [str(step.key) for step in (steps if screen.verbose else steps[:NAMES_SHOWN])]
+        more = f" and {len(steps) - len(names)} more" if len(steps) > len(names) else ""
+        console.print(f"Skipped ({reason}): {', '.join(names)}{more}", markup=False)
+    for volume in ready.volumes:
+        console.print(volume.describe(), style=None if volume.exists or volume.backup else "yellow", markup=False)
+    console.print(f"[bold]{pluralize(ready.changes, 'object')} to restore.[/] Nothing is deleted.")
+
+
+def object_plan_value(ready: "PreparedObjects") -> dict[str, object]:
+    """Return the plan of a restore of objects as a JSON value."""
+    return {
+        "backup": ready.moment,
+        "changes": ready.changes,
+        "objects": [
+            {**_key_value(step.key), "action": step.action, "note": step.note, "warning": step.warning}
+            for step in ready.steps
+        ],
+        "volumes": [volume.describe() for volume in ready.volumes],
+    }
+
+
+def _key_value(key: "Key") -> dict[str, str]:
+    return {"group": key.group, "kind": key.kind, "namespace": key.namespace, "name": key.name}

@@ -1,0 +1,82 @@
+"""Read a backup's objects through a scratch apiserver, and run kubectl against it."""
+
+import os
+import re
+import shutil
+import subprocess
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.errors import CommandFailed, InvalidInput
+from kbootstrap.events import Sink
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.pki.ca import CA
+from kbootstrap.pki.issue import issue_certificate
+from kbootstrap.pki.kubeconfig import kubeconfig_text
+from kbootstrap.private import private_dir
+from kbootstrap.workflows.archives.opening import OpenBackup
+from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.objects.api import Listing, ObjectApi
+from kbootstrap.workflows.objects.kinds import TRANSIENT
+from kbootstrap.workflows.objects.scope import Scope
+from kbootstrap.workflows.planning.artifacts import fetch_artifacts
+from kbootstrap.workflows.rehearsal.apiserver import READER
+from kbootstrap.workflows.rehearsal.etcd import CERTIFICATE_DAYS
+from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, START_SECONDS, LocalScratch
+from kbootstrap.workflows.rehearsal.serve import scratch_apiserver, scratch_etcd
+
+_OTHER_SERVER = re.compile(r"--(kubeconfig|server|context|cluster)(=|$)|-s")
+_SIGNAL_EXIT = 128
+"""A shell reports a process that a signal ended with this code plus the signal's number."""
+
+
+def read_backup(cluster: Cluster, backup: OpenBackup, scope: Scope, emit: Sink) -> Listing:
+    """Read the cluster-scoped objects of a backup, and those of the scope's namespaces. Raises BackupUnusable."""
+    with scratch_etcd(cluster, backup, emit) as etcd:
+        api = ObjectApi(scratch_apiserver(etcd, backup, emit))
+        with reported_phase(emit, "read"):
+            return api.read(scope.namespaces or None, TRANSIENT, None)
+
+
+def describe_unreadable(listing: Listing, source: str) -> list[str]:
+    """Say for each kind that could not be listed why its objects are left out."""
+    return [
+        f"{listing.resources[kind].name} cannot be read from {source}: {error}"
+        for kind, error in sorted(listing.unreadable.items())
+    ]
+
+
+def require_kubectl_arguments(arguments: Sequence[str]) -> None:
+    """Raise InvalidInput if there are no arguments, or if one would direct kubectl away from the backup."""
+    if not arguments:
+        raise InvalidInput("kubectl's arguments are missing", hint="e.g. kbootstrap backup kubectl -- get pods -A")
+    if flag := next(filter(_OTHER_SERVER.match, arguments), None):
+        raise InvalidInput(f"{flag.partition('=')[0]} would direct kubectl away from the backup", hint="remove it")
+
+
+def find_kubectl(cluster: Cluster, backup: OpenBackup, emit: Sink) -> Path:
+    """Return the kubectl of the backup's release or, if this machine cannot run it, the one in PATH."""
+    ref = ArtifactRef("kubectl", backup.archive.manifest.kubernetes)
+    binary = fetch_artifacts(cluster, [ref], emit)[ref].path
+    with private_dir() as directory, suppress(CommandFailed):
+        LocalScratch(directory).run((binary, "version", "--client"), seconds=START_SECONDS)
+        return binary
+    if found := shutil.which("kubectl"):
+        return Path(found)
+    raise CommandFailed(f"this machine cannot run {binary}, and has no kubectl in PATH", hint="install kubectl")
+
+
+def run_kubectl(binary: Path, arguments: Sequence[str], port: int, ca: CA) -> int:
+    """Run kubectl as the read-only user of the scratch apiserver on `port`, and return its exit code."""
+    certificate, key = issue_certificate(ca, READER, datetime.now(UTC), CERTIFICATE_DAYS)
+    config = kubeconfig_text(
+        server_url=f"https://{LOOPBACK}:{port}", cluster_name="backup", user=READER.common_name,
+        ca=ca.certificate, certificate=certificate, key=key,
+    )  # fmt: skip
+    with private_dir() as directory:
+        own = {"KUBECONFIG": LocalScratch(directory).write("config", config.encode()), "KUBECACHEDIR": directory}
+        code = subprocess.run([binary, *arguments], env={**os.environ, **own}, check=False).returncode
+    return code if code >= 0 else _SIGNAL_EXIT - code

@@ -1,0 +1,174 @@
+"""A deleted namespace is looked at in the backup and brought back, while another application keeps serving."""
+
+import json
+import secrets
+import subprocess
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from tests.e2e.applications import APPLICATION, AtNodes
+from tests.e2e.conftest import wait_until
+from tests.e2e.continuous import Continuous
+from tests.e2e.probe import probing
+
+SERVICE = """\
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: NodePort, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}
+"""
+SHOP = """\
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: login}
+stringData: {password: first-password}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: database}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers:
+    - name: database
+      image: IMAGE
+      imagePullPolicy: IfNotPresent
+      args: [-conf, /etc/coredns/Corefile]
+      volumeMounts: [{name: corefile, mountPath: /etc/coredns}, {name: data, mountPath: /data}]
+  volumes: [{name: corefile, configMap: {name: corefile}}, {name: data, persistentVolumeClaim: {claimName: data}}]
+---
+apiVersion: GROUP/v1
+kind: Catalog
+metadata: {name: winter}
+spec: {items: 7}
+"""
+CRD = """\
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: catalogs.GROUP}
+spec:
+  group: GROUP
+  scope: Namespaced
+  names: {plural: catalogs, kind: Catalog}
+  versions:
+    - name: v1
+      served: true
+      storage: true
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Shop:
+    """The namespace `name`, which was complete at the time `intact`, and the namespace of another application."""
+
+    cluster: Continuous
+    name: str
+    other: str
+    intact: str
+
+    def get(self, what: str, namespace: str = "") -> dict[str, Any]:
+        return json.loads(self.cluster.bed.kubectl(f"-n {namespace or self.name} get {what} --output=json"))
+
+    def probe(self, namespace: str) -> AtNodes:
+        bed, port = self.cluster.bed, self.get("service/web", namespace)["spec"]["ports"][0]["nodePort"]
+        return AtNodes("", port, "", interval=0.1, hosts=tuple(str(bed.spec.hosts[name].address) for name in bed.nodes))
+
+    def backup_kubectl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
+        bed = self.cluster.bed
+        own = ("-i", bed.inventory, "-I", self.cluster.identity, "--to", self.intact)
+        command = [bed.program, "backup", "kubectl", *own, "--", *arguments]
+        return subprocess.run(command, env=bed._environment(), capture_output=True, text=True, timeout=300, check=False)
+
+
+def wait_for_backup(cluster: Continuous) -> None:
+    revision = cluster.revision()
+    wait_until(lambda: cluster.has(revision), seconds=90, what="the changes are in the object store")
+
+
+def wait_for_pods(cluster: Continuous, namespace: str) -> None:
+    ready = "rollout status deployment/web --timeout=120s", "wait pods --all --for=condition=Ready --timeout=120s"
+    cluster.bed.ssh("cp1", " && ".join(f"kubectl -n {namespace} {command}" for command in ready), timeout=250)
+
+
+@pytest.fixture(scope="module")
+def shop(continuous: Continuous) -> Iterator[Shop]:
+    bed, suffix = continuous.bed, secrets.token_hex(3)
+    name, other = f"shop-{suffix}", f"billing-{suffix}"
+    image = bed.kubectl("-n kube-system get deployment coredns -o jsonpath='{.spec.template.spec.containers[0].image}'")
+    bed.ssh("cp1", "kubectl apply -f -", stdin=CRD.replace("GROUP", f"{name}.test"))
+    for namespace, more in ((other, ""), (name, SHOP.replace("GROUP", f"{name}.test"))):
+        manifests = (APPLICATION + SERVICE + more).replace("IMAGE", image)
+        bed.ssh("cp1", f"kubectl create namespace {namespace} && kubectl -n {namespace} apply -f -", stdin=manifests)
+    for namespace in (other, name):
+        wait_for_pods(continuous, namespace)
+    intact = datetime.now(UTC).isoformat()
+    wait_for_backup(continuous)
+    yield Shop(continuous, name, other, intact)
+    bed.kubectl(f"delete namespace/{name} namespace/{other} crd/catalogs.{name}.test --wait=false --ignore-not-found")
+
+
+def test_kubectl_reads_the_backup_and_cannot_write(shop: Shop) -> None:
+    listed = shop.backup_kubectl("get", f"deploy,catalogs.{shop.name}.test", "-n", shop.name, "-o", "name")
+    assert listed.stdout.split() == ["deployment.apps/web", f"catalog.{shop.name}.test/winter"], listed.stderr
+    assert listed.returncode == 0
+    refused = shop.backup_kubectl("delete", "deploy", "web", "-n", shop.name)
+    assert (refused.returncode, refused.stdout) == (1, "")
+    assert "Forbidden" in refused.stderr
+
+
+def test_a_changed_secret_is_shown_masked_and_overwritten(shop: Shop) -> None:
+    cluster, original = shop.cluster, shop.get("secret/login")["data"]
+    cluster.bed.kubectl(f"""-n {shop.name} patch secret/login -p '{{"stringData": {{"password": "other"}}}}'""")
+    diff = cluster.run("backup", "diff", "--to", shop.intact)
+    cluster.bed.note(diff.out)
+    assert diff.code == 2, diff.text
+    assert [line for line in diff.out.splitlines() if not line.startswith(" ")][:-1] == [
+        f"changed Secret {shop.name}/login"
+    ]
+    assert original["password"] not in diff.text
+    scope = ("-n", shop.name, "--object", "secret/login")
+    restored = cluster.run("restore", *scope, "--to", shop.intact, "--overwrite", "--yes", "--json").expect()
+    assert [json.loads(line) for line in restored.out.splitlines()][-1]["changes"] == 1
+    assert shop.get("secret/login")["data"] == original
+
+
+def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(shop: Shop) -> None:
+    cluster, bed = shop.cluster, shop.cluster.bed
+    kept = ("service/web", "deployment/web", f"catalogs.{shop.name}.test/winter")
+    specs, secret = [shop.get(what)["spec"] for what in kept], shop.get("secret/login")["data"]
+    others = shop.get("deployments,replicasets,pods,services,configmaps", shop.other)["items"]
+    with probing(shop.probe(shop.other)) as probe:
+        bed.ssh("cp1", f"kubectl delete namespace/{shop.name} crd/catalogs.{shop.name}.test", timeout=180)
+        wait_for_backup(cluster)
+        too_late = cluster.run("restore", "--namespace", shop.name, "--yes", "--json")
+        assert too_late.code == 3, too_late.text
+        assert f"the namespace {shop.name} was deleted at" in too_late.out
+        moment = too_late.out.partition("pass --to ")[2].partition('"')[0]
+        command = ("restore", "--namespace", shop.name, "--to", moment)
+        assert cluster.run(*command, "--dry-run").code == 2
+        bed.kill_after((*command, "--yes", "--identity", str(cluster.identity)), "create ReplicaSet")
+        restored = cluster.run(*command, "--yes").expect()
+        wait_for_pods(cluster, shop.name)
+    bed.note(f"{restored.text}restore: {restored.seconds:.1f} s; the other application: {probe.summary(0)}")
+
+    assert not probe.failures(), probe.summary(0)
+    assert shop.get("deployments,replicasets,pods,services,configmaps", shop.other)["items"] == others
+    assert [shop.get(what)["spec"] for what in kept] == specs
+    assert shop.get("secret/login")["data"] == secret
+    assert shop.get("pvc/data")["status"]["phase"] == "Bound"
+    [replica_set] = shop.get("replicasets")["items"]
+    assert replica_set["metadata"]["ownerReferences"][0]["uid"] == shop.get("deployment/web")["metadata"]["uid"]
+    served = shop.probe(shop.name)
+    wait_until(lambda: not any(map(served.ask_host, served.hosts)), seconds=30, what="the shop responds")
+    cluster.run("backup", "diff", "--namespace", shop.name, "--to", moment).expect()

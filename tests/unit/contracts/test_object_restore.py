@@ -1,0 +1,242 @@
+"""Restores of single objects, with a real apiserver and controllers. An earlier listing stands in for the backup."""
+
+import base64
+import json
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from kbootstrap.errors import InvalidInput, PreflightFailed
+from kbootstrap.events import ChangeMade, Event, Note, Sink, ignore
+from kbootstrap.workflows.objects.api import Key, Listing, ObjectApi
+from kbootstrap.workflows.objects.apply import apply_steps
+from kbootstrap.workflows.objects.diff import compare
+from kbootstrap.workflows.objects.kinds import TRANSIENT
+from kbootstrap.workflows.objects.plan import ObjectStep, plan_objects
+from kbootstrap.workflows.objects.scope import Scope, select_for_restore
+from tests.unit.contracts.cached import program
+from tests.unit.contracts.loopback_cluster import Loopback, made
+
+POD = {"containers": [{"name": "web", "image": "web:1"}]}
+WORKLOAD = {"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": POD}}
+JOB = {"template": {"spec": {**POD, "restartPolicy": "Never"}}}
+CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+VOLUME = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/nowhere"}}
+SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+CONTROLLERS = "deployment,replicaset,job,persistentvolume-binder,serviceaccount-token,root-ca-cert-publisher,endpoint"
+
+
+class Cluster:
+    """The loopback cluster, with the steps of a restore as methods."""
+
+    def __init__(self, host: Loopback) -> None:
+        self.kubectl, self.has, self.api = host.kubectl, host.has, ObjectApi(host.control_plane.api)
+
+    def create(self, *objects: dict[str, Any]) -> None:
+        self.kubectl("apply --server-side --validate=ignore --filename=-", *objects)
+
+    def get(self, what: str) -> dict[str, Any]:
+        return json.loads(self.kubectl(f"get {what} --output=json --show-managed-fields"))
+
+    def read(self, *namespaces: str) -> Listing:
+        return self.api.read(namespaces, TRANSIENT, None)
+
+    def plan(self, backup: Listing, scope: Scope, *, overwrite: bool = False, seconds: float = 30) -> list[ObjectStep]:
+        selected = select_for_restore(scope, backup, {})
+        return plan_objects(backup, selected, self.api, lambda _missing: {}, ignore, seconds, overwrite=overwrite)
+
+    def restore(self, backup: Listing, scope: Scope, emit: Sink = ignore, *, overwrite: bool = False) -> dict[Key, str]:
+        return apply_steps(self.plan(backup, scope, overwrite=overwrite), backup, self.api, emit, 10)
+
+
+@pytest.fixture(scope="module")
+def cluster(loopback: Loopback) -> Cluster:
+    scratch = loopback.control_plane.scratch
+    options = (
+        f"--kubeconfig={scratch.path('admin.conf')}",
+        f"--service-account-private-key-file={scratch.path('sa.key')}",
+    )
+    manager = (program("kube-controller-manager"), "--leader-elect=false", "--secure-port=0")
+    scratch.start("workloads", (*manager, *options, f"--controllers={CONTROLLERS}"))
+    return Cluster(loopback)
+
+
+def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def crd(kind: str, **more: object) -> dict[str, Any]:
+    spec = {
+        "group": "shop.test",
+        "scope": "Namespaced",
+        "names": {"plural": f"{kind.lower()}s", "kind": kind},
+        "versions": [{"name": "v1", "served": True, "storage": True, "schema": SCHEMA}],
+    }
+    return made("CustomResourceDefinition", f"{kind.lower()}s.shop.test", "apiextensions.k8s.io/v1", spec=spec | more)
+
+
+def with_metadata(item: dict[str, Any], **metadata: object) -> dict[str, Any]:
+    return {**item, "metadata": {**item["metadata"], **metadata}}
+
+
+def owned(item: dict[str, Any], owner: dict[str, Any]) -> dict[str, Any]:
+    reference = {name: owner[name] for name in ("apiVersion", "kind")} | {"controller": True}
+    return with_metadata(
+        item, ownerReferences=[reference | {name: owner["metadata"][name] for name in ("name", "uid")}]
+    )
+
+
+def notes(steps: list[ObjectStep]) -> dict[str, str]:
+    return {str(step.key): f"{step.action}: {step.note}" for step in steps}
+
+
+class Killed(Exception):
+    """Stands for the end of the process."""
+
+
+def test_a_deleted_namespace_comes_back_although_every_run_is_killed(cluster: Cluster) -> None:
+    token = made("Secret", "shop/token", type="kubernetes.io/service-account-token")
+    cluster.create(
+        crd("Database"),
+        made("Namespace", "shop"),
+        made("ServiceAccount", "shop/default", imagePullSecrets=[{"name": "registry"}]),
+        with_metadata(token, annotations={"kubernetes.io/service-account.name": "default"}),
+        made("PersistentVolume", "kept", spec={**VOLUME, "persistentVolumeReclaimPolicy": "Retain"}),
+        made("PersistentVolumeClaim", "shop/data", spec=CLAIM),
+        made("Deployment", "shop/web", "apps/v1", spec={**WORKLOAD, "replicas": 1}),
+        made("Service", "shop/web", spec={"type": "NodePort", "selector": {"a": "b"}, "ports": [{"port": 80}]}),
+        made("Job", "shop/migrate", "batch/v1", spec=JOB),
+        made("Job", "shop/broken", "batch/v1", spec={**JOB, "backoffLimit": 0}),
+    )
+    for job, phase, condition in (("migrate", "Succeeded", "Complete"), ("broken", "Failed", "Failed")):
+        pods = f"-n shop get pods --selector=job-name={job} --output=name"
+        until(lambda pods=pods: cluster.kubectl(pods))
+        status = json.dumps({"status": {"phase": phase}})
+        cluster.kubectl(f"-n shop patch {cluster.kubectl(pods)} --subresource=status --patch='{status}'")
+        cluster.kubectl(f"-n shop wait job/{job} --for=condition={condition}")
+    cluster.create(made("Database", "shop/orders", "shop.test/v1", spec={"size": 1}))
+    cluster.create(owned(made("Secret", "shop/orders", stringData={"a": "b"}), cluster.get("-n shop database/orders")))
+    cluster.kubectl("-n shop wait pvc/data --for=jsonpath={.status.phase}=Bound")
+    backup, scope = cluster.read("shop"), Scope(("shop",))
+    cluster.kubectl("delete namespace/shop crd/databases.shop.test --wait=false")
+    with pytest.raises(PreflightFailed) as refused:
+        cluster.plan(backup, scope, seconds=0)
+    assert "Namespace shop is terminating" in str(refused.value.problems)
+    with pytest.raises(InvalidInput, match="shop was deleted at"):
+        cluster.plan(cluster.read("shop"), scope)
+
+    def kill(event: Event) -> None:
+        if isinstance(event, ChangeMade):
+            raise Killed
+
+    for _ in backup.objects:
+        try:
+            assert cluster.restore(backup, scope, kill) == {}
+            break
+        except Killed:
+            continue
+
+    assert {step.action for step in cluster.plan(backup, scope)} == {"skip"}
+    cluster.kubectl("-n shop wait pvc/data --for=jsonpath={.status.phase}=Bound")
+    live = cluster.read("shop")
+    assert [str(one.key) for one in compare(backup, live, scope)] == ["Secret shop/token"]
+    assert live.objects[Key("", "Secret", "shop", "token")]["data"]["token"]
+    uids = {item["metadata"]["uid"] for item in live.objects.values()}
+    for key, item in live.objects.items():
+        if key.kind == "ReplicaSet" or key[1:] == ("Secret", "shop", "orders"):
+            assert item["metadata"]["ownerReferences"][0]["uid"] in uids
+    assert [key.name[:4] for key in live.objects if key.kind in ("Pod", "ReplicaSet")] == ["web-", "web-"]
+    assert cluster.get("-n shop job/migrate")["status"]["conditions"][-1]["type"] == "Complete"
+    cluster.create(made("Deployment", "shop/web", "apps/v1", spec={**WORKLOAD, "replicas": 2}))  # must not conflict
+
+
+def test_existing_objects_are_skipped_unless_overwritten(cluster: Cluster) -> None:
+    def release(revision: int, status: str) -> dict[str, Any]:
+        record = made("Secret", f"edited/web.v{revision}", type="helm.sh/release.v1", stringData={"release": status})
+        return with_metadata(record, labels={"name": "web"})
+
+    secret = made("Secret", "edited/login", stringData={"password": "first-value", "user": "same-value"})
+    cluster.create(made("Namespace", "edited"), release(1, "deployed"))
+    cluster.kubectl("apply --validate=ignore --filename=-", secret)
+    until(lambda: cluster.has("-n edited serviceaccount/default"))
+    backup, scope = cluster.read("edited"), Scope(("edited",))
+    cluster.kubectl("apply --validate=ignore --filename=-", secret | {"stringData": {"password": "second-value"}})
+    cluster.kubectl("-n edited delete secret/web.v1")
+    cluster.create(release(2, "upgraded"))
+
+    changed, *others = compare(backup, cluster.read("edited"), scope)
+    assert [(one.change, one.key.name) for one in others] == [("deleted", "web.v1"), ("created", "web.v2")]
+    assert "+  password: (hidden, changed)" in changed.diff
+    for value in ("first-value", "second-value", "same-value"):
+        assert value not in changed.diff
+        assert base64.b64encode(value.encode()).decode() not in changed.diff
+    planned = notes(cluster.plan(backup, scope))
+    assert planned["Secret edited/login"] == "skip: exists and differs; --overwrite replaces it"
+    assert planned["Secret edited/web.v1"] == "skip: Helm has changed the release edited/web since"
+    assert cluster.restore(backup, Scope(objects=("secrets/login",)), overwrite=True) == {}
+    assert base64.b64decode(cluster.get("-n edited secret/login")["data"]["password"]) == b"first-value"
+
+
+def test_rejected_objects_do_not_stop_the_others(cluster: Cluster) -> None:
+    service = made("Service", "strict/web", spec={"type": "LoadBalancer", "externalTrafficPolicy": "Local"})
+    service["spec"]["ports"] = [{"port": 80}]
+    database = {**WORKLOAD, "replicas": 0, "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": CLAIM}]}
+    cluster.create(
+        made("Namespace", "strict"),
+        service,
+        made("PersistentVolumeClaim", "strict/data-db-0", spec=CLAIM | {"storageClassName": "none"}),
+        made("StatefulSet", "strict/db", "apps/v1", spec=database),
+        made("ConfigMap", "strict/settings"),
+    )
+    backup, scope, taken = cluster.read("strict"), Scope(("strict",)), cluster.get("-n strict service/web")["spec"]
+    cluster.kubectl("-n strict delete service/web pvc/data-db-0 statefulset/db configmap/settings")
+    limit = {"type": "PersistentVolumeClaim", "max": {"storage": "1Mi"}}
+    cluster.create(
+        made("Service", "default/thief", spec=taken), made("LimitRange", "strict/a", spec={"limits": [limit]})
+    )
+
+    events: list[Event] = []
+    failures = cluster.restore(backup, scope, events.append)
+    assert [key.name for key in failures] == ["data-db-0", "db"]
+    assert "maximum storage usage" in next(iter(failures.values()))
+    assert cluster.has("-n strict configmap/settings")
+    assert len([event for event in events if isinstance(event, Note) and "gets another" in event.text]) == 3
+    cluster.create(made("LimitRange", "strict/a", spec={"limits": [limit | {"max": {"storage": "1Ti"}}]}))
+    until(lambda: cluster.restore(backup, scope) == {})
+    assert cluster.has("-n strict statefulset/db")
+
+
+def test_custom_resources_are_read_without_their_conversion_webhook(cluster: Cluster) -> None:
+    def versions(storage: str) -> list[dict[str, Any]]:
+        return [{"name": name, "served": True, "storage": name == storage, "schema": SCHEMA} for name in ("v2", "v1")]
+
+    webhook = {"conversionReviewVersions": ["v1"], "clientConfig": {"service": {"namespace": "gone", "name": "gone"}}}
+    conversion = {"strategy": "Webhook", "webhook": webhook}
+    cluster.create(crd("Cart", versions=versions("v1"), conversion=conversion))
+    cluster.kubectl("wait crd/carts.shop.test --for=condition=Established")
+    cluster.api.send("POST", "/apis/shop.test/v1/namespaces/default/carts", made("Cart", "old", "shop.test/v1"))
+    assert Key("shop.test", "Cart", "default", "old") in cluster.read("default").objects
+    cluster.create(crd("Cart", versions=versions("v2"), conversion=conversion))
+    assert Key("shop.test", "Cart", "default", "old") in cluster.read("default").objects
+
+
+@pytest.mark.parametrize(
+    ("scope", "message", "hint"),
+    [
+        (Scope(("defualt",)), "no namespace defualt", "did you mean default?"),
+        (Scope(objects=("deploymnet/web",)), "no kind deploymnet", "did you mean deployment?"),
+        (Scope(objects=("svc/kubernets",)), "no such object", "did you mean kubernetes?"),
+        (Scope(objects=("lease/a",)), "neither restored nor compared", "backup kubectl"),
+        (Scope(objects=("sa/default",)), "matches 2 objects", "-n kube-system --object serviceaccounts/default"),
+    ],
+)
+def test_a_wrong_name_gets_a_suggestion(cluster: Cluster, scope: Scope, message: str, hint: str) -> None:
+    until(lambda: cluster.has("-n kube-system serviceaccount/default"))
+    with pytest.raises(InvalidInput, match=message) as refused:
+        cluster.plan(cluster.read("default", "kube-system"), scope)
+    assert hint in str(refused.value.hint)
