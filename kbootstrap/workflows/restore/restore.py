@@ -145,16 +145,17 @@ def _with_volumes(ready: PreparedRestore, options: RestoreOptions) -> PreparedRe
         return replace(ready, volume_warnings=_volume_warnings(ready, stored))
     try:
         local = [volume for volume, is_claimed in stored().items() if is_claimed and volume.path]
-        stranded = [volume for volume in local if not volume.nodes <= ready.connections.keys()]
-        placed = [volume for volume in local if volume not in stranded]
-        plan = plan_directories(cluster, ready.connections, placed, ready.archive.manifest.made, options.selection)
-    except ValueError as error:
+    except (CommandFailed, ValueError) as error:
+        if options.dry_run:  # it may have no place for a scratch etcd
+            return replace(ready, volume_warnings=(f"The backup's volumes cannot be listed: {error}.",))
         raise CommandFailed(f"the backup's volumes cannot be listed: {error}", hint=hint) from error
+    stranded = [volume for volume in local if not volume.nodes <= ready.connections.keys()]
+    placed = [volume for volume in local if volume not in stranded]
+    try:
+        plan = plan_directories(cluster, ready.connections, placed, ready.archive.manifest.made, options.selection)
     except CommandFailed as error:
-        message = f"the volumes cannot be restored: {error.message}"
-        raise CommandFailed(
-            message, output=error.output, hint="; or, ".join(filter(None, (error.hint, hint)))
-        ) from error
+        hint = f"{error.hint or 'repair the target'}; or, {hint}"
+        raise CommandFailed(f"volumes cannot be restored: {error.message}", output=error.output, hint=hint) from error
     missing = tuple(one for one in plan if not one.exists)
     warnings = (
         *_volume_warnings(ready, stored, [one.volume for one in missing]),
@@ -162,8 +163,8 @@ def _with_volumes(ready: PreparedRestore, options: RestoreOptions) -> PreparedRe
         *(one.describe() for one in missing),
         *(
             f"Volume of claim {one.namespace}/{one.claim}: NOT RESTORED, as its node {min(one.nodes)} is gone."
-            " Afterward, delete the claim and its PersistentVolume, and run"
-            f" `kbootstrap restore --namespace {one.namespace} --node NODE`."
+            " Afterward, delete the claim and its PersistentVolume, and restore them from the same backup with"
+            f" `--namespace {one.namespace} --node HOST`."
             for one in stranded
         ),
     )

@@ -1,5 +1,6 @@
 """The volumes in a real snapshot, compared with those of a real apiserver."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -9,15 +10,18 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.workflows.archives.archive import open_archive
+from kbootstrap.workflows.archives.opening import BackupSelection
 from kbootstrap.workflows.planning.planner import InitialFacts
-from kbootstrap.workflows.restore.restore import PreparedRestore, _volume_warnings
+from kbootstrap.workflows.restore.restore import PreparedRestore, RestoreOptions, _with_volumes
+from kbootstrap.workflows.volumes.restore import PROVISIONER
+from tests.fakes import FakeConnection
 from tests.golden import contexts
 from tests.unit.contracts.loopback_cluster import Loopback, made
 from tests.unit.workflows.restore.backups import BACKUP, CLUSTER
 
 
-def volume(name: str, claim: str) -> dict[str, Any]:
-    node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["w1"]}]}
+def volume(name: str, claim: str, host: str = "w1") -> dict[str, Any]:
+    node = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [host]}]}
     spec = {
         "capacity": {"storage": "1Gi"},
         "accessModes": ["ReadWriteOnce"],
@@ -32,6 +36,8 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
     claims = {"same": "same", "free": "", "released": "old", "deleted": "cache", "first": "db"}
     api.kubectl("create --filename=-", *(volume(*one) for one in claims.items()))
     api.kubectl("""patch pv released --subresource=status --patch='{"status": {"phase": "Released"}}'""")
+    api.kubectl("create --filename=-", volume("stranded", "far", "gone"))
+    api.kubectl(f"annotate pv same released deleted stranded {'='.join(PROVISIONER)}")
     maker = replace(api.control_plane.backup(), directory=tmp_path)
     maker.make()
     api.kubectl("delete pv free released deleted first")
@@ -51,7 +57,8 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
             resumed=False,
             run=Mock(emit=ignore),
         )
-        created, *deleted = _volume_warnings(ready, dry_run=False)
+        options = RestoreOptions(BackupSelection(maker.identity))
+        created, *deleted = _with_volumes(ready, options).volume_warnings
         assert created == (
             "Claim shop/db got the volume second after the backup: its data remains at /srv/second on w1,"
             " but nothing uses or deletes it."
@@ -60,8 +67,21 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
             "Claim shop/cache lost the volume deleted",
             "Claim shop/db lost the volume first",
         ]
-        [unknown] = _volume_warnings(replace(ready, looks={"cp1": InitialFacts(Facts(), 0.0)}), dry_run=False)
+
+        worker = FakeConnection("w1")
+        worker.expect(re.compile(".*/srv/same.*"), "exists")
+        worker.expect(re.compile(".*"))
+        backup = {"recipients": ["age1" + "q" * 58], "targets": {"disk": {"type": "local", "path": "/mnt"}}}
+        cluster = contexts.cluster(ready.cluster.hosts, {"backup": {**backup, "volumes": True}})
+        planned = _with_volumes(replace(ready, cluster=cluster, connections={"cp1": api, "w1": worker}), options)
+        assert [(one.volume.path, one.host) for one in planned.volumes] == [("/srv/deleted", "w1")]
+        _, lost, kept, empty, stranded = planned.volume_warnings
+        assert (lost, kept) == (deleted[1], "Volumes that keep their current data: 1.")
+        assert empty.startswith("Volume of claim shop/cache: NO BACKUP")
+        assert stranded.startswith("Volume of claim shop/far: NOT RESTORED")
+
+        [unknown] = _with_volumes(replace(ready, looks={"cp1": InitialFacts(Facts(), 0.0)}), options).volume_warnings
         assert unknown.endswith("cannot be listed: the API does not respond.")
         archive.database.write_bytes(b"damaged")
-        [unknown] = _volume_warnings(ready, dry_run=False)
+        [unknown] = _with_volumes(ready, options).volume_warnings
         assert "cannot be listed" in unknown

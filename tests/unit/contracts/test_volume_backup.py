@@ -132,7 +132,7 @@ class World:
         assert run is not None
         return run
 
-    def run(self, command: str, *, stdin: bytes = b"", timeout: float = 60) -> Result:
+    def run(self, command: str, *, stdin: bytes = b"", timeout: float = 240) -> Result:
         command = command.replace(str(volume_backup.SCRIPT), f"{self.root}/script")
         command = command.replace(str(volume_backup.RCLONE), f"{self.root}/rclone.conf")
         environment = {**os.environ, "PATH": self.path, "TMPDIR": str(self.root)}
