@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Self
 
 from kbootstrap.formats import from_value, to_value
+from kbootstrap.probes.throttle import MIN_RATE
 
 RATE = 50.0
 """Maximum requests per second of a probe, which resolves a gap of 20 ms."""
@@ -71,12 +72,12 @@ class Probe:
     credentials: Credentials | None = None
     strict: bool = True
     throttled: bool = True
-    """Whether the prober's rate limit applies. If not, the probe is a constant load."""
+    """Whether every rate limit applies. If not, the probe is a constant load, unless the limit is below MIN_RATE."""
 
     def interval(self, serial: int, limit: float) -> float:
         """Return the seconds until the next request, at no more than `limit` requests a second if throttled."""
         rate = self.rate / (SLOWDOWN if self.body and serial >= self.slow_after else 1)
-        return 1 / (min(limit, rate) if self.throttled else rate)
+        return 1 / (min(limit, rate) if self.throttled or limit < MIN_RATE else rate)
 
     def content(self, serial: int) -> bytes:
         """Return the body of request number `serial`; empty for a GET."""

@@ -22,6 +22,7 @@ from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.probes.pace import IDLE_RATE
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
 from kbootstrap.workflows.backups.targets import target_sources
 from kbootstrap.workflows.restore.record import IN_PROGRESS
@@ -88,6 +89,7 @@ def _restore(ctx: DrillContext, identity: Path) -> None:
     fault_at = ctx.timeline.first(EventKind.FAULT)
     if fault_at is None:
         return
+    ctx.recording.set_limit(IDLE_RATE)  # the writes to measure are over, and more load would only delay the restore
 
     def postpone_undo() -> None:
         undo, mark = dict.fromkeys(ctx.targets, START), drill_marker(ctx.owner, TOTAL_LOSS.name)

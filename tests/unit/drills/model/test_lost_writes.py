@@ -51,6 +51,6 @@ def test_a_loss_of_unknown_extent_is_not_within_the_budget(course: Evidence, rea
     assert reason in found.detail
 
 
-def test_a_constant_load_ignores_the_rate_limit() -> None:
-    probe = Probe("etcd-write", (), "/", rate=50)
-    assert (probe.interval(0, 5), replace(probe, throttled=False).interval(0, 5)) == (1 / 5, 1 / 50)
+@pytest.mark.parametrize(("throttled", "limit", "rate"), [(True, 5, 5), (False, 5, 50), (False, 1, 1)])
+def test_a_constant_load_slows_down_only_when_all_probes_idle(throttled: bool, limit: int, rate: int) -> None:
+    assert Probe("etcd-write", (), "/", rate=50, throttled=throttled).interval(0, limit) == 1 / rate
