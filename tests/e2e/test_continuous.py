@@ -79,7 +79,7 @@ def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_a
                 highest = min(revision for before, revision, _ in seen if before >= moment)
                 assert lowest <= backup.revision <= highest
                 require_same_keys(partial(etcd.member.run_etcdctl, etcd.scratch), live, backup.revision)
-    wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+    bed.run("up").expect()  # repeats a snapshot that failed while the target was away
 
 
 def test_a_gap_is_reported_and_closed_by_a_snapshot_and_rehearsed(continuous):
