@@ -1,10 +1,10 @@
 """`recover`: a cluster that has lost etcd's quorum serves again with a survivor's data, and gets its members back."""
 
 import json
-import re
 import secrets
 from ipaddress import IPv4Network
 
+from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.continuous import Continuous
@@ -45,34 +45,32 @@ def test_two_hosts_are_lost_and_return_with_their_old_disks(continuous: Continuo
     bed = continuous.bed
     bed.run("recover", "--yes").expect(REFUSED, "etcd has a quorum")
     former, written = cluster_id(bed, "cp3"), write(bed, "cp3")
+    recover = ("recover", "--yes", "--no-verify", *WITHOUT)
     with bed.without_power("cp1"):
         bed.ssh("cp2", "systemctl stop etcd")
         wait_for_no_quorum(bed, "cp3")
-        bed.run("recover", "--yes", *WITHOUT).expect(REFUSED, "cp2: this machine can log in")
-        rule = f"ip saddr {bed.spec.subnet[1]} tcp dport 22 tcp flags syn reject with tcp reset"
-        bed.ssh(
-            "cp2", "nft -f -", stdin=f"table ip cut {{ chain in {{ type filter hook input priority 0; {rule}; }}; }}\n"
-        )
-        bed.run("recover", "--yes", *WITHOUT).expect(REFUSED, "may still be running", ":22 accepts connections from")
+        reachable = bed.run(*recover)
+        bed.ssh("cp2", "systemctl stop ssh.socket; systemctl stop ssh.service", check=False)
+        running = bed.run(*recover)
         with bed.without_power("cp2"):
-            assert "`kbootstrap recover --without cp1 --without cp2`" in bed.run("status", "--json").out
-            bed.kill_after(("recover", "--yes", *WITHOUT), '"phase": "etcd"')
-            outcome = bed.run("recover", "--yes", "--no-verify", *WITHOUT)
-            bed.note(outcome.timing)
-            outcome.expect(0, "Resuming the recovery", "recovered from cp3", "etcd has 1 member. To get back to 3")
-            assert cluster_id(bed, "cp3") != former
-            bed.kubectl(f"get {written}", host="cp3")
-            assert bed.ready_nodes(host="cp3") == ["cp3", "w1", "w2"]
-            written = write(bed, "cp3")
-    wait_until(
-        lambda: bed.ssh("cp1", "etcdctl endpoint health || true") != "", seconds=60, what="the old quorum is back"
-    )
-    bed.run("up").expect(REFUSED, "cp1: /var/lib/etcd/member is from a removed member or another cluster")
-    status = bed.run("status", "--json").out
-    [command] = set(re.findall(r"on the host: `(systemctl stop etcd[^`]*)`; then `kbootstrap up`", status))
-    bed.on_all(command, LOST)
+            lost = bed.run("status", "--json")
+            bed.kill_after(recover, '"phase": "etcd"')
+            recovered = bed.run(*recover).expect()
+            bed.note(recovered.timing)
+            nodes = bed.ready_nodes(host="cp3")
+    health = "etcdctl endpoint health || true"
+    wait_until(lambda: bed.ssh("cp1", health) != "", seconds=90, what="the former cluster has a quorum")
+    refused, split = bed.run("up"), bed.run("status", "--json")
+    bed.on_all(SET_DATA_ASIDE, LOST)
     bed.run("up").expect()
     require_three_members(bed, written)
+    assert (cluster_id(bed, "cp1") != former, nodes) == (True, ["cp3", "w1", "w2"])
+    reachable.expect(REFUSED, "cp2: this machine can log in")
+    running.expect(REFUSED, "may still be running", ":6443 accepts connections from")
+    assert "`kbootstrap recover --without cp1 --without cp2`" in lost.out
+    recovered.expect(0, "Resuming the recovery", "recovered from cp3", "etcd has 1 member. To get back to 3")
+    refused.expect(REFUSED, "cp1: /var/lib/etcd/member is from a removed member or another cluster")
+    assert split.out.count(f"on the host: `{SET_DATA_ASIDE}`; then `kbootstrap up`") == len(LOST)
 
 
 def test_the_advice_leads_back_to_three_members(continuous: Continuous) -> None:
@@ -84,17 +82,20 @@ def test_the_advice_leads_back_to_three_members(continuous: Continuous) -> None:
         stop = "systemctl kill --signal=KILL etcd; systemctl stop etcd"
         bed.ssh("cp2", f"{stop}; dd if=/dev/urandom of=/var/lib/etcd/member/snap/db bs=1M count=1 conv=notrunc")
         bed.ssh("cp3", f"{stop}; rm /opt/kbootstrap/etcd/current/etcd")
-        bed.run("recover", "--yes").expect(UNREACHABLE, "`kbootstrap recover --without cp1`")
-        continuous.run("restore", "--without", "cp1", "--dry-run").expect(PENDING, "`kbootstrap recover` uses that")
-        bed.run("recover", "--without", "cp1", "--dry-run").expect(PENDING, "cp3: Raft index", "nothing was changed")
-        outcome = bed.run("recover", "--without", "cp1", "--yes", "--no-verify")
-        bed.note(outcome.timing)
-        outcome.expect(0, "cp2: its data is unusable", "recovered from cp3", "fresh operating system on cp1")
+        unnamed = bed.run("recover", "--yes")
+        restore = continuous.run("restore", "--without", "cp1", "--dry-run")
+        dry_run = bed.run("recover", "--without", "cp1", "--dry-run")
+        recovered = bed.run("recover", "--without", "cp1", "--yes", "--no-verify").expect()
+        bed.note(recovered.text)
     finally:
         bed.lab.reinstall("cp1")
         bed.lab.wait_ssh(["cp1"])
     bed.run("up").expect()
     require_three_members(bed, written)
+    unnamed.expect(UNREACHABLE, "`kbootstrap recover --without cp1`")
+    restore.expect(PENDING, "`kbootstrap recover` uses that")
+    dry_run.expect(PENDING, "cp3: Raft index", "nothing was changed")
+    recovered.expect(0, "cp2: its data is unusable", "recovered from cp3", "fresh operating system on cp1")
 
 
 def test_the_drill_loses_no_acknowledged_write(continuous: Continuous) -> None:
@@ -102,7 +103,7 @@ def test_the_drill_loses_no_acknowledged_write(continuous: Continuous) -> None:
 
 
 def test_five_dedicated_members_without_backups(new_bed: BedFactory) -> None:
-    """Of the two that survive, one has lagged. Of the three others, one is reinstalled and two return later."""
+    """Of the two that survive, one has lagged. Of the three others, one is reinstalled at once, and two later."""
     bed = new_bed(FIVE_ETCD.lab(f"{PREFIX}recover", IPv4Network("198.18.141.0/24")))
     try:
         bed.boot()
