@@ -2,8 +2,8 @@
 
 import json
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable
+from contextlib import ExitStack
 from datetime import timedelta
 from typing import TYPE_CHECKING, Annotated
 
@@ -16,12 +16,12 @@ from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.backup_objects import Namespaces, Objects, object_plan_value, show_object_plan
 from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
+from kbootstrap.cli.commands.restore_screen import StagedScreen
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.commands.verify import run_verification
 from kbootstrap.cli.terminal.formatting import pluralize
-from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput
-from kbootstrap.events import Event, Note, Sink, ignore
+from kbootstrap.events import Note
 
 if TYPE_CHECKING:
     from kbootstrap.workflows.objects.restore import PreparedObjects
@@ -115,43 +115,18 @@ def restore(
     return 0 if run_verification(cluster_without(cluster, abandoned), json_=json_) else CheckFailed.exit_code
 
 
-class _RestoreScreen(Screen):
-    """The output of `restore`: progress while it is prepared and while it runs, with a prompt in between."""
-
-    _sink: Sink = staticmethod(ignore)
-
-    def emit(self, event: Event) -> None:
-        """Forward an event to the current stage's progress display; preparing and running each have their own."""
-        self._sink(event)
-
-    @contextmanager
-    def stage(self) -> Iterator[None]:
-        """Show a progress display for the events passed to `emit` while the context is open."""
-        with self.progress("restore") as self._sink:
-            yield
-        self._sink = ignore
+class _RestoreScreen(StagedScreen):
+    """The output of `restore`."""
 
     def finish(self, ready: "RestoreInputs", playbook: str, workflow: Callable[[], None], *, ask: bool) -> int:
         """Confirm and run a prepared restore or undo, or preview its playbook in a dry run. Return the exit code."""
-        from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415 - heavy; not for --help
-        from kbootstrap.workflows.restore.planner import plan_restore  # noqa: PLC0415
-
-        name = ready.cluster.name
         if self.dry_run:
-            with self.stage():
-                plan = plan_restore(ready, builtin_playbook(playbook)).plan
-            self.print("After the changes to etcd, the inventory is applied as with `up`, which starts all services.")
-            return self.show_preview(plan, {})
-        if ask:
-            self.confirm_name(name)
-        began = time.monotonic()
-        with self.stage():
-            workflow()
-        seconds = time.monotonic() - began
+            return self.preview(ready, playbook)
+        name = ready.cluster.name
+        seconds = self.confirm_and_run(name, workflow, ask=ask)
         if self.json_:
             typer.echo(json.dumps({"event": "Restored", "cluster": name, "seconds": round(seconds, 2)}))
         else:
-            Output(aside=True).print(self.timings.table())
             self.print(f"Cluster [bold]{escape(name)}[/] restored in {seconds:.1f} s.")
         return 0
 
