@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path, PurePosixPath
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -145,13 +146,16 @@ def test_learners_and_alarms(tmp_path: Path, stack: ExitStack) -> None:
     until(lambda: "space exceeded" in voter.ask("put", "/a", "x" * 100_000).stderr, 30)
     until(lambda: "NOSPACE" in learner.ask("endpoint", "status").stdout, 30)
     until(lambda: (tmp_path / "m1/member/snap/db").read_bytes().count(b"/a") > 0, 30)
+    own = json.loads(voter.ask("endpoint", "status", "-wjson").stdout)[0]["Status"]["leader"]
+    alarm = json.dumps({"action": "ACTIVATE", "memberID": str(own), "alarm": "CORRUPT"}).encode()
+    build_opener(ProxyHandler({})).open(f"{client}/v3/maintenance/alarm", alarm, timeout=10).close()
     kill(voter, client)
     kill(learner, learner_client)
     from_learner = snapshot_of(tmp_path / "m1/member", tmp_path)
     assert (from_learner.revision > 1, from_learner.damage) == (True, ""), from_learner
     assert from_learner.log_error == "panic: removed all voters"
     from_voter = snapshot_of(tmp_path / "m0/member", tmp_path)
-    assert (from_voter.log_error, from_voter.damage, from_voter.diverged) == ("", "", False)
+    assert (from_voter.log_error, from_voter.damage, from_voter.diverged) == ("", "", True)
     restore = ("snapshot", "restore", tmp_path / SNAPSHOT, f"--data-dir={tmp_path}/new", "--name=new")
     cluster = (f"--initial-cluster=new={peer}", f"--initial-advertise-peer-urls={peer}")
     subprocess.run([program("etcdutl"), *restore, *cluster], check=True, capture_output=True)
