@@ -53,6 +53,7 @@ nav:
       - Recover:
           - how-to/troubleshooting.md
           - how-to/backups.md
+          - how-to/volumes.md
           - how-to/restore.md
           - how-to/restore-objects.md
           - how-to/disaster-recovery.md

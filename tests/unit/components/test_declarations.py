@@ -109,7 +109,8 @@ def test_reset_removes_every_released_unit() -> None:
 
 def test_restore_stops_the_api_clients_and_backups() -> None:
     clients = "kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy flanneld kube-router"
-    assert {*STOPPED_UNITS} == {TIMER, SERVICE, FAILURE_SERVICE, *(f"{name}.service" for name in clients.split())}
+    services = {f"{name}.service" for name in (*clients.split(), "etcd-backup-changes", "volume-backup")}
+    assert {*STOPPED_UNITS} == {TIMER, SERVICE, FAILURE_SERVICE, "volume-backup.timer", *services}
 
 
 def test_validation_knows_the_ports_of_optional_daemons() -> None:
