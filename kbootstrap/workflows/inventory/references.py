@@ -9,6 +9,7 @@ from typing import Literal
 
 from pydantic import ValidationError
 
+from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.cluster.inventory_objects import RECORD_LABEL, RECORD_NAMESPACE
 from kbootstrap.components.control_plane import backup
 from kbootstrap.components.endpoint import edge
@@ -31,6 +32,7 @@ _Keys = tuple[str, ...]
 _COPIES = {
     "*ssh.identity_file": "not on the cluster; authorize a new key on the hosts",
     "*ssh.known_hosts": "not on the cluster; recreate it with ssh-keyscan, and check the fingerprints",
+    "backup.targets.*.volume_account.*": f"{volume_backup.RCLONE} on nodes",
     "backup.targets.*.secrets.*": f"{backup.RCLONE} on etcd hosts; {TARGETS}/{{2}}/{{4}} in a key export",
     "backup.targets.*.known_hosts": f"{backup.KNOWN_HOSTS}/{{2}} on etcd hosts",
     "containerd.registries.*.ca_file": f"{CERTS}/{{2}}/ca.crt on nodes",
@@ -46,7 +48,7 @@ _COPIES = {
     "addons.monitoring.alertmanager": "the Secret alertmanager in monitoring",
     "addons.monitoring.secrets.*": "{3} in the Secret alertmanager-secrets in monitoring",
 }
-"""Where a copy may be found, by a pattern for the inventory key. `{N}` is the Nth part of that key."""
+"""Where a copy may be found, by the first pattern that matches the key. `{N}` is the Nth part of that key."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ backup:
   recipients: [{pyrage.x25519.Identity.generate().to_public()}]
   targets:
     vault: {{type: sftp, path: /srv, secrets: {{key_pem: {{file: vault.key}}}}, known_hosts: vault.hosts}}
+    s3: {{type: s3, path: b, volume_account: {{secrets: {{secret_access_key: {{file: volumes.key}}}}}}}}
 containerd: {{registries: {{"r.example.com:5000": {{ca_file: r.crt, username: me, password_file: r.pw}}}}}}
 registry: {{users: {{ci: {{file: ci.pw}}}}}}
 applications: {{shop: {{server_names: [shop.example.com], node_port: 30080, certificate: s.crt, key: s.key}}}}
@@ -173,6 +174,7 @@ def test_every_reference_is_listed_with_its_copy(store: Store, monkeypatch: pyte
         "PROXY_PW": "/etc/containerd/",
         "vault.key": "targets/vault/key_pem",
         "vault.hosts": ".known_hosts/vault",
+        "volumes.key": "volume-backup.conf on nodes",
         "r.crt": "certs.d/r.example.com:5000/ca.crt",
         "r.pw": "certs.d/r.example.com:5000/hosts.toml",
         "ci.pw": "new password",
