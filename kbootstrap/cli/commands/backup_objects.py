@@ -76,7 +76,7 @@ def diff(
     objects: Objects = None,
     json_: options.Json = False,
 ) -> int:
-    """Show the objects that differ between a backup and the cluster.
+    """Show which objects have changed since a backup.
 
     Values of Secrets are masked. Status, events, leases and objects that controllers generate are left out. Exits with
     2 if there are differences, and with 1 if a kind could not be compared.

@@ -1,7 +1,6 @@
 """The `restore` command: restore the cluster or single objects from a backup, or undo the last restore."""
 
 import json
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from datetime import timedelta
@@ -138,12 +137,9 @@ class _RestoreScreen(StagedScreen):
         if self.dry_run:
             typer.echo(json.dumps(object_plan_value(ready)) if self.json_ else "Dry run: nothing was changed.")
             return CHANGES_PENDING if ready.changes else 0
-        if ask and ready.changes:
-            self.confirm_name(ready.cluster.name)
-        began = time.monotonic()
-        with self.stage():
-            restore_objects(ready)
-        seconds = time.monotonic() - began
+        seconds = self.confirm_and_run(
+            ready.cluster.name, lambda: restore_objects(ready), ask=ask and bool(ready.changes)
+        )
         if self.json_:
             restored = {"event": "Restored", "cluster": ready.cluster.name, "seconds": round(seconds, 2)}
             typer.echo(json.dumps(restored | object_plan_value(ready)))

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from http.client import HTTPException
@@ -25,6 +25,8 @@ USER = CertificateSpec("kbootstrap-restore", ("system:masters",), client=True)
 """The user that appears in the cluster's audit log."""
 
 PARALLEL_REQUESTS = 4
+
+_GO_ESCAPES = {ord(character): f"\\u{ord(character):04x}" for character in "<>&\u2028\u2029"}
 
 Kind = tuple[str, str]
 """An API group and a kind in it."""
@@ -49,6 +51,11 @@ class Key(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.kind} {self.namespace}{'/' if self.namespace else ''}{self.name}"
+
+
+def version_of(item: Object) -> str:
+    """Return an object's API version without its group."""
+    return str(item["apiVersion"].rpartition("/")[2])
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +115,7 @@ class ObjectApi:
         content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Accept": accept, "Content-Type": content_type, "User-Agent": USER.common_name}
         try:
-            status, content = self.server.request(method, path, json.dumps(body) if body else None, headers)
+            status, content = self.server.request(method, path, _encode(body) if body else None, headers)
         except (OSError, HTTPException) as error:
             raise Unreachable(f"the Kubernetes API does not respond: {error}", command=f"{method} {path}") from error
         if status >= HTTPStatus.BAD_REQUEST:
@@ -123,6 +130,13 @@ class ObjectApi:
             if error.status != HTTPStatus.NOT_FOUND:
                 raise
             return None
+
+    def get_unconverted(self, resource: Resource, namespace: str, name: str) -> Object:
+        """Return an object in the first version that works: without a conversion webhook, the stored one."""
+        for version in resource.versions[:-1]:
+            with suppress(ApiError):
+                return self.send("GET", resource.path(namespace, name, version))
+        return self.send("GET", resource.path(namespace, name, resource.versions[-1]))
 
     def read(self, namespaces: Collection[str] | None, skipped: Collection[Kind], like: Listing | None) -> Listing:
         """Read the cluster-scoped objects and those of `namespaces` (None: all), except for the `skipped` kinds.
@@ -146,6 +160,11 @@ class ObjectApi:
 
         with ThreadPoolExecutor(PARALLEL_REQUESTS) as pool:
             list(pool.map(read_kind, listing.resources.keys() - skipped))
+        for key, other in like.objects.items() if like else ():
+            if listing.objects.get(key, other)["apiVersion"] != other["apiVersion"]:
+                path = listing.resources[key.group_kind].path(key.namespace, key.name, version_of(other))
+                with suppress(ApiError):  # the objects are then compared in different versions
+                    listing.objects[key] = self.send("GET", path)
         return listing
 
     def _list(self, resource: Resource, namespace: str, versions: Iterable[str]) -> list[Object]:
@@ -180,6 +199,11 @@ class ObjectApi:
                             name, entry["responseKind"]["kind"], entry["resource"], entry["scope"] == "Namespaced",
                             (version["version"],), tuple(entry.get("shortNames", ())),
                         )  # fmt: skip
+
+
+def _encode(body: Object) -> bytes:
+    """Encode JSON exactly as Go does. A ControllerRevision's data is stored as sent, and compared byte by byte."""
+    return json.dumps(body, separators=(",", ":"), ensure_ascii=False).translate(_GO_ESCAPES).encode()
 
 
 @contextmanager

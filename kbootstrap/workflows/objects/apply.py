@@ -16,7 +16,7 @@ from kbootstrap.events import ChangeMade, Note, Sink
 from kbootstrap.probes.api import ApiError, Object
 from kbootstrap.workflows.converge.phases import HERE
 from kbootstrap.workflows.objects import kinds
-from kbootstrap.workflows.objects.api import USER, Key, Listing, ObjectApi
+from kbootstrap.workflows.objects.api import USER, Key, Listing, ObjectApi, version_of
 from kbootstrap.workflows.objects.plan import UNFINISHED, ObjectStep, is_default_account, is_unfinished, owner_keys
 
 PHASE = "objects"
@@ -138,7 +138,7 @@ class _Writer:
 
     def _path(self, key: Key) -> str:
         """Return an object's path, in the API version in which it was read from the backup."""
-        version = self.backup.objects.get(key, {}).get("apiVersion", "").rpartition("/")[2]
+        version = version_of(self.backup.objects[key]) if key in self.backup.objects else ""
         return self.backup.resources[key.group_kind].path(key.namespace, key.name, version)
 
 

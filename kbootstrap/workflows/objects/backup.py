@@ -1,12 +1,15 @@
 """Read a backup's objects through a scratch apiserver, and run kubectl against it."""
 
+import base64
+import json
 import os
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
@@ -17,9 +20,10 @@ from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.private import private_dir
+from kbootstrap.probes.api import ApiError
 from kbootstrap.workflows.archives.opening import OpenBackup
 from kbootstrap.workflows.converge.phases import reported_phase
-from kbootstrap.workflows.objects.api import Listing, ObjectApi
+from kbootstrap.workflows.objects.api import Key, Listing, ObjectApi
 from kbootstrap.workflows.objects.kinds import TRANSIENT
 from kbootstrap.workflows.objects.scope import Scope
 from kbootstrap.workflows.planning.artifacts import fetch_artifacts
@@ -38,7 +42,27 @@ def read_backup(cluster: Cluster, backup: OpenBackup, scope: Scope, emit: Sink) 
     with scratch_etcd(cluster, backup, emit) as etcd:
         api = ObjectApi(scratch_apiserver(etcd, backup, emit))
         with reported_phase(emit, "read"):
-            return api.read(scope.namespaces or None, TRANSIENT, None)
+            listing = api.read(scope.namespaces or None, TRANSIENT, None)
+            read_unlisted(listing, api, partial(etcd.member.run_etcdctl, etcd.scratch), scope)
+    return listing
+
+
+def read_unlisted(listing: Listing, api: ObjectApi, etcdctl: Callable[..., str], scope: Scope) -> None:
+    """Add the custom resources that could not be listed, by reading them one at a time under the names in etcd.
+
+    Listing objects that are stored in different versions needs their conversion webhook, which is unreachable.
+    """
+    for kind in list(listing.unreadable):
+        resource = listing.resources[kind]
+        prefix = f"/registry/{resource.group}/{resource.plural}/"
+        entries = json.loads(etcdctl("get", prefix, "--prefix", "--keys-only")).get("kvs", ())
+        with suppress(ApiError):  # the kind stays unreadable
+            for entry in entries:
+                namespace, _, name = base64.b64decode(entry["key"]).decode().removeprefix(prefix).rpartition("/")
+                if not namespace or not scope.namespaces or namespace in scope.namespaces:
+                    item = api.get_unconverted(resource, namespace, name)
+                    listing.objects[Key.of(item)] = item
+            del listing.unreadable[kind]
 
 
 def describe_unreadable(listing: Listing, source: str) -> list[str]:
@@ -77,6 +101,7 @@ def run_kubectl(binary: Path, arguments: Sequence[str], port: int, ca: CA) -> in
         ca=ca.certificate, certificate=certificate, key=key,
     )  # fmt: skip
     with private_dir() as directory:
-        own = {"KUBECONFIG": LocalScratch(directory).write("config", config.encode()), "KUBECACHEDIR": directory}
+        file = LocalScratch(directory).write("config", config.encode())
+        own = {"KUBECONFIG": str(file), "KUBECACHEDIR": str(directory)}
         code = subprocess.run([binary, *arguments], env={**os.environ, **own}, check=False).returncode
     return code if code >= 0 else _SIGNAL_EXIT - code

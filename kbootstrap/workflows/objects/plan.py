@@ -1,7 +1,7 @@
 """Decide for each object of a backup whether to create, overwrite or skip it in the running cluster."""
 
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
@@ -131,7 +131,11 @@ class _Planner:
                 steps[key] = self._missing(key, steps)
             elif key in restored or is_unfinished(self.live.objects[key]):
                 steps[key] = self._existing(key)
-        data = [key for key, step in steps.items() if step.action == "create" and key.group_kind in (CLAIM, SECRET)]
+        data = {
+            key: dict(owner_keys(self.backup.objects[key], self.backup))
+            for key, step in steps.items()
+            if step.action == "create" and key.group_kind in (CLAIM, SECRET)
+        }
         ordered = sorted(steps, key=lambda key: (kinds.creation_rank(key), -self._depth(key), key))
         return [self._with_owners(steps[key], steps, data) for key in ordered]
 
@@ -221,7 +225,9 @@ class _Planner:
                 return "rollout history of a workload that is not created"
         if release := kinds.helm_release(stored):
             for key, item in self.live.objects.items():
-                if kinds.helm_release(item) == release and item["data"] != self.backup.objects.get(key, {}).get("data"):
+                if kinds.helm_release(item) == release and item.get("data") != self.backup.objects.get(key, {}).get(
+                    "data"
+                ):
                     return f"Helm has changed the release {release} since"
         return ""
 
@@ -236,7 +242,8 @@ class _Planner:
         differs = comparable(manifest) != comparable(live)
         is_fixed = key.group_kind in (CLAIM, POD, JOB) or kinds.is_token(live) or kinds.is_revision(stored)
         is_fixed = is_fixed or bool(kinds.helm_release(live))
-        if differs and not is_fixed and (self.overwrite or is_default_account(live)):
+        is_placeholder = is_default_account(live) and live["metadata"]["uid"] != stored["metadata"]["uid"]
+        if differs and not is_fixed and (self.overwrite or is_placeholder):
             return ObjectStep(key, "overwrite", manifest=manifest)
         if is_unfinished(live):
             return ObjectStep(key, "finish", _INTERRUPTED)
@@ -246,8 +253,10 @@ class _Planner:
             return ObjectStep(key, "skip", "exists and differs; --overwrite replaces it", True)
         return ObjectStep(key, "skip", "exists and differs, but is never overwritten" if differs else "exists")
 
-    def _with_owners(self, step: ObjectStep, steps: Mapping[Key, ObjectStep], data: Sequence[Key]) -> ObjectStep:
-        """Add to a step the `data` objects that it must wait for, and a note about owners that stay missing."""
+    def _with_owners(
+        self, step: ObjectStep, steps: Mapping[Key, ObjectStep], data: Mapping[Key, Container[Key]]
+    ) -> ObjectStep:
+        """Add what a step waits for among `data` (claims and Secrets, with their owners), and its missing owners."""
         if step.action != "create":
             return step
         stored = self.backup.objects[step.key]
@@ -255,9 +264,9 @@ class _Planner:
         prefixes = tuple(f"{template['metadata']['name']}-{step.key.name}-" for template in templates)
         after = tuple(
             key
-            for key in data
+            for key, owners in data.items()
             if (key[:3] == (*CLAIM, step.key.namespace) and key.name.startswith(prefixes))
-            or (step.key.group and step.key in dict(owner_keys(self.backup.objects[key], self.backup)))
+            or (step.key.group and step.key in owners)
         )
         notes = [
             f"without its owner {owner}, which does not exist"

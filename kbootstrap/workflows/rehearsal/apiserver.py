@@ -82,7 +82,7 @@ class Api:
     def get(self, path: str) -> tuple[int, bytes]:
         return self.request("GET", path, None, {})
 
-    def request(self, method: str, path: str, body: str | None, headers: Mapping[str, str]) -> tuple[int, bytes]:
+    def request(self, method: str, path: str, body: bytes | None, headers: Mapping[str, str]) -> tuple[int, bytes]:
         """Send a request and return the status and body. Raises OSError or HTTPException without a response."""
         connection = http.client.HTTPSConnection(LOOPBACK, self.port, timeout=RESPONSE_SECONDS, context=self.tls)
         try:

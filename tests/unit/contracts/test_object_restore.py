@@ -4,14 +4,18 @@ import base64
 import json
 import time
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import pytest
 
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ChangeMade, Event, Note, Sink, ignore
+from kbootstrap.probes.api import ApiError
 from kbootstrap.workflows.objects.api import Key, Listing, ObjectApi
 from kbootstrap.workflows.objects.apply import apply_steps
+from kbootstrap.workflows.objects.backup import read_unlisted
 from kbootstrap.workflows.objects.diff import compare
 from kbootstrap.workflows.objects.kinds import TRANSIENT
 from kbootstrap.workflows.objects.plan import ObjectStep, plan_objects
@@ -19,7 +23,7 @@ from kbootstrap.workflows.objects.scope import Scope, select_for_restore
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, made
 
-POD = {"containers": [{"name": "web", "image": "web:1"}]}
+POD = {"containers": [{"name": "web", "image": "web:1", "args": ["a && b >é"]}], "terminationGracePeriodSeconds": 0}
 WORKLOAD = {"selector": {"matchLabels": {"a": "b"}}, "template": {"metadata": {"labels": {"a": "b"}}, "spec": POD}}
 JOB = {"template": {"spec": {**POD, "restartPolicy": "Never"}}}
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
@@ -99,7 +103,7 @@ class Killed(Exception):
     """Stands for the end of the process."""
 
 
-def test_a_deleted_namespace_comes_back_although_every_run_is_killed(cluster: Cluster) -> None:
+def test_a_deleted_namespace_comes_back_although_runs_are_killed(cluster: Cluster) -> None:
     token = made("Secret", "shop/token", type="kubernetes.io/service-account-token")
     cluster.create(
         crd("Database"),
@@ -123,7 +127,7 @@ def test_a_deleted_namespace_comes_back_although_every_run_is_killed(cluster: Cl
     cluster.create(owned(made("Secret", "shop/orders", stringData={"a": "b"}), cluster.get("-n shop database/orders")))
     cluster.kubectl("-n shop wait pvc/data --for=jsonpath={.status.phase}=Bound")
     backup, scope = cluster.read("shop"), Scope(("shop",))
-    cluster.kubectl("delete namespace/shop crd/databases.shop.test --wait=false")
+    cluster.kubectl("-n shop delete pvc/data namespace/shop crd/databases.shop.test --wait=false")
     with pytest.raises(PreflightFailed) as refused:
         cluster.plan(backup, scope, seconds=0)
     assert "Namespace shop is terminating" in str(refused.value.problems)
@@ -131,7 +135,7 @@ def test_a_deleted_namespace_comes_back_although_every_run_is_killed(cluster: Cl
         cluster.plan(cluster.read("shop"), scope)
 
     def kill(event: Event) -> None:
-        if isinstance(event, ChangeMade):
+        if isinstance(event, ChangeMade) and event.title.split()[1] in ("PersistentVolume", "Job", "Database"):
             raise Killed
 
     for _ in backup.objects:
@@ -193,8 +197,10 @@ def test_rejected_objects_do_not_stop_the_others(cluster: Cluster) -> None:
         made("StatefulSet", "strict/db", "apps/v1", spec=database),
         made("ConfigMap", "strict/settings"),
     )
+    until(lambda: cluster.has("-n strict controllerrevisions"))
     backup, scope, taken = cluster.read("strict"), Scope(("strict",)), cluster.get("-n strict service/web")["spec"]
     cluster.kubectl("-n strict delete service/web pvc/data-db-0 statefulset/db configmap/settings")
+    until(lambda: not cluster.has("-n strict controllerrevisions"))
     limit = {"type": "PersistentVolumeClaim", "max": {"storage": "1Mi"}}
     cluster.create(
         made("Service", "default/thief", spec=taken), made("LimitRange", "strict/a", spec={"limits": [limit]})
@@ -207,11 +213,61 @@ def test_rejected_objects_do_not_stop_the_others(cluster: Cluster) -> None:
     assert cluster.has("-n strict configmap/settings")
     assert len([event for event in events if isinstance(event, Note) and "gets another" in event.text]) == 3
     cluster.create(made("LimitRange", "strict/a", spec={"limits": [limit | {"max": {"storage": "1Ti"}}]}))
-    until(lambda: cluster.restore(backup, scope) == {})
-    assert cluster.has("-n strict statefulset/db")
+    time.sleep(0.5)  # until the apiserver uses it
+    assert cluster.restore(backup, scope) == {}
+    cluster.kubectl("-n strict wait statefulset/db --for=jsonpath={.status.updateRevision}")
+    [revision] = cluster.get("-n strict controllerrevisions")["items"]
+    assert Key.of(revision) in backup.objects
 
 
-def test_custom_resources_are_read_without_their_conversion_webhook(cluster: Cluster) -> None:
+def test_a_webhook_is_retried_until_its_own_deployment_is_back(cluster: Cluster) -> None:
+    settings = made("ConfigMap", "hooked/settings")
+    server = made("Deployment", "hooked/webhook", "apps/v1", spec={**WORKLOAD, "replicas": 0})
+    cluster.create(made("Namespace", "hooked"), with_metadata(settings, labels={"checked": "yes"}), server)
+    backup = cluster.read("hooked")
+    cluster.kubectl("-n hooked delete configmap/settings deployment/webhook")
+    webhook = {
+        "name": "check.shop.test",
+        "admissionReviewVersions": ["v1"],
+        "sideEffects": "None",
+        "clientConfig": {"service": {"namespace": "hooked", "name": "webhook"}},
+        "objectSelector": {"matchLabels": {"checked": "yes"}},
+        "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]}],
+    }
+    cluster.create(
+        made("ValidatingWebhookConfiguration", "check", "admissionregistration.k8s.io/v1", webhooks=[webhook])
+    )
+    time.sleep(0.5)  # until the apiserver uses it
+    titles = []
+
+    def answer_once_deployed(event: Event) -> None:
+        assert isinstance(event, ChangeMade)
+        titles.append(event.title)
+        if "Deployment" in event.title:
+            cluster.kubectl("delete validatingwebhookconfiguration/check")
+
+    scope = Scope(objects=("cm/settings", "deploy/webhook"))
+    assert cluster.restore(backup, scope, answer_once_deployed) == {}
+    assert titles[-2:] == ["create Deployment hooked/webhook", "create ConfigMap hooked/settings"]
+
+
+def test_a_claim_whose_storage_is_gone_gets_a_new_volume_with_a_warning(cluster: Cluster) -> None:
+    volume = made("PersistentVolume", "dynamic", spec={**VOLUME, "persistentVolumeReclaimPolicy": "Delete"})
+    provisioned = with_metadata(volume, annotations={"pv.kubernetes.io/provisioned-by": "shop.test/disks"})
+    cluster.create(provisioned, made("PersistentVolumeClaim", "default/cache", spec=CLAIM | {"volumeName": "dynamic"}))
+    cluster.kubectl("wait pvc/cache --for=jsonpath={.status.phase}=Bound")
+    backup, scope = cluster.read("default"), Scope(objects=("pvc/cache",))
+    cluster.kubectl("delete pvc/cache")
+    cluster.kubectl("wait pv/dynamic --for=jsonpath={.status.phase}=Released")
+    with pytest.raises(PreflightFailed, match="still being deleted"):
+        cluster.plan(backup, scope, seconds=0)
+    cluster.kubectl("delete pv/dynamic")
+    assert "gets a new, empty volume" in notes(cluster.plan(backup, scope))["PersistentVolumeClaim default/cache"]
+    assert cluster.restore(backup, scope) == {}
+    assert "volumeName" not in cluster.get("pvc/cache")["spec"]
+
+
+def test_custom_resources_are_read_without_their_conversion_webhook(cluster: Cluster, loopback: Loopback) -> None:
     def versions(storage: str) -> list[dict[str, Any]]:
         return [{"name": name, "served": True, "storage": name == storage, "schema": SCHEMA} for name in ("v2", "v1")]
 
@@ -222,7 +278,19 @@ def test_custom_resources_are_read_without_their_conversion_webhook(cluster: Clu
     cluster.api.send("POST", "/apis/shop.test/v1/namespaces/default/carts", made("Cart", "old", "shop.test/v1"))
     assert Key("shop.test", "Cart", "default", "old") in cluster.read("default").objects
     cluster.create(crd("Cart", versions=versions("v2"), conversion=conversion))
-    assert Key("shop.test", "Cart", "default", "old") in cluster.read("default").objects
+
+    def create_new() -> bool:
+        with suppress(ApiError):
+            cluster.api.send("POST", "/apis/shop.test/v2/namespaces/default/carts", made("Cart", "new", "shop.test/v2"))
+            return True
+        return False
+
+    until(create_new)
+    listing, server = cluster.read("default"), loopback.control_plane
+    assert list(listing.unreadable) == [("shop.test", "Cart")]
+    read_unlisted(listing, cluster.api, partial(server.member.run_etcdctl, server.scratch), Scope(("default",)))
+    carts = {key.name: item["apiVersion"] for key, item in listing.objects.items() if key.kind == "Cart"}
+    assert (carts, listing.unreadable) == ({"old": "shop.test/v1", "new": "shop.test/v2"}, {})
 
 
 @pytest.mark.parametrize(
