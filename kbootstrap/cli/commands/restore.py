@@ -84,6 +84,7 @@ def restore(
     abandoned = tuple(without or ())
     with ExitStack() as stack:
         if namespaces or objects:
+            screen.title = "restore of objects"
             scope, key = Scope(tuple(namespaces or ()), tuple(objects or ())), require_identity(identity)
             with screen.stage():
                 targets = stack.enter_context(target_sources(cluster, screen.emit))

@@ -1,19 +1,20 @@
 """`restore --namespace` and `--object`: recreate objects of a backup in the running cluster."""
 
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import Problem, Unhealthy
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.api import Object
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
 from kbootstrap.workflows.converge.apply import Run, journaled_run
 from kbootstrap.workflows.converge.dry_run import start_run
-from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.converge.phases import HERE, reported_phase
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.objects.api import Listing, ObjectApi, cluster_api
 from kbootstrap.workflows.objects.apply import PHASE, RETRY_SECONDS, apply_steps
@@ -101,16 +102,19 @@ def restore_objects(ready: PreparedObjects) -> None:
     cluster, emit = ready.cluster, ready.run.emit
     with journaled_run(ready.connections, ready, ready.run):
         restore_volumes(cluster, ready.connections, ready.volumes, ready.options.selection, emit)
-        with reported_phase(emit, PHASE):
-            seconds = cluster.settings.timeouts.scaled(RETRY_SECONDS)
-            failures = apply_steps(ready.steps, ready.backup, ready.api, emit, seconds)
-            hint = "remove the cause and run the same command again; an object with immutable fields must be deleted"
-            problems = [Problem(f"{key}: {reason}") for key, reason in failures.items()]
-            problems += map(Problem, _unreadable_kinds(ready))
-            if problems:
-                error = Unhealthy(f"{ready.changes - len(failures)} objects were restored, but not these", problems)
-                error.hint = hint if failures else "restore these kinds from a backup in which they can be read"
-                raise error
+        began, seconds = time.monotonic(), cluster.settings.timeouts.scaled(RETRY_SECONDS)
+        emit(PhaseStarted(PHASE, HERE))
+        failures = apply_steps(ready.steps, ready.backup, ready.api, emit, seconds)
+        problems = [*(f"{key}: {reason}" for key, reason in failures.items()), *_unreadable_kinds(ready)]
+        message = "some objects were not restored" if problems else None
+        emit(PhaseFinished(PHASE, HERE, time.monotonic() - began, ready.changes - len(failures), message))
+        if message:
+            error = Unhealthy(message, [*map(Problem, problems)])
+            if failures:
+                error.hint = (
+                    "remove the cause and run this again; to change an immutable field, delete the object first"
+                )
+            raise error
 
 
 def _unreadable_kinds(ready: PreparedObjects) -> list[str]:
