@@ -55,7 +55,7 @@ def continuous_cluster(bed: Bed) -> Iterator[Continuous]:
     identity.write_text(f"{key}\n")
     store = ObjectStore(bed.directory / "store", str(bed.spec.subnet[1]))
     targets = {"offsite": bucket_target(store, "backups", bed.directory)}
-    backup = {"recipients": [str(key.to_public())], "targets": targets, "continuous": True}
+    backup = {"recipients": [str(key.to_public())], "targets": targets, "continuous": True, "volumes": True}
     try:
         bed.boot()
         bed.write({"backup": backup, "addons": {"local-path": {}}})

@@ -1,0 +1,161 @@
+"""Volumes of the local-path add-on are backed up with hooks, and come back with their namespace or the cluster."""
+
+import json
+import re
+import secrets
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import pytest
+
+from kbootstrap.lab.lab import Lab
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import wait_until
+from tests.e2e.continuous import Continuous
+
+HOOKS = {
+    "kbootstrap.io/backup-pre-hook": "cat /data/table >/data/dump && id -u >>/data/dump",
+    "kbootstrap.io/backup-post-hook": "rm -f /data/dump",
+}
+USER = 1234
+SERVER = "echo $(ls /data) >>/data/starts; trap exit TERM; sleep 9999 & wait"
+"""Records the files that it finds at each start."""
+
+
+@dataclass(frozen=True, slots=True)
+class Shop:
+    """A namespace with a Deployment, whose pod has hooks and the claim `data`."""
+
+    bed: Bed
+    name: str
+
+    def kubectl(self, arguments: str) -> str:
+        return self.bed.kubectl(f"--namespace={self.name} {arguments}")
+
+    def apply(self, *objects: dict[str, Any]) -> None:
+        manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+        self.bed.ssh("cp1", f"kubectl --namespace={self.name} apply --filename=-", stdin=manifest)
+
+    def shell(self, command: str, *, check: bool = True) -> str:
+        pod = f"kubectl --namespace={self.name} exec deployment/db --"
+        return self.bed.ssh("cp1", f"{pod} sh -c '{command}'", check=check)
+
+    def wait_until_running(self) -> None:
+        wait_until(lambda: bool(self.shell("ls /data/starts", check=False)), seconds=120, what="the pod runs")
+
+    def pod(self, field: str) -> str:
+        return self.kubectl(f"get pods --selector=app=db --output=jsonpath={{.items[0].{field}}}")
+
+    def create(self, **claim: object) -> None:
+        """Create the claim and the Deployment, and write a table."""
+        helper = self.bed.kubectl("-n local-path-storage get configmap local-path-provisioner --output=yaml")
+        image = re.findall(r'image: \\?"([^"\\]+)', helper)[0]
+        container = {"name": "db", "image": image, "command": ["sh", "-c", SERVER]}
+        pod = {
+            "securityContext": {"runAsUser": USER},
+            "containers": [{**container, "volumeMounts": [{"name": "data", "mountPath": "/data"}]}],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
+        }
+        template = {"metadata": {"labels": {"app": "db"}, "annotations": HOOKS}, "spec": pod}
+        deployment = {"selector": {"matchLabels": {"app": "db"}}, "template": template}
+        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}, **claim}
+        self.apply(
+            {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": claim},
+            {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "db"}, "spec": deployment},
+        )
+        self.wait_until_running()
+        self.shell("echo orders >/data/table")
+
+    def require_restored(self) -> None:
+        """Assert that the pod found the data and the pre hook's output when it started, and can write."""
+        self.wait_until_running()
+        assert self.shell("cat /data/dump && echo >>/data/table").split() == ["orders", str(USER)]
+        assert self.shell("cat /data/starts").splitlines()[-1] == "dump starts table"
+
+
+@pytest.fixture
+def shop(continuous: Continuous) -> Iterator[Shop]:
+    shop = Shop(continuous.bed, f"shop-{secrets.token_hex(3)}")
+    shop.kubectl(f"create namespace {shop.name}")
+    yield shop
+    shop.kubectl(f"delete namespace {shop.name} --ignore-not-found --wait=false")
+
+
+def test_a_volume_comes_back_with_its_namespace_also_onto_another_node(continuous, shop):
+    bed = continuous.bed
+    shop.create()
+    node, volume = shop.pod("spec.nodeName"), shop.kubectl("get pvc data --output=jsonpath={.spec.volumeName}")
+    other = next(name for name in ("w1", "w2") if name != node)
+    backup = json.loads(bed.run("backup", "run", "--json").expect().out)
+    for arguments, expected in (((), node), (("--node", other), other)):
+        shop.kubectl(f"delete namespace {shop.name} --wait=false")
+        wait_until(lambda: volume not in bed.kubectl("get pv"), seconds=120, what="the volume is deleted")
+        restored = continuous.run("restore", *backup.values(), "--namespace", shop.name, *arguments, "--yes")
+        restored.expect(0, f"taken on {node}, from offsite to {expected}")
+        shop.require_restored()
+        assert shop.pod("spec.nodeName") == expected
+
+
+def test_volumes_of_all_namespaces_come_back_after_the_loss_of_all_hosts(continuous, shop):
+    bed = continuous.bed
+    shop.create()
+    # The lab has no shared file system, but the control plane treats a volume without a node as if it were on one.
+    shared, name = Shop(bed, f"{shop.name}-shared"), f"pvc-{shop.name}"
+    path = f"/opt/local-path-provisioner/{name}"
+    metadata = {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path"}}
+    spec = {
+        "accessModes": ["ReadWriteOnce"],
+        "capacity": {"storage": "1Gi"},
+        "hostPath": {"path": path, "type": "DirectoryOrCreate"},
+    }
+    bed.on_all(f"mkdir -p -m 777 {path}")
+    bed.ssh("cp1", f"echo shared >{path}/file")
+    bed.kubectl(f"create namespace {shared.name}")
+    try:
+        shared.apply({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec})
+        shared.create(volumeName=name, storageClassName="")
+        shared.shell("echo >/data/dump")
+        bed.note(bed.run("backup", "run").expect().timing)
+        assert shared.shell("ls /data").split() == ["starts", "table"], "the post hook ran on another node"
+
+        bed.lab.down()
+        Lab.up(bed.spec)
+        restored = continuous.run("restore", "--from", "offsite", "--yes", "--no-verify")
+        bed.note(restored.expect(0, f"Volume of claim {shop.name}/data").timing)
+        shop.require_restored()
+        assert bed.ssh("cp1", f"cat {path}/file") == "shared"
+    finally:
+        bed.kubectl(f"delete namespace/{shared.name} pv/{name} --ignore-not-found --wait=false")
+
+
+def test_a_failed_hook_is_reported_with_namespace_and_claim_until_it_opts_out(continuous, shop):
+    bed, claim = continuous.bed, f"{shop.name}/data"
+    shop.create()
+    node, pod = shop.pod("spec.nodeName"), shop.pod("metadata.name")
+    bed.run("backup", "schedule", "*-01-01 00:00:00").expect()
+    try:
+        bed.ssh(
+            node,
+            "systemctl start volume-backup || ! journalctl -u volume-backup",
+        )
+        [first] = (one for one in continuous.listing()["volumes"][node]["volumes"] if one["namespace"] == shop.name)
+        assert (first["error"], bool(first["last_good"])) == ("", True)
+        assert shop.shell("ls /data").split() == ["starts", "table"]
+
+        shop.kubectl(f"annotate --overwrite pod {pod} 'kbootstrap.io/backup-pre-hook=echo no database >&2; false'")
+        bed.run("backup", "run").expect(
+            1, f"{claim}: the pre hook of pod {pod} failed", "no database", "etcd was backed up"
+        )
+        bed.run("backup", "list").expect(0, f"{claim}: the pre hook", first["last_good"])
+        bed.run("status").expect(7, f"{claim}: the pre hook")
+
+        slow = "kbootstrap.io/backup-pre-hook='sleep 300' kbootstrap.io/backup-hook-timeout=2"
+        shop.kubectl(f"annotate --overwrite pod {pod} {slow}")
+        bed.note(bed.run("backup", "run", "--limit", node).expect(1, f"{claim}: the pre hook").text)
+        assert "sleep 300" not in shop.shell("ps")
+    finally:
+        shop.kubectl("annotate pvc data kbootstrap.io/backup=false")
+        bed.run("backup", "schedule", "--off").expect()
+        assert claim not in bed.run("backup", "run", "--limit", node).expect().text
+    assert claim not in bed.run("status").text
