@@ -108,6 +108,7 @@ def test_the_cluster_goes_back_to_a_moment_and_forward_again(continuous):
     bed, prefix = continuous.bed, f"mark-{time.time_ns()}-"
     mark(continuous, f"{prefix}a")
     first = time.time()
+    time.sleep(10)  # a relative time is counted from when the command has started
     mark(continuous, f"{prefix}b")
     second = datetime.now().astimezone()
     mark(continuous, f"{prefix}c")
@@ -116,7 +117,7 @@ def test_the_cluster_goes_back_to_a_moment_and_forward_again(continuous):
     bed.note(shown.expect(2, f"The cluster as of {second.isoformat(timespec='seconds')}").out[:900])
 
     # Repeated later, the same words would mean a moment after `b`; an unfinished restore keeps its own.
-    ago = f"{time.time() - first + 2:.0f}s ago"
+    ago = f"{time.time() - first:.0f}s ago"
     command = ("restore", "--to", ago, "--yes", "--no-verify", "--identity", str(continuous.identity))
     bed.kill_after(command, '"phase": "in-step"')
     bed.note(bed.run(*command).expect(0, "Resuming").timing)
