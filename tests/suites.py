@@ -12,7 +12,8 @@ TESTS = Path(__file__).parent
 
 MAX_MINUTES = 30
 
-ADDON_IMAGES = ("metrics-server", "traefik", "local-path-provisioner", "busybox")
+VOLUMES = ("local-path-provisioner", "busybox")
+ADDON_IMAGES = ("metrics-server", "traefik", *VOLUMES)
 MONITORING_IMAGES = (
     *("victoria-metrics", "vmalert", "vmagent", "alertmanager", "kube-state-metrics"),
     *("victoria-logs", "vlagent"),
@@ -118,13 +119,19 @@ SUITES = {
         artifacts=(*ADDON_IMAGES, *MONITORING_IMAGES),
         stop_at_failure=True,
     ),
-    "takeover": Suite("Clusters, backups and plans of the first release", 7, "takeover"),
+    "takeover": Suite("Clusters and plans of the first release; backups of each release", 11, "takeover"),
     "upgrades": Suite("An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,)),
     "upgrade-path": Suite(
         "Upgrades through four versions; etcd downgrades", 22, "upgrade_path etcd_versions", versions=PATH
     ),
     "backups": Suite("Backups to S3, SFTP and disk, of one and three members", 22, "backup backup_members"),
     "restores": Suite("Rehearsals and restores, also of 100 MB", 20, "rehearsal restore backup_load"),
+    "continuous": Suite("Continuous backups: any moment, gaps, an absent target", 18, "continuous", artifacts=VOLUMES),
+    "objects": Suite(
+        "Restores of namespaces, volumes and the inventory", 22, "objects control_machine volumes", artifacts=VOLUMES
+    ),
+    "recover": Suite("Recovery from a surviving etcd member", 20, "recover", artifacts=VOLUMES),
+    "defrag": Suite("Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=VOLUMES),
     "addons": Suite(
         "Add-ons, Helm charts, tenants, network policies, autoscaling",
         20,

@@ -14,7 +14,7 @@ from kbootstrap.workflows.converge.converge import connect_targets
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
-from tests.e2e.releases import FIRST, RELEASE_HOSTS, with_release
+from tests.e2e.releases import FIRST, LATEST, RELEASE_HOSTS, with_release
 
 SUBNET = IPv4Network("198.18.76.0/24")
 
@@ -53,6 +53,26 @@ def take_over(bed: Bed) -> None:
         bed.run("up").expect(0, "is ready")
     seen = Report.of("taken over", [], recording.observation()).summary
     assert seen.unnoticed, seen.problems
+
+
+@pytest.mark.parametrize("release", [FIRST, LATEST])
+def test_a_backup_of_each_release_is_restored(beds: BedFactory, identity: Path, release: str) -> None:
+    key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
+    spec = standard(name=f"{PREFIX}rel", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=1, workers=0)
+    bed = beds(spec, {"backup": {"recipients": [str(key.to_public())]}})
+    try:
+        released = with_release(bed, release)
+        released.run("up").expect(0, "is ready")
+        bed.kubectl("create secret generic kept --from-literal=a=b")
+        released.run("backup", "run").expect()
+        bed.kubectl("delete secret kept")
+        bed.run("restore", "--identity", str(identity), "--yes", "--no-verify").expect(0, "restored in")
+        assert bed.kubectl("get secret kept --output=jsonpath='{.data.a}'") == "Yg=="
+        bed.kubectl("delete secret kept")
+        bed.run("restore", "--namespace", "default", "--identity", str(identity), "--yes").expect(0, "kept")
+        assert bed.kubectl("get secret kept --output=jsonpath='{.data.a}'") == "Yg=="
+    finally:
+        bed.lab.down()
 
 
 def test_a_saved_plan_is_refused_when_it_would_do_something_else(taken: Bed) -> None:
