@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from kbootstrap.components.control_plane.backup import RECORDER_STATE
-from kbootstrap.components.control_plane.defrag import SERVICE, TIMER
+from kbootstrap.components.control_plane.defrag import SCRIPT, SERVICE, TIMER
 from tests.e2e import damage
 from tests.e2e.bed import Bed
+from tests.e2e.conftest import wait_until
 from tests.e2e.continuous import Continuous
 from tests.e2e.test_etcd_moves import under_probes
 
@@ -66,6 +67,21 @@ def defragmented_in_turn(bed: Bed) -> Iterator[None]:
     assert before[last]["member"] == before[last]["leader"] != after[last]["leader"]
 
 
+def kill_during_defrag(bed: Bed) -> None:
+    """Kill `etcd defrag` while it stops an apiserver, and wait until the host has finished by itself."""
+
+    def states(unit: str) -> set[str]:
+        return {*bed.on_all(f"systemctl is-active {unit} || :", bed.control_planes).values()}
+
+    with bed.start("etcd", "defrag") as process:
+        try:
+            wait_until(lambda: states("kube-apiserver") != {"active"}, seconds=60, what="an apiserver stops")
+        finally:
+            process.kill()
+    wait_until(lambda: states("etcd-defrag-manual") == {"inactive"}, seconds=90, what="the defragmentation ends")
+    wait_until(lambda: states("kube-apiserver") == {"active"}, seconds=30, what="the apiserver runs again")
+
+
 def test_defrag_fails_no_request(bed: Bed) -> None:
     fragment(bed)
     bed.note(bed.run("etcd", "status").expect(0, "leader", "healthy").out)
@@ -76,7 +92,7 @@ def test_defrag_fails_no_request(bed: Bed) -> None:
 
 
 def test_the_timer_defragments_in_turn_and_refuses_with_a_dead_member(bed: Bed) -> None:
-    start, log = f"systemctl start {SERVICE}", f"journalctl -u {SERVICE} -n 8 -o cat"
+    start, log = f"systemctl start {SERVICE}", f"journalctl -u {SERVICE} -n 20 -o cat"
     with with_settings(bed, {"defrag": {"schedule": "*-01-01 03:30", "min_unused_bytes": "10Mi"}}):
         assert bed.ssh("cp2", f"systemctl is-active {TIMER}") == "active"
         fragment(bed)
@@ -89,10 +105,13 @@ def test_the_timer_defragments_in_turn_and_refuses_with_a_dead_member(bed: Bed) 
             bed.ssh("cp3", "systemctl start etcd")
         bed.run("status").expect(7, "cp1: the scheduled defragmentation of its etcd member failed")
         bed.ssh("cp1", "until kubectl --server=https://cp3:6443 get --raw=/readyz; do sleep 1; done")
+        bed.ssh("cp2", f"sed -i 's/^readonly TO_STOP=(/&etcd.service /' {SCRIPT}")  # offline, as on a dedicated host
         with defragmented_in_turn(bed):
             bed.note(str(bed.on_all(f"{start}; {log}", bed.control_planes, timeout=300)))
         bed.run("etcd", "status").expect(0)
         assert "not defragmenting: only" in bed.ssh("cp2", f"{start} && {log}")
+        kill_during_defrag(bed)
+        assert "has not finished" in bed.ssh("cp2", f"{start} && {log}")
     assert bed.ssh("cp1", "systemctl list-units --all --no-legend 'etcd-defrag*'") == ""
 
 
