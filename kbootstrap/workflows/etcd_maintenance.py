@@ -75,7 +75,7 @@ def maintain(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Plan:
     Raises Unreachable, Locked and PreflightFailed before any change; later CommandFailed and CheckFailed.
     """
     with _connect(cluster) as connections, locked_run(cluster, connections, new_owner(wanted.command), emit) as run:
-        plan = _checked_plan(cluster, connections, wanted, run.emit)
+        plan, quota = _checked_plan(cluster, connections, wanted, run.emit), etcd.quota_bytes(cluster)
 
         def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
             host = cluster.host(task.host)
@@ -88,7 +88,7 @@ def maintain(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Plan:
                 plan=plan,
                 connections=connections,
                 deliver=lambda _connection, _digests: "",
-                checks=lambda task: _below_quota(cluster, wanted) if task.phase == "quota" else (),
+                checks=lambda task: [below_quota(quota, wanted)] if task.phase == "quota" and quota else [],
                 guards=guards,
                 emit=run.emit,
                 scale=cluster.settings.timeouts.scale,
@@ -224,18 +224,15 @@ def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Chang
     )
 
 
-def _below_quota(cluster: Cluster, wanted: Maintenance) -> Sequence[Check]:
+def below_quota(quota: int, wanted: Maintenance) -> Check:
     """Check that the host's etcd database is small enough for a NOSPACE alarm not to return at once."""
-    quota = etcd.quota_bytes(cluster)
-    if quota is None:
-        return ()
     probe = (
         f"""size=$({ETCDCTL} endpoint status --write-out=fields | sed -n 's/^"DBSize" : //p') &&"""
         f' echo "the NOSPACE alarm stays: the database still has $size bytes, and etcd.quota_bytes is {quota}" &&'
         f' [ "$size" -lt {int(quota * NOSPACE_THRESHOLD)} ]'
     )
     hint = etcd.larger_quota_hint(quota) if wanted.compact else etcd.quota_hint(quota)
-    return (Check("below-quota", probe, deadline=2, hint=hint),)
+    return Check("below-quota", probe, deadline=2, hint=hint)
 
 
 DISARM_NOSPACE = Change(

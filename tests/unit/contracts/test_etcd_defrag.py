@@ -187,8 +187,12 @@ def test_under_nospace_no_apiserver_is_needed_or_stopped(world: World) -> None:
     assert "space exceeded" in world.etcdctl("cp1", "put key value").errors
     assert "NOSPACE" in world.script("cp1", "scheduled").errors
     world.compact()
+    wanted, size = etcd_maintenance.Maintenance(defrag=True), world.status("cp1").db_bytes
+    below_quota = etcd_maintenance.below_quota(size, wanted).probe.replace(ETCDCTL, f"{world.root}/cp1/etcdctl")
+    assert not shell(below_quota).ok
     for host in HOSTS:
         world.script(host, "run", curl="false").require()
+    assert shell(below_quota).ok
     assert world.calls() == []
     shell(etcd_maintenance.DISARM_NOSPACE.script.replace(ETCDCTL, f"{world.root}/cp1/etcdctl"), "-eu").require()
     world.etcdctl("cp1", "put key value").require()
