@@ -92,8 +92,10 @@ def _update_proxies(ctx: GuardContext, command: str, seconds: int, failure: str)
     others = " ".join(f"-e ' {host.address}:'" for host in ctx.cluster.control_planes if host != ctx.host)
     # Skip a proxy from a kbootstrap version without the script, and one that has no other apiserver to use: when a
     # single control-plane host gets peers, the proxies learn of them only after the apiservers are configured.
+    # Skip one that does not list this apiserver either, as when a host returns that a recovery has abandoned.
     # An unreadable list is left to the script, which reports it.
-    usable = f"[ -x {SCRIPT} ] && {{ grep -qsF {others} {SERVERS} || [ $? != 1 ]; }}"
+    listed = f"grep -qsF {others} {SERVERS} && grep -qsF ' {ctx.host.address}:' {SERVERS}"
+    usable = f"[ -x {SCRIPT} ] && {{ {listed} || [ $? != 1 ]; }}"
     line = f"if {usable}; then {SCRIPT} {command} {ctx.host.address} {timeout}; fi"
     proxies = ctx.connections_to(host for host in ctx.cluster.hosts if has_proxy(ctx.cluster, host))
     on_all(proxies, lambda _name, proxy: proxy.run(line, timeout=timeout + 30).require(failure))
