@@ -41,6 +41,10 @@ def require_three_members(bed: Bed, written: str) -> None:
     bed.require_converged()
 
 
+def test_the_drill_loses_no_acknowledged_write(continuous: Continuous) -> None:
+    require_passed(continuous.bed, "quorum-loss-recover")
+
+
 def test_two_hosts_are_lost_and_return_with_their_old_disks(continuous: Continuous) -> None:
     bed = continuous.bed
     bed.run("recover", "--yes").expect(REFUSED, "etcd has a quorum")
@@ -96,10 +100,6 @@ def test_the_advice_leads_back_to_three_members(continuous: Continuous) -> None:
     restore.expect(PENDING, "`kbootstrap recover` uses that")
     dry_run.expect(PENDING, "cp3: Raft index", "nothing was changed")
     recovered.expect(0, "cp2: its data is unusable", "recovered from cp3", "fresh operating system on cp1")
-
-
-def test_the_drill_loses_no_acknowledged_write(continuous: Continuous) -> None:
-    require_passed(continuous.bed, "quorum-loss-recover")
 
 
 def test_five_dedicated_members_without_backups(new_bed: BedFactory) -> None:
