@@ -195,7 +195,9 @@ def test_an_apiserver_with_external_etcd_keeps_running(name: str) -> None:
     assert stage.ran == {}
 
 
-@pytest.mark.parametrize(("known", "called"), [((11,), False), ((11, 120), False), ((11, 13), True), (None, True)])
+@pytest.mark.parametrize(
+    ("known", "called"), [((11,), False), ((11, 120), False), ((12, 13), False), ((11, 13), True), (None, True)]
+)
 def test_a_proxy_without_another_apiserver_is_skipped(known, called, tmp_path):
     """A single control-plane host gets peers, as after the restore of a lost quorum."""
     script, servers = tmp_path / "kube-endpoint", tmp_path / "servers"
