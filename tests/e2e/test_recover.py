@@ -73,7 +73,7 @@ def test_two_hosts_are_lost_and_return_with_their_old_disks(continuous: Continuo
     running.expect(REFUSED, "may still be running", ":6443 accepts connections from")
     assert "`kbootstrap recover --without cp1 --without cp2`" in lost.out
     recovered.expect(0, "Resuming the recovery", "recovered from cp3", "etcd has 1 member. To get back to 3")
-    refused.expect(REFUSED, "cp1: /var/lib/etcd/member is from a removed member or another cluster")
+    refused.expect(REFUSED, "the hosts run more than one etcd cluster")
     assert split.out.count(f"on the host: `{SET_DATA_ASIDE}`; then `kbootstrap up`") == len(LOST)
 
 
