@@ -1,6 +1,6 @@
 """Find and fetch the chain of changes that leads to a moment, and route around its damaged or missing pieces."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
 
@@ -64,6 +64,8 @@ class ChainSearch:
             chain = index.newest_chain() if moment is None else index.chain_to(moment)
             if chain is None or (moment is None and end and end - chain.segments[-1].until > _MAX_LAG):
                 raise self._unreachable(snapshots, times, moment or end or 0)
+            if backup_id == LATEST and (rivals := index.rivals(chain)):
+                raise _ambiguous([chain.segments[-1], *rivals], snapshots.values())
             if not self._fetch_segments(chain.segments):
                 continue
             if backup := self._fetch_snapshot(chain.snapshot.id, copies[chain.snapshot.id]):
@@ -154,3 +156,18 @@ class ChainSearch:
             if good
             else "`kbootstrap backup list` shows what can be restored",
         )
+
+
+def _ambiguous(segments: Sequence[Segment], snapshots: Collection[Listing]) -> BackupUnusable:
+    """Return the error for several etcd clusters that have recorded changes under one name at the same time."""
+    lines = []
+    for cluster_id, last in {one.cluster_id: one for one in sorted(segments, key=lambda one: one.until)}.items():
+        bases = (one for one in snapshots if one.cluster_id == cluster_id and one.revision <= last.last)
+        base = max(bases, key=lambda one: one.made, default=None)
+        arguments = f"{base.id} --to {last.last}" if base else "it has no snapshot"
+        lines.append(f"etcd cluster {cluster_id} on {last.host}, until {describe_time(last.until)}: {arguments}")
+    return BackupUnusable(
+        "several etcd clusters were running under this name: abandoned hosts, or a restored copy",
+        output="\n".join(lines),
+        hint="pass the backup and --to of the right one; `kbootstrap etcd status` shows the running cluster's revision",
+    )

@@ -5,12 +5,15 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from itertools import pairwise
 
-from kbootstrap.facts.installed.changes import Segment
+from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment
 from kbootstrap.workflows.archives.manifest import Listing
 from kbootstrap.workflows.archives.moments import Moment, describe_time
 
 _ROUNDING = timedelta(seconds=1)
 """A snapshot's time is rounded down by up to this much."""
+_ROUND = timedelta(seconds=ROUND_SECONDS)
+_SKEW = timedelta(seconds=2)
+"""The tolerated difference between the hosts' clocks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +68,18 @@ class ChainIndex:
                         segments.append(self._previous[segments[-1]])
                     return Chain(snapshot, tuple(reversed(segments)))
         return None
+
+    def rivals(self, chain: Chain) -> list[Segment]:
+        """Return the segments that another etcd cluster recorded at the same time as the end of a chain."""
+        since, until = chain.segments[-3:][0].since + _SKEW, chain.segments[-1].until - _SKEW
+        return [
+            one
+            for one in self._extent
+            # Only its last round counts: a recorder that has caught up did not run for the rest.
+            if one.cluster_id != chain.snapshot.cluster_id
+            and since < one.until
+            and max(one.since, one.until - _ROUND) < until
+        ]
 
     def gaps(self, since: datetime) -> Iterator[str]:
         """Describe the gaps between each host's chains, from a time on."""

@@ -105,6 +105,18 @@ def test_changes_of_another_etcd_cluster_are_not_replayed(store):
     assert f"pass {BACKUP} as the backup" in store.refusal(at(50)).hint
 
 
+def test_two_clusters_that_record_at_the_same_time_are_not_guessed_between(store):
+    store.chain(40, 55, 70, 85, 100)
+    store.segment(30, 40, "cp2", cluster_id="abc")  # before a restore
+    assert store.open(at(50)).revision == 50
+    store.segment(40, 99, "cp2", cluster_id="abc")  # abandoned, and back
+    assert store.open(at(60)).revision == 60
+    error = store.refusal()
+    assert f"{BACKUP} --to 100" in error.output
+    assert "etcd cluster abc on cp2" in error.output
+    assert store.open(100, BACKUP).revision == 100
+
+
 @pytest.mark.parametrize("fault", ["corrupt", "missing"])
 def test_a_bad_piece_is_named_and_the_last_good_moment_offered(store, fault):
     _, piece, *_ = store.chain(40, 55, 70, 85, 200)
