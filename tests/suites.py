@@ -130,6 +130,7 @@ SUITES = {
     "objects": Suite(
         "Restores of namespaces, volumes and the inventory", 22, "objects control_machine volumes", artifacts=VOLUMES
     ),
+    "total-loss": Suite("All hosts are lost under writes, five times", 20, "drills_total_loss", artifacts=VOLUMES),
     "recover": Suite("Recovery from a surviving etcd member", 20, "recover", artifacts=VOLUMES),
     "defrag": Suite("Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=VOLUMES),
     "addons": Suite(
