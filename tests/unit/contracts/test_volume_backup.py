@@ -36,7 +36,8 @@ RUNTIME = """#!/bin/bash
 cd "${0%/*}"
 case $* in
   *" ps "*) echo "${4##*=}/${5##*=}"; exit ;;
-  *--sync*) echo "crictl $6" >>execs; exec timeout "${4#*=}" "${@:7}" ;;
+  *--sync*) echo "crictl $6" >>execs; echo 'time="now" level=warning msg="DEPRECATION"' >&2
+    exec timeout "${4#*=}" "${@:7}" ;;
   *) echo "kubectl $2 $3 $4" >>execs; exec "${@:6}" ;;
 esac
 """
