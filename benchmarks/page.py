@@ -5,22 +5,27 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from benchmarks.contest import Outcome
+from benchmarks.continuous import Windows, rows
 from benchmarks.costs import Costs
 from benchmarks.report import columns, digits, times
 
 PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
 
 
-def with_tables(page: str, outcomes: Sequence[Outcome], costs: Mapping[str, Sequence[Costs]]) -> str:
-    """Return the page with the new tables between its markers. Raises ValueError if a marker is missing."""
+def with_tables(
+    page: str, outcomes: Sequence[Outcome], costs: Mapping[str, Sequence[Costs]], backups: Windows | None = None
+) -> str:
+    """Return the page with the measured tables between its markers. Raises ValueError if a marker is missing."""
     for name, found in costs.items():
         page = _replace_table(page, name, _many(found))
-    return _replace_table(page, "ratios", _ratios(outcomes))
+    if backups:
+        page = _replace_table(page, "continuous", rows(backups))
+    return _replace_table(page, "ratios", _ratios(outcomes)) if outcomes else page
 
 
-def _replace_table(page: str, marker: str, rows: Iterator[Sequence[str]]) -> str:
+def _replace_table(page: str, marker: str, table: Iterator[Sequence[str]]) -> str:
     """Replace the table after a marker. The first row is the header."""
-    head, *rest = rows
+    head, *rest = table
     lines = "\n".join(f"| {' | '.join(row)} |" for row in (head, ["---"] * len(head), *rest))
     updated, found = re.subn(
         rf"(<!-- measured: {marker} -->\n).*?(\n<!-- end -->)",

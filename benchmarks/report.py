@@ -6,6 +6,7 @@ import platform
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
+from typing import Any
 
 from rich.box import SIMPLE_HEAD
 from rich.console import Console
@@ -14,7 +15,6 @@ from rich.table import Table
 
 import kbootstrap
 from benchmarks.contest import Outcome, Spread
-from benchmarks.costs import Costs
 from benchmarks.peers import versions
 
 
@@ -68,8 +68,8 @@ def _table(outcome: Outcome) -> Table:
     return table
 
 
-def as_json(system: SystemInfo, outcomes: Sequence[Outcome], costs: Mapping[str, Sequence[Costs]]) -> str:
-    """Serialize every measurement and the summary statistics."""
+def as_json(system: SystemInfo, outcomes: Sequence[Outcome], costs: Mapping[str, Sequence[Any]]) -> str:
+    """Serialize every measurement and the summary statistics. `costs` has lists of dataclasses, by name."""
     value = {
         "surroundings": asdict(system),
         "contests": [_value(outcome) for outcome in outcomes],

@@ -9,9 +9,11 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
+from rich.box import SIMPLE_HEAD
 from rich.console import Console
+from rich.table import Table
 
-from benchmarks import fanout, many, micro, noop, sshd, up
+from benchmarks import continuous, fanout, many, micro, noop, sshd, up
 from benchmarks.bed import made_bed
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
@@ -38,6 +40,7 @@ class Name(StrEnum):
     UP = "up"
     MANY = "many"
     SSHD = "sshd"
+    CONTINUOUS = "continuous"
 
 
 ROUNDS = {Name.NOOP: 5, Name.MICRO: 7, Name.FANOUT: 5, Name.UP: 3}
@@ -56,8 +59,8 @@ def main(
     page: Annotated[bool, typer.Option("--page", help="Also write the tables into docs/benchmarks.md.")] = False,
 ) -> None:
     """Compare kbootstrap with other tools doing the same work. Needs root; the test hosts are removed afterwards."""
-    if page and only:
-        raise typer.BadParameter("--page needs all benchmarks: omit --only")
+    if page and ROUNDS.keys() & (only or ()):
+        raise typer.BadParameter(f"{', '.join(ROUNDS)} share one table, so --page needs them all: omit --only")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     progress = Console(stderr=True)
 
@@ -73,14 +76,21 @@ def main(
     names = set(only or Name)
     outcomes = _outcomes(names, measured, log)
     costs = {name: by_size(log) for name, by_size in BY_SIZE.items() if name in names}
+    backups = continuous.measure(rounds or continuous.ROUNDS, log) if Name.CONTINUOUS in names else {}
     console = Console()
     show(system, outcomes, console)
     for name, found in costs.items():
         console.print(table(name, found))
+    if backups:
+        header, *rows = continuous.rows(backups)
+        shown = Table(*header, title="continuous backups", title_justify="left", box=SIMPLE_HEAD)
+        for row in rows:
+            shown.add_row(*row)
+        console.print(shown)
     if page:
-        PAGE.write_text(with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs), encoding="utf-8")
+        PAGE.write_text(with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs, backups), encoding="utf-8")
     if json_ is not None:
-        json_.write_text(as_json(system, outcomes, costs) + "\n", encoding="utf-8")
+        json_.write_text(as_json(system, outcomes, {**costs, **backups}) + "\n", encoding="utf-8")
 
 
 def _outcomes(names: set[Name], measured: Measure, log: Log) -> list[Outcome]:
