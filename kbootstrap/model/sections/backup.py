@@ -194,7 +194,10 @@ class Backup(Section):
                 "backups are encrypted and need at least one recipient", "recipients: [age1…] (age-keygen)"
             )
         if self.volumes and not self.targets:
-            raise InvalidValue("volumes are backed up only to targets, and there is none", "targets: {NAME: {…}}")
+            raise InvalidValue(
+                "volumes are backed up only to targets, and there is none",
+                "targets: {offsite: {type: s3, path: bucket}}",
+            )
         if len(set(self.recipients)) != len(self.recipients):
             raise InvalidValue("a backup recipient (age public key) is listed twice")
         if self.continuous and self.upload == "one":
