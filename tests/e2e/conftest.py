@@ -211,6 +211,18 @@ def continuous(new_bed: BedFactory) -> Iterator[Continuous]:
         yield found
 
 
+@pytest.fixture(scope="session")
+def plain(new_bed: BedFactory) -> Iterator[Bed]:
+    """A cluster of three control planes and two workers, with default settings."""
+    bed = new_bed(standard(name=f"{PREFIX}plain", subnet=IPv4Network("198.18.150.0/24")))
+    try:
+        bed.boot()
+        bed.run("up").expect()
+        yield bed
+    finally:
+        bed.lab.down()
+
+
 def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> float:
     """Wait for a condition and return the elapsed time; fail the test after `seconds`.
 
