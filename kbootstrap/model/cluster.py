@@ -269,6 +269,23 @@ class Cluster:
         endpoint = self.settings.endpoint
         return f"{'127.0.0.1' if endpoint.mode == 'local' else self.endpoint_host}:{endpoint.port}"
 
+    def apiserver_names(self, host: Host) -> tuple[str, ...]:
+        """Return all DNS names and addresses that clients may use for the apiserver on `host`."""
+        return (
+            "localhost",
+            "kubernetes",
+            "kubernetes.default",
+            "kubernetes.default.svc",
+            *(f"kubernetes.default.svc.{domain}" for domain in self.domains),
+            host.name,
+            "127.0.0.1",
+            str(host.address),
+            *map(str, self.service_addresses),
+            self.endpoint_host,
+            *map(str, self.settings.endpoint.former_vips),
+            *self.settings.kube_apiserver.extra_sans,
+        )
+
     @property
     def api_vips(self) -> tuple[IPv4Address, ...]:
         """The virtual IPs that serve the API: the endpoint's current and former ones."""

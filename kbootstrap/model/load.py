@@ -16,7 +16,7 @@ from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.resolve import PathResolver, resolve, route_jumps
 from kbootstrap.model.validation.consistency import check_consistency
 from kbootstrap.model.validation.issue import Issue
-from kbootstrap.model.validation.local_checks import check_local_files, check_repository_files
+from kbootstrap.model.validation.local_checks import check_local_files, check_repository_files, check_supplied_cas
 from kbootstrap.model.validation.schema_errors import explain
 from kbootstrap.model.validation.text_checks import check_text
 from kbootstrap.model.versions import API_VERSION
@@ -61,6 +61,7 @@ def load_document(
         cluster = resolve(inventory, paths)
         issues = [*check_consistency(inventory, cluster, known=known, malformed=malformed)]
         issues += check_repository_files(cluster.settings, paths.directory, local=local)
+        issues += check_supplied_cas(cluster, local=local)
         if local:
             issues += check_local_files(inventory, cluster, paths, environ)
         problems += _errors(issues, document, emit)

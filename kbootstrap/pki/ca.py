@@ -17,6 +17,8 @@ class CA:
     certificate: bytes
     """The CA certificate or a bundle. All certificates in a bundle are trusted; the one that matches the key signs."""
     key: bytes = field(repr=False)
+    chain: bytes = field(default=b"", repr=False, compare=False)
+    """What servers send after their own certificate, if the CA is an intermediate. It is never trusted."""
 
     @property
     def signer(self) -> x509.Certificate:

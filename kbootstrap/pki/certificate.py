@@ -10,7 +10,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import CLOCK_SKEW
 from kbootstrap.pki.keys import public_key_of, public_pem
-from kbootstrap.pki.pem import certificates, first_certificate, is_signed_by
+from kbootstrap.pki.pem import PEM, certificates, first_certificate, is_signed_by
 from kbootstrap.pki.spec import CertificateSpec
 
 MAX_RENEWAL_FRACTION = 2 / 3
@@ -91,7 +91,18 @@ def reissue_reasons(
         *_spec_defects(actual.spec, spec),
         *([] if is_signed_by(parsed, [signer]) else ["it was issued by another CA"]),
         *_key_defects(parsed, key),
+        *(["its chain has changed"] if spec.server and not certificate.endswith(ca.chain) else []),
     )
+
+
+def served_chain(ca: CA, former: bytes) -> bytes:
+    """Return the chain for a new server certificate: the CA's or, if that is unknown, the one in the `former` file."""
+    try:
+        chain = list(certificates(former))[1:]
+    except ValueError:
+        chain = []
+    is_current = chain and chain[0].public_key() == ca.signer.public_key()
+    return ca.chain or b"".join(one.public_bytes(PEM) for one in chain if is_current)
 
 
 def _parse_fields(certificate: x509.Certificate) -> CertificateInfo:

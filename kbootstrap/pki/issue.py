@@ -86,7 +86,7 @@ def _leaf_extensions(spec: CertificateSpec, signer: x509.Certificate) -> list[tu
     extensions: list[tuple[x509.ExtensionType, bool]] = [
         (x509.BasicConstraints(ca=False, path_length=None), True),
         (_key_usage(signs_certificates=False), True),
-        (_signer_identifier(signer), False),
+        (x509.AuthorityKeyIdentifier(key_identifier(signer), None, None), False),
     ]
     usages = [ExtendedKeyUsageOID.SERVER_AUTH] * spec.server + [ExtendedKeyUsageOID.CLIENT_AUTH] * spec.client
     if usages:
@@ -98,16 +98,15 @@ def _leaf_extensions(spec: CertificateSpec, signer: x509.Certificate) -> list[tu
     return extensions
 
 
-def _signer_identifier(signer: x509.Certificate) -> x509.AuthorityKeyIdentifier:
+def key_identifier(signer: x509.Certificate) -> bytes:
     """Return the authority key identifier for certificates that `signer` issues.
 
     The CA's own subject key identifier is preferred: a CA created by another tool may not use the usual digest.
     """
     try:
-        digest = signer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
+        return signer.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value.digest
     except x509.ExtensionNotFound:
-        digest = x509.SubjectKeyIdentifier.from_public_key(signer.public_key()).digest
-    return x509.AuthorityKeyIdentifier(digest, None, None)
+        return x509.SubjectKeyIdentifier.from_public_key(signer.public_key()).digest
 
 
 def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:

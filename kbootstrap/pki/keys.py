@@ -4,6 +4,8 @@ Kubernetes and etcd support such keys everywhere, including for service account 
 ES256). Generating one takes microseconds, compared with tenths of a second for RSA.
 """
 
+from functools import lru_cache
+
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
@@ -30,6 +32,7 @@ def public_pem(key: PublicKeyTypes) -> bytes:
     return key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
+@lru_cache  # validating an RSA key takes up to a second, and a CA's key is needed for every certificate
 def load_private(pem: bytes) -> SigningKey:
     """Load the private key in `pem`. Raises ValueError unless it is an unencrypted ECDSA or RSA key."""
     try:

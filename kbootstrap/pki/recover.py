@@ -142,8 +142,19 @@ def _drop_mismatched(publics: Versions, privates: Versions) -> tuple[Versions, V
     keys = {public_key_of(_most_common(copies)) for copies in privates.values()}
     publics = prefer(publics, lambda content: not keys.isdisjoint(public_keys(content)))
     publics = prefer(publics, _is_self_contained)
+    publics = _latest_renewal(publics)
     trusted = {key for copies in publics.values() for key in public_keys(_most_common(copies))}
     return publics, prefer(privates, lambda content: public_key_of(content) in trusted)
+
+
+def _latest_renewal(publics: Versions) -> Versions:
+    """If all versions certify the same keys, as while a renewed CA is installed, keep the one that expires last."""
+    contents = {name: _most_common(copies) for name, copies in publics.items()}
+    ends = {name: sorted(one.not_valid_after_utc for one in certificates(pem)) for name, pem in contents.items()}
+    if len({tuple(public_keys(pem)) for pem in contents.values()}) != 1:
+        return publics
+    latest = max(ends, key=lambda name: (ends[name], len(publics[name])))
+    return {latest: publics[latest]}
 
 
 def _is_self_contained(bundle: bytes) -> bool:

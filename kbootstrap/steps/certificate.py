@@ -9,7 +9,7 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.pki.ca import CA
-from kbootstrap.pki.certificate import describe_purpose, has_expired, parse_certificate, reissue_reasons
+from kbootstrap.pki.certificate import describe_purpose, has_expired, parse_certificate, reissue_reasons, served_chain
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote, write_file
@@ -59,6 +59,7 @@ class Certificate(CertificateStep):
         if not reasons:
             return self._fix_permissions(certificate, key)
         new_certificate, new_key = issue_certificate(self.ca, self.spec, self.now, self.days)
+        new_certificate += served_chain(self.ca, certificate.content) if self.spec.server else b""
         write_key = write_file(self.key_path, new_key, KEY_MODE, self.owner, self.group)
         write_certificate = write_file(self.cert_path, new_certificate, CERTIFICATE_MODE, self.owner, self.group)
         return Change(

@@ -112,21 +112,7 @@ def _certificates(ctx: HostContext) -> list[Step]:
 
 def serving_spec(ctx: HostContext) -> CertificateSpec:
     """The serving certificate's spec, with all names and addresses that clients may use for this apiserver."""
-    cluster, host = ctx.cluster, ctx.host
-    sans = (
-        "localhost",
-        "kubernetes",
-        "kubernetes.default",
-        "kubernetes.default.svc",
-        *(f"kubernetes.default.svc.{domain}" for domain in cluster.domains),
-        host.name,
-        "127.0.0.1",
-        str(host.address),
-        *map(str, cluster.service_addresses),
-        cluster.endpoint_host,
-        *map(str, cluster.settings.endpoint.former_vips),
-        *cluster.settings.kube_apiserver.extra_sans,
-    )
+    sans = ctx.cluster.apiserver_names(ctx.host)
     addresses = {address: None for text in sans if (address := _address(text)) is not None}
     names = {text: None for text in sans if _address(text) is None}
     return CertificateSpec("kube-apiserver", names=tuple(names), addresses=tuple(addresses), server=True)

@@ -22,6 +22,7 @@ from pydantic import (
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.model.sections.applications import Application, IngressController
 from kbootstrap.model.sections.backup import Backup
+from kbootstrap.model.sections.certificates import Certificates
 from kbootstrap.model.sections.charts import Chart, ReleaseName
 from kbootstrap.model.sections.daemon_configs import KUBE_PROXY, KUBELET, typed_as
 from kbootstrap.model.sections.drills import Drills, Power
@@ -324,16 +325,6 @@ class Artifacts(Section):
     images: Annotated[Literal["auto", "registry", "depot"], renamed_value("depot", "control-machine")] = Field(
         "auto", description="source of system images: registry (pulled by the hosts) or control-machine"
     )
-
-
-class Certificates(Section):
-    """Certificate lifetimes. A certificate is renewed when fewer than `renew_before_days` remain."""
-
-    authority_days: Annotated[int, Field(ge=365)] = Field(
-        3650, validation_alias=AliasChoices("ca_days", "authority_days"), description="lifetime of the CAs"
-    )
-    days: Annotated[int, Field(ge=1)] = Field(365, description="lifetime of the certificates that the CAs sign")
-    renew_before_days: Annotated[int, Field(ge=0)] = Field(60, description="renewal window; must be less than `days`")
 
 
 class Systemd(Section):

@@ -11,6 +11,8 @@ from enum import Enum
 from os.path import lexists  # unlike Path.exists, it never raises
 from pathlib import Path
 
+from cryptography import x509
+
 from kbootstrap.model.cluster import Cluster, HostKeys
 from kbootstrap.model.inventory import Inventory, SshEntry
 from kbootstrap.model.objects.manifests import (
@@ -26,6 +28,7 @@ from kbootstrap.model.sections.applications import Application
 from kbootstrap.model.sections.image_registry import MAX_PASSWORD_BYTES
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.validation.alertmanager_file import check_alertmanager_config
+from kbootstrap.model.validation.ca_checks import check_cas
 from kbootstrap.model.validation.chart_files import chart_problems
 from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.server_certificates import (
@@ -35,6 +38,8 @@ from kbootstrap.model.validation.server_certificates import (
     days_until_expiry,
     key_problems,
 )
+from kbootstrap.model.values.ca_files import parse_chain, parse_key
+from kbootstrap.model.values.fields import InvalidValue
 from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.model.yaml.document import Location
 
@@ -103,6 +108,39 @@ def check_repository_files(settings: Settings, directory: Path, *, local: bool) 
         if application.certificate is not None and (local or lexists(application.certificate)):
             where = ("applications", name, "certificate")
             yield from _check_certificate(where, application.certificate, application.server_names)
+
+
+def check_supplied_cas(cluster: Cluster, *, local: bool) -> Iterator[Issue]:
+    """Check the certificates and keys of the user's CAs. Unless `local` is set, only the certificates that exist."""
+    chains: dict[str, Sequence[x509.Certificate]] = {}
+    for name, ca in cluster.settings.certificates.supplied.items():
+        where = ("certificates", name, "certificate")
+        if issues := [*_check_file(where, ca.certificate)]:
+            yield from issues if local or lexists(ca.certificate) else ()
+        else:
+            try:
+                chains[name] = parse_chain(ca.certificate.read_bytes())
+            except InvalidValue as error:
+                yield Issue(where, f"{ca.certificate}: {error}", error.hint)
+        if local and ca.key is not None:
+            yield from _check_ca_key(("certificates", name, "key"), ca.key, chains.get(name, ()))
+    yield from check_cas(cluster, chains, datetime.now(UTC))
+
+
+def _check_ca_key(where: Location, path: Path, chain: Sequence[x509.Certificate]) -> Iterator[Issue]:
+    if issues := [*_check_file(where, path)]:
+        hint = "remove `key` if the cluster already has this CA"
+        yield from (replace(issue, hint=hint, warning=True) for issue in issues)
+        return
+    yield from _check_file(where, path, Privacy.REQUIRED)
+    try:
+        key = parse_key(path.read_bytes())
+    except InvalidValue as error:
+        yield Issue(where, f"{path}: {error}", error.hint)
+        return
+    if chain and key.public_key() != chain[0].public_key():
+        message = f"{path} is not the key of {chain[0].subject.rfc4514_string()}"
+        yield Issue(where, message, "use the key that the certificate was requested with")
 
 
 def _is_ignored(path: Path, directory: Path) -> bool:

@@ -37,6 +37,8 @@ _COPIES = {
     "backup.targets.*.known_hosts": f"{backup.KNOWN_HOSTS}/{{2}} on etcd hosts",
     "containerd.registries.*.ca_file": f"{CERTS}/{{2}}/ca.crt on nodes",
     "containerd.registries.*.password_file": f"{CERTS}/{{2}}/{TOML} on nodes, as USER:PASSWORD in base64",
+    "certificates.*.certificate": "after each server's own certificate, as in /etc/kubernetes/pki/apiserver.crt",
+    "certificates.*.key": "not needed once the cluster has the CA; remove the key from the inventory",
     "registry.users.*": "hosts have only its hash; set a new password",
     "proxy.password.*": f"{containerd.PROXY} on nodes, URL-encoded",
     "applications.*.certificate": f"{edge.DIRECTORY}/{{1}}.crt on load balancers",

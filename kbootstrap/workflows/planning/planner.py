@@ -16,9 +16,9 @@ from kbootstrap.components.node.flannel import pod_cidr_fact
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import is_selected
-from kbootstrap.events import Sink
+from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
-from kbootstrap.facts.installed.pki import gather_pki, pki_facts
+from kbootstrap.facts.installed.pki import gather_pki, key_files, pki_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES, known_releases
 from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.identity import Identity
@@ -27,6 +27,8 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.create import create_pki
+from kbootstrap.pki.recover import PKI_PATHS
+from kbootstrap.pki.supplied import unused_cas, with_supplied_cas
 from kbootstrap.steps.fault import RuntimeFault, with_repairs
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
@@ -127,8 +129,7 @@ def build_plan(
     limit = frozenset(connections) if len(connections) < len(cluster.hosts) else None
     facts = {name: look.facts for name, look in looks.items()}
     cluster, playbook = in_recorded_order(cluster, facts), with_batch_settings(playbook, cluster.settings.upgrades)
-    pki = pki or gather_pki(cluster, facts, now)
-    pki = pki or create_pki(cluster.name, now, cluster.settings.certificates.authority_days)
+    pki = with_supplied_cas(pki, cluster) if pki else _cluster_pki(cluster, facts, now, emit)
     has_images = cluster.settings.registry.on and cluster.settings.artifacts.source == "cache"
     extra_binaries = [*(["helm"] if needs_helm(cluster, facts) else []), *(["crane"] if has_images else [])]
     artifacts = fetch_cluster_artifacts(cluster, facts, connections, emit, more=extra_binaries)
@@ -175,6 +176,16 @@ def build_plan(
     )
     plan = leaders_last(make_plan(playbook, steps, seen, batch_groups(cluster)), connections)
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
+
+
+def _cluster_pki(cluster: Cluster, facts: Mapping[str, Facts], now: datetime, emit: Sink) -> Pki:
+    """Return the hosts' keys, or new ones for a new cluster, with the CAs that the inventory supplies."""
+    pki = gather_pki(cluster, facts, now) or create_pki(cluster.name, now, cluster.settings.certificates.authority_days)
+    held = {path for files in key_files(cluster, facts).values() for path, content in files.items() if content.strip()}
+    pki = with_supplied_cas(pki, cluster, new=set(PKI_PATHS) - held)
+    for message in unused_cas(pki, cluster):
+        emit(Note(message, level="warning"))
+    return pki
 
 
 def _gather_step_facts(connection: Connection, first: Facts, steps: HostSteps) -> Facts:

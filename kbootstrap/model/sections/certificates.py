@@ -1,0 +1,33 @@
+"""The `certificates` section: lifetimes, and CAs that the user supplies."""
+
+from pathlib import Path
+from typing import Annotated
+
+from pydantic import AliasChoices, Field
+
+from kbootstrap.model.values.section import Section
+
+
+class SuppliedCa(Section):
+    """A CA from your own PKI, usually an intermediate, to use instead of a generated one."""
+
+    certificate: Path = Field(description="file with the CA's certificate, and optionally its chain")
+    key: Path | None = Field(None, description="file with its private key; needed only until the cluster has the CA")
+
+
+class Certificates(Section):
+    """CAs and certificate lifetimes. A certificate is renewed when fewer than `renew_before_days` remain."""
+
+    authority_days: Annotated[int, Field(ge=365)] = Field(
+        3650, validation_alias=AliasChoices("ca_days", "authority_days"), description="lifetime of generated CAs"
+    )
+    days: Annotated[int, Field(ge=1)] = Field(365, description="lifetime of the certificates that the CAs sign")
+    renew_before_days: Annotated[int, Field(ge=0)] = Field(60, description="renewal window; must be less than `days`")
+    ca: SuppliedCa | None = Field(None, description="the CA of apiservers, kubelets and clients; default: generated")
+    etcd_ca: SuppliedCa | None = Field(None, description="the CA of etcd's members and clients; default: generated")
+    front_proxy_ca: SuppliedCa | None = Field(None, description="the CA for aggregated APIs; default: generated")
+
+    @property
+    def supplied(self) -> dict[str, SuppliedCa]:
+        """The CAs that the user supplies, by inventory key."""
+        return {key: value for key, value in self if isinstance(value, SuppliedCa)}

@@ -1,0 +1,147 @@
+"""CAs from the user's own PKI, read from the files that the inventory names.
+
+The cluster never trusts an intermediate's issuers: they would let in the clients of every other intermediate. Nor can
+it trust the intermediate's own certificate alone, because OpenSSL (so Python, Node.js and Nginx) by default accepts
+only self-signed trust anchors. The anchor is therefore a self-signed certificate with the intermediate's subject and
+key. All that the key signs is valid under both, and servers send the real chain for clients that trust only the root.
+"""
+
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
+from pathlib import Path, PurePosixPath
+from typing import TypeVar
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import NoEncryption, PrivateFormat
+
+from kbootstrap.errors import InvalidInput
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.certificates import SuppliedCa
+from kbootstrap.model.values.ca_files import extension, is_issuer, parse_chain, parse_key
+from kbootstrap.pki import paths
+from kbootstrap.pki.ca import CA, Pki
+from kbootstrap.pki.issue import key_identifier
+from kbootstrap.pki.keys import load_private
+from kbootstrap.pki.pem import PEM, certificates
+
+_Parsed = TypeVar("_Parsed")
+
+_CAS = {
+    "ca": ("kubernetes", paths.CA_CERTIFICATE),
+    "etcd-ca": ("etcd", paths.ETCD_CA_CERTIFICATE),
+    "front-proxy-ca": ("front_proxy", paths.FRONT_PROXY_CA_CERTIFICATE),
+}
+"""Each CA's attribute of a Pki and its file on the hosts, by its name in `kbootstrap rotate`."""
+_RESTRICTIONS = (x509.BasicConstraints, x509.KeyUsage, x509.NameConstraints)
+
+
+def supplied_ca(cluster: Cluster, name: str) -> CA | None:
+    """Return the CA that the inventory supplies as `ca`, `etcd-ca` or `front-proxy-ca`, or None if it supplies none.
+
+    Raises InvalidInput if its files cannot be read.
+    """
+    files = _files(cluster, name)
+    if files is None:
+        return None
+    if files.key is None or not files.key.exists():
+        raise InvalidInput(
+            f"{_setting(name)}: the cluster does not have this CA yet, and its private key is missing",
+            hint=f"provide {files.key}" if files.key else f"set {_setting(name)}.key; you can remove it afterwards",
+        )
+    key = _read(files.key, parse_key).private_bytes(PEM, PrivateFormat.PKCS8, NoEncryption())
+    try:
+        return _with_chain(CA(b"", key), _read(files.certificate, parse_chain))
+    except ValueError as error:
+        raise InvalidInput(f"{files.key} is damaged: {error}", hint="check it: openssl pkey -check -in FILE") from error
+
+
+def has_supplied_key(cluster: Cluster, name: str, ca: CA) -> bool:
+    """Whether the inventory supplies the CA `name` with the key that `ca` signs with. The key file is not needed."""
+    files = _files(cluster, name)
+    return files is not None and _read(files.certificate, parse_chain)[0].public_key() == ca.signer.public_key()
+
+
+def with_supplied_cas(pki: Pki, cluster: Cluster, new: Collection[PurePosixPath] = ()) -> Pki:
+    """Return `pki` with the supplied CAs in place of those that are `new`, and renewed certificates for the others.
+
+    `new` has the paths of files that no host has yet. No key that is in use changes.
+    """
+    for name, (attribute, path) in _CAS.items():
+        if files := _files(cluster, name):
+            ca, chain = getattr(pki, attribute), _read(files.certificate, parse_chain)
+            if path in new:
+                ca = supplied_ca(cluster, name)
+            elif _is_renewal(chain[0], ca.signer):
+                ca = _with_chain(ca, chain)
+            pki = replace(pki, **{attribute: ca})
+    return pki
+
+
+def unused_cas(pki: Pki, cluster: Cluster) -> Iterator[str]:
+    """Yield a message, with the next step, for each supplied CA that cannot take the place of the one in `pki`."""
+    for name, (attribute, _) in _CAS.items():
+        files, ca = _files(cluster, name), getattr(pki, attribute)
+        if files is None or _is_renewal(_read(files.certificate, parse_chain)[0], ca.signer):
+            continue
+        if has_supplied_key(cluster, name, ca):
+            yield (
+                f"{_setting(name)} is not installed, because it would invalidate the cluster's certificates: request"
+                f" one with the subject {ca.signer.subject.rfc4514_string()} and the subject key identifier"
+                f" {key_identifier(ca.signer).hex(':')}, or one with a new key for `kbootstrap rotate {name}`"
+            )
+        else:
+            yield f"{_setting(name)} is not the CA that the cluster uses: `kbootstrap rotate {name}` moves to it"
+
+
+def _is_renewal(new: x509.Certificate, old: x509.Certificate) -> bool:
+    """Whether all that was issued under `old` is valid under `new`. Go compares the encoding of names."""
+    first, second = ((one.public_key(), one.subject.public_bytes(), key_identifier(one)) for one in (new, old))
+    return first == second
+
+
+def _with_chain(ca: CA, chain: tuple[x509.Certificate, ...]) -> CA:
+    """Return `ca` with a trust anchor for `chain[0]` as its signer. Other CAs in its bundle stay where they are."""
+    anchor = chain[0] if is_issuer(chain[0], chain[0]) else _self_signed(chain[0], ca.key)
+    bundle = [anchor if one.public_key() == anchor.public_key() else one for one in certificates(ca.certificate)]
+    return replace(
+        ca,
+        certificate=b"".join(one.public_bytes(PEM) for one in dict.fromkeys(bundle or [anchor])),
+        chain=b"".join(one.public_bytes(PEM) for one in chain if not is_issuer(one, one)),
+    )
+
+
+def _self_signed(intermediate: x509.Certificate, key: bytes) -> x509.Certificate:
+    """Return an intermediate's self-signed counterpart. The same input gives the same bytes, so no run changes it."""
+    private, identifier = load_private(key), key_identifier(intermediate)
+    builder = x509.CertificateBuilder(
+        issuer_name=intermediate.subject,
+        subject_name=intermediate.subject,
+        public_key=private.public_key(),
+        serial_number=int.from_bytes(intermediate.fingerprint(SHA256())[:16]),
+        not_valid_before=intermediate.not_valid_before_utc.replace(tzinfo=None),
+        not_valid_after=intermediate.not_valid_after_utc.replace(tzinfo=None),
+    )
+    builder = builder.add_extension(x509.SubjectKeyIdentifier(identifier), critical=False)
+    builder = builder.add_extension(x509.AuthorityKeyIdentifier(identifier, None, None), critical=False)
+    for kind in _RESTRICTIONS:
+        if (value := extension(intermediate, kind)) is not None:
+            # Go rejects a critical name constraint of a type that it does not know, and enforces the others anyway.
+            builder = builder.add_extension(value, critical=kind is not x509.NameConstraints)
+    return builder.sign(private, SHA256(), ecdsa_deterministic=isinstance(private, ec.EllipticCurvePrivateKey) or None)
+
+
+def _files(cluster: Cluster, name: str) -> SuppliedCa | None:
+    return cluster.settings.certificates.supplied.get(name.replace("-", "_"))
+
+
+def _setting(name: str) -> str:
+    return f"certificates.{name.replace('-', '_')}"
+
+
+def _read(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
+    try:
+        return parse(path.read_bytes())
+    except (OSError, ValueError) as error:
+        raise InvalidInput(f"{path} cannot be read: {error}", hint="`kbootstrap validate` checks it") from error
