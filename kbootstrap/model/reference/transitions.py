@@ -39,6 +39,10 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "applies only to what is created afterward": """
                 certificates.ca_days certificates.days certificates.renew_before_days network.node_prefix
             """,
+            "a renewed certificate is installed, host by host; another key needs `rotate`": """
+                certificates.ca certificates.ca.certificate certificates.ca.key certificates.etcd_ca
+                certificates.front_proxy_ca
+            """,
             "etcd members restart, one at a time": """
                 etcd etcd.heartbeat_ms etcd.election_ms etcd.quota_bytes etcd.auto_compaction etcd.extra_args
                 etcd.environment
