@@ -75,6 +75,10 @@ JSON_FIELDS = {
     "probes.spec.Watch": "target path patience=timeout",
     "verify.reports.report.Reason": "message expected found command output hint",
     "verify.reports.report.Outcome": "subject suite test title verdict seconds finding",
+    "workflows.access.issued.IssuedKubeconfig": (
+        "id user groups admin revocable issued issued_by expires ca ca_key revoked"
+    ),
+    "workflows.access.operations.Revocation": "revoked irrevocable unrecorded",
     "workflows.backups.operations.CopyCheck": "place=location id ok reason",
     "workflows.backups.overview.StoredBackup": (
         "id host made=created revision keys bytes good=valid damaged verified rehearsed"

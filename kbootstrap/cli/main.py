@@ -34,6 +34,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "etcd": ("etcd",),
     "registry": ("registry",),
     "kubeconfig": ("kubeconfig",),
+    "access": ("access",),
     "support_bundle": ("support-bundle",),
     "history": ("history", "unlock"),
     "restore": ("restore",),

@@ -47,11 +47,13 @@ def state_dir(cluster: str) -> Path:
     return Path(base) / "kbootstrap" / cluster
 
 
-def append_to_journals(connections: Mapping[str, Connection], entry: JournalEntry, also: str = ":") -> None:
+def append_to_journals(
+    connections: Mapping[str, Connection], entry: JournalEntry, also: str = ":", journal: str = HOST_JOURNAL
+) -> None:
     """Append an entry to every host's journal, and run the command `also` there. A failure does not stop the run."""
     line = json.dumps(to_value(entry))
-    directory = HOST_JOURNAL.rpartition("/")[0]
-    command = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(line)} >>{HOST_JOURNAL}; {also}"
+    directory = journal.rpartition("/")[0]
+    command = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(line)} >>{journal}; {also}"
 
     def append_entry(connection: Connection) -> None:
         with suppress(KbootstrapError):

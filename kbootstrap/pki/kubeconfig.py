@@ -30,15 +30,19 @@ def kubeconfig_text(
     key: bytes,
     entry: str | None = None,
     namespaces: Sequence[str] = (),
+    as_groups: Sequence[str] | None = None,
 ) -> str:
     """Render a kubeconfig for one cluster. `ca` (the CA certificate), `certificate` and `key` are PEM.
 
     `entry` is the name of the user entry and defaults to `user`. Each of the `namespaces` gets a context; the first is
-    the current context. Values are quoted as JSON, which is valid YAML. The output is deterministic.
+    the current context. With `as_groups`, even if empty, clients impersonate `user` and those groups. Values are quoted
+    as JSON, which is valid YAML. The output is deterministic.
     """
     cluster, name, context = (json.dumps(text) for text in (cluster_name, entry or user, f"{user}@{cluster_name}"))
     first, *others = namespaces or (None,)
     contexts = {f"{user}@{cluster_name}": first, **{f"{user}@{cluster_name}/{other}": other for other in others}}
+    impersonation = {} if as_groups is None else {"as": user, "as-groups": list(as_groups)}
+    extra = "".join(f"      {key}: {json.dumps(value, ensure_ascii=False)}\n" for key, value in impersonation.items())
     return f"""\
 apiVersion: v1
 kind: Config
@@ -52,7 +56,7 @@ users:
     user:
       client-certificate-data: {base64.b64encode(certificate).decode()}
       client-key-data: {base64.b64encode(key).decode()}
-contexts:
+{extra}contexts:
 {"".join(_context(title, cluster, name, default) for title, default in contexts.items())}current-context: {context}
 """
 

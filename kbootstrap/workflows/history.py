@@ -8,7 +8,7 @@ from kbootstrap.engine.journal import JournalEntry, parse_entries
 from kbootstrap.engine.lock import UNLOCK, LockOwner, parse_owner_file
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines
+from kbootstrap.facts.installed.runs import ACCESS_JOURNAL, HOST_JOURNAL, OWNER_FILE, LastLines
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.gather import query_hosts
@@ -55,10 +55,13 @@ class History:
 def read_history(cluster: Cluster) -> History:
     """Read and merge the journals of all reachable hosts."""
     lines: dict[str, None] = {}  # deduplicated: most lines are the same on all hosts
-    journal = LastLines(HOST_JOURNAL, LINES_READ)
-    outcomes = query_hosts(
-        cluster, lambda host: lines.update(dict.fromkeys(read_facts(host, [journal])[journal].splitlines()))
-    )
+    journals = [LastLines(path, LINES_READ) for path in (HOST_JOURNAL, ACCESS_JOURNAL)]
+
+    def read(host: Connection) -> None:
+        facts = read_facts(host, journals)
+        lines.update(dict.fromkeys(line for journal in journals for line in facts.get(journal, "").splitlines()))
+
+    outcomes = query_hosts(cluster, read)
     unread = {name: error for name, error in outcomes.items() if error is not None}
     return History(merge_runs(parse_entries("\n".join(lines))), unread)
 

@@ -14,15 +14,18 @@ from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
+from kbootstrap.events import Note
 
-ADMIN_TTL, TENANT_TTL = "365d", "30d"
+ADMIN_TTL, TENANT_TTL, BREAK_GLASS_TTL, BREAK_GLASS_MAX_TTL = "365d", "30d", "8h", "24h"
+SERVICE_ACCOUNT_PREFIX = "system:serviceaccount:"
+"""RBAC cannot permit the impersonation of such a user without a Role in the account's namespace."""
 
 _DURATION = re.compile(r"(\d+)([smhd])")
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 
 
 def register(app: typer.Typer) -> None:
-    add_command(app, kubeconfig, exits=(4, 5))
+    add_command(app, kubeconfig, exits=(4, 5, 7))
 
 
 def _lifetime(text: str) -> timedelta:
@@ -30,6 +33,13 @@ def _lifetime(text: str) -> timedelta:
     if match is None or not int(match[1]):
         raise typer.BadParameter(f"{text!r} is not a duration: use a number followed by s, m, h or d, such as 8h")
     return timedelta(**{_UNITS[match[2]]: int(match[1])})
+
+
+def _require_names(*names: str) -> None:
+    """Raise BadParameter if a user or group name would not survive in an HTTP header, where clients send it."""
+    for name in names:
+        if not name or name != name.strip() or not name.isprintable():
+            raise typer.BadParameter(f"{name!r} is not a name: it is empty, or has outer spaces or control characters")
 
 
 def kubeconfig(
@@ -40,14 +50,13 @@ def kubeconfig(
             "--output", "-o", help="File to create or add to; '-' for standard output. [default: NAME.kubeconfig]"
         ),
     ] = None,
-    user: Annotated[
-        str | None, typer.Option(help="User name in the client certificate. [default: kubernetes-admin]")
-    ] = None,
+    user: Annotated[str | None, typer.Option(help="User name. [default: kubernetes-admin]")] = None,
+    admin: Annotated[
+        bool, typer.Option("--admin", help="Grant all permissions. The default without --user, --group and --tenant.")
+    ] = False,
     group: Annotated[
         list[str] | None,
-        typer.Option(
-            metavar="NAME", help="Group of the user (repeatable). [default: system:masters without --user, else none]"
-        ),
+        typer.Option(metavar="NAME", help="Group of the user (repeatable). system:masters implies --break-glass."),
     ] = None,
     tenant: Annotated[
         str | None,
@@ -60,6 +69,22 @@ def kubeconfig(
     ttl: Annotated[
         str | None, typer.Option(help="Certificate lifetime: a number followed by s, m, h or d. [default: 365d]")
     ] = None,
+    break_glass: Annotated[
+        bool,
+        typer.Option(
+            "--break-glass",
+            help="For emergencies: bypass RBAC as system:masters, for 8h by default and 24h at most. Irrevocable,"
+            " shown in `history`, and can be issued while the API is down.",
+        ),
+    ] = False,
+    irrevocable: Annotated[
+        bool,
+        typer.Option(
+            "--irrevocable",
+            help="Put the user and groups into the certificate, for clients that ignore `as` in a kubeconfig, such as"
+            " the Python client.",
+        ),
+    ] = False,
     merge: Annotated[
         bool, typer.Option("--merge", help="Merge into the existing file and set the current context.")
     ] = False,
@@ -68,36 +93,48 @@ def kubeconfig(
 ) -> None:
     """Create a kubeconfig for yourself or another user.
 
-    Each kubeconfig gets its own client certificate.
+    Each kubeconfig has an identity of its own, which `access revoke` ends.
 
-    The default user is an administrator who bypasses RBAC. For other users, pass --tenant, or --user, --group and a
-    short --ttl: certificates cannot be revoked.
+    The default user is an administrator. For others, pass --user with --admin, --tenant or --group, or bind roles to
+    the user yourself.
     """
     from kbootstrap.components.cluster.admin import ADMIN_GROUP, ADMIN_USER  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, make_kubeconfig  # noqa: PLC0415
+    from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, issue_kubeconfig  # noqa: PLC0415
     from kbootstrap.workflows.certificates.kubeconfig_file import write_kubeconfig  # noqa: PLC0415
     from kbootstrap.workflows.certificates.membership import Membership, membership  # noqa: PLC0415
 
-    ttl = ttl or (TENANT_TTL if tenant else ADMIN_TTL)
+    groups = tuple(dict.fromkeys([*(group or ()), *([ADMIN_GROUP] if break_glass else [])]))
+    user_name, is_superuser = user or tenant or ADMIN_USER, ADMIN_GROUP in groups
+    admin = admin or not (user or groups or tenant)
+    ttl = ttl or (BREAK_GLASS_TTL if is_superuser else TENANT_TTL if tenant else ADMIN_TTL)
     lifetime = _lifetime(ttl)
+    if admin and (groups or tenant or irrevocable):
+        raise typer.BadParameter("an administrator takes no --group, --tenant, --irrevocable or --break-glass")
+    if break_glass and (tenant or lifetime > _lifetime(BREAK_GLASS_MAX_TTL)):
+        raise typer.BadParameter(f"--break-glass takes no --tenant, and a --ttl of at most {BREAK_GLASS_MAX_TTL}")
+    _require_names(user_name, *groups)
     if output is not None and os.pathsep in str(output) and str(output) == os.environ.get("KUBECONFIG"):
         raise InvalidInput(
             "cannot write the kubeconfig: KUBECONFIG lists several files", hint="choose the one to add to with --output"
         )
     cluster = options.load(inventory)
-    if tenant is None:
-        member = Membership(tuple(group or ()) if user or group else (ADMIN_GROUP,))
-    else:
-        member = membership(cluster, tenant, group or ())
-    user_name = user or tenant or ADMIN_USER
-    with show_progress(Output(stderr=True), f"kubeconfig {cluster.name}"):
-        text = make_kubeconfig(cluster, KubeconfigOptions(user_name, member.groups, lifetime, name, member.namespaces))
+    member = Membership(groups) if tenant is None else membership(cluster, tenant, groups)
+    revocable = admin or not (irrevocable or is_superuser or user_name.startswith(SERVICE_ACCOUNT_PREFIX))
+    wanted = KubeconfigOptions(user_name, member.groups, lifetime, name, member.namespaces, admin, revocable)
+    path = output or Path(f"{cluster.name}{f'-{tenant}' if tenant else ''}.kubeconfig")
+    with (
+        show_progress(Output(stderr=True), f"kubeconfig {cluster.name}") as emit,
+        issue_kubeconfig(cluster, wanted, emit) as (text, record),
+    ):
+        if output != options.STDIO:
+            write_kubeconfig(text, path, current=merge, alone=output is None and not merge, force=force)
+        if not revocable:
+            what = "bypasses RBAC (--break-glass) and cannot" if is_superuser else "cannot"
+            emit(Note(f"this kubeconfig {what} be revoked; it works until {record.expires}", level="warning"))
     if output == options.STDIO:
         typer.echo(text, nl=False)
         return
-    path = output or Path(f"{cluster.name}{f'-{tenant}' if tenant else ''}.kubeconfig")
-    write_kubeconfig(text, path, current=merge, alone=output is None and not merge, force=force)
     context = f"{user_name}@{name or cluster.name}"
     resource = "pods" if tenant else "nodes"
     command = shlex.join(["kubectl", f"--kubeconfig={path}", f"--context={context}", "get", resource])
-    Output().print(f"Wrote {path}, valid for {ttl}. Try: {command}", markup=False)
+    Output().print(f"Wrote {path} (ID {record.id}), valid for {ttl}. Try: {command}", markup=False)

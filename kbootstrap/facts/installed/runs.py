@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from kbootstrap.facts.fact import CommandFact
 
 HOST_JOURNAL = "/var/log/kbootstrap/journal.jsonl"
+ACCESS_JOURNAL = "/var/log/kbootstrap/access.jsonl"
+"""Irrevocable kubeconfigs and revocations. In HOST_JOURNAL, they would hide that the last run has not finished."""
 LOCK_FILE = "/run/kbootstrap/lock"
 OWNER_FILE = "/run/kbootstrap/lock.json"
 

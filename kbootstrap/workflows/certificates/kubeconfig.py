@@ -1,19 +1,32 @@
 """`kubeconfig`: issue a user's kubeconfig, signed by the cluster CA on the hosts."""
 
-from contextlib import suppress
-from dataclasses import dataclass
+import secrets
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
-from kbootstrap.errors import CheckFailed, HostsFailed
+from cryptography.hazmat.primitives.hashes import SHA256
+
+from kbootstrap.components.cluster.admin import ADMIN_GROUP
+from kbootstrap.engine.journal import current_time
+from kbootstrap.engine.lock import new_owner
+from kbootstrap.errors import CheckFailed, KbootstrapError, PreflightFailed
+from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import issue_certificate
+from kbootstrap.pki.keys import public_key_of
 from kbootstrap.pki.kubeconfig import kubeconfig_text
+from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.access.issued import ID_BYTES, IssuedKubeconfig, identity_of, key_digest
+from kbootstrap.workflows.access.operations import connect_control_planes, record_in_history
+from kbootstrap.workflows.access.store import read_records, write_bindings, write_to_hosts
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +34,7 @@ class KubeconfigOptions:
     """The RBAC user and groups that a kubeconfig is for, and its lifetime.
 
     `name` overrides the inventory's cluster name in the kubeconfig. Each of the `namespaces` gets a context.
+    `admin` and `revocable` are as in IssuedKubeconfig.
     """
 
     user: str
@@ -28,19 +42,68 @@ class KubeconfigOptions:
     lifetime: timedelta
     name: str | None = None
     namespaces: tuple[str, ...] = ()
+    admin: bool = False
+    revocable: bool = True
 
 
-def make_kubeconfig(cluster: Cluster, options: KubeconfigOptions) -> str:
-    """Create a kubeconfig for the cluster's endpoint with a new client certificate.
+@contextmanager
+def issue_kubeconfig(
+    cluster: Cluster, options: KubeconfigOptions, emit: Sink
+) -> Iterator[tuple[str, IssuedKubeconfig]]:
+    """Yield a new kubeconfig and its record. It is revoked if the `with` block, which delivers it, fails.
+
+    Raises PreflightFailed if it is revocable and the API is down. An irrevocable one needs only SSH to one host.
+    """
+    with connect_control_planes(cluster) as connections:
+        text, record = make_kubeconfig(cluster, find_ca(connections), options)
+        found = read_records(cluster, connections)
+        if record.revocable:
+            try:
+                write_bindings(connections, found, [record])
+            except KbootstrapError as error:
+                raise PreflightFailed(
+                    f"a revocable kubeconfig needs the API: {(error.output or error.message).splitlines()[-1]}",
+                    hint="see `kbootstrap status`; `kbootstrap kubeconfig --break-glass` works without the API",
+                ) from error
+        try:
+            yield text, record
+        except KbootstrapError:
+            if record.revocable:
+                with suppress(KbootstrapError):  # nobody has its key in any case
+                    write_bindings(connections, found, [replace(record, revoked=current_time())])
+            raise
+        if not write_to_hosts(connections, found, [record]):
+            emit(Note("the kubeconfig is recorded on no host: are their disks full?", level="warning"))
+        if not record.revocable:
+            with suppress(KbootstrapError):
+                write_bindings(connections, found, [record])
+            flag = "--break-glass" if ADMIN_GROUP in record.groups else "--irrevocable"
+            record_in_history(connections, f"kubeconfig {flag} --user {record.user} (until {record.expires})", 1)
+
+
+def make_kubeconfig(cluster: Cluster, ca: CA, options: KubeconfigOptions) -> tuple[str, IssuedKubeconfig]:
+    """Create a kubeconfig for the cluster's endpoint with a new client certificate, and its record.
 
     The user entry includes the cluster name, because every cluster has a kubernetes-admin and kubectl uses the first
     of several entries with the same name.
     """
-    name = options.name or cluster.name
-    ca = _find_ca(cluster)
-    spec = CertificateSpec(options.user, options.groups, client=True)
-    certificate, key = issue_certificate(ca, spec, datetime.now(UTC), options.lifetime / timedelta(days=1))
-    return kubeconfig_text(
+    name, new_id = options.name or cluster.name, secrets.token_hex(ID_BYTES)
+    subject = (identity_of(options.user, new_id), ()) if options.revocable else (options.user, options.groups)
+    days = options.lifetime / timedelta(days=1)
+    certificate, key = issue_certificate(ca, CertificateSpec(*subject, client=True), datetime.now(UTC), days)
+    record = IssuedKubeconfig(
+        id=new_id,
+        user=options.user,
+        groups=options.groups,
+        admin=options.admin,
+        revocable=options.revocable,
+        issued=current_time(),
+        issued_by=new_owner("kubeconfig").who,
+        expires=first_certificate(certificate).not_valid_after_utc.isoformat(),
+        ca=ca.signer.fingerprint(SHA256()).hex(),
+        ca_key=key_digest(public_key_of(ca.key)),
+    )
+    text = kubeconfig_text(
         server_url=f"https://{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
         cluster_name=name,
         user=options.user,
@@ -49,21 +112,20 @@ def make_kubeconfig(cluster: Cluster, options: KubeconfigOptions) -> str:
         certificate=certificate,
         key=key,
         namespaces=options.namespaces,
+        as_groups=options.groups if options.revocable and not options.admin else None,
     )
+    return text, record
 
 
-def _find_ca(cluster: Cluster) -> CA:
-    """Read the cluster CA from the first control-plane host that has it."""
+def find_ca(connections: Mapping[str, Connection]) -> CA:
+    """Read the cluster CA from the first control-plane host that has it. Raises CheckFailed if none has."""
     certificate, key = PathState(paths.CA_CERTIFICATE), PathState(paths.CA_KEY)
-    with connect_reachable(cluster, cluster.control_planes) as (connections, failures):
-        if not connections:
-            raise HostsFailed("no control-plane host can be reached", list(failures.values()))
-        for connection in connections.values():
-            facts = read_facts(connection, (certificate, key))
-            ca = CA(facts[certificate].content, facts[key].content)
-            with suppress(ValueError):  # missing or damaged here; another host may have it
-                if ca.signer:
-                    return ca
+    for connection in connections.values():
+        facts = read_facts(connection, (certificate, key))
+        ca = CA(facts[certificate].content, facts[key].content)
+        with suppress(ValueError):  # missing or damaged here; another host may have it
+            if ca.signer:
+                return ca
     raise CheckFailed(
         "no control-plane host has the cluster CA",
         hint="if the cluster does not exist yet, create it with `kbootstrap up`",

@@ -21,6 +21,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import NOBODY_LEAVING
 from kbootstrap.model.versions import Version
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.converge.alarms import require_clearable_alarms
 from kbootstrap.workflows.converge.apply import execute_plan, locked_run
 from kbootstrap.workflows.converge.etcd_join import JOIN_FACTS, joining_hosts
@@ -144,7 +145,10 @@ def converge(
             raise
         run.allowed, run.confirm = allowed, confirm
         with around(cluster, connections, plan_ctx, run.emit):
-            return execute_plan(cluster, connections, plan_ctx, run)
+            executed = execute_plan(cluster, connections, plan_ctx, run)
+        if any("rbac" in phase.components for phase in goal.playbook.phases):
+            sync_records(cluster, connections, run.emit)
+        return executed
 
 
 @contextmanager

@@ -55,7 +55,7 @@ def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str,
     A host that hangs, for example on a dead disk, does not block the results of the others.
     """
     min_wait = MIN_WAIT_SECONDS * cluster.settings.timeouts.of_daemons
-    with connect_reachable(_with_short_timeout(cluster)) as (connections, failures):
+    with connect_reachable(with_short_timeout(cluster)) as (connections, failures):
         return {**failures, **_query_with_timeout(connections, query, min_wait)}
 
 
@@ -109,7 +109,7 @@ def _timeout_error(outcome: object, timeout: float) -> KbootstrapError:
     return KbootstrapError(f"did not respond within {timeout:.0f} s, although most hosts did", hint=hint)
 
 
-def _with_short_timeout(cluster: Cluster) -> Cluster:
+def with_short_timeout(cluster: Cluster) -> Cluster:
     """Return the cluster with its connect timeout capped at CONNECT_SECONDS, scaled, so dead hosts fail quickly."""
     timeouts = cluster.settings.timeouts
     seconds = min(timeouts.connect_seconds, CONNECT_SECONDS * timeouts.scale)

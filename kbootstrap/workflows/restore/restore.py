@@ -27,6 +27,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.ca import Pki
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.archives.archive import Archive
 from kbootstrap.workflows.archives.errors import Unproven
 from kbootstrap.workflows.archives.opening import BackupSelection, OpenBackup, open_backup
@@ -304,6 +305,7 @@ def send_snapshot(name: str, connection: Connection, database: Path, emit: Sink)
 def start_cluster(cluster: Cluster, connections: Mapping[str, Connection], run: Run) -> None:
     """Run the `up` playbook after a restore: it installs everything on bare hosts, else starts what was stopped."""
     _run_playbook("up", cluster, connections, run)
+    sync_records(cluster, connections, run.emit, restored=True)
 
 
 def _run_playbook(name: str, cluster: Cluster, connections: Mapping[str, Connection], run: Run) -> None:
@@ -320,6 +322,7 @@ def delete_leader_leases(
 
     Otherwise each controller would wait 12 s for the old leader's lease. A host whose API server is missing or does
     not start is left to `up`. With `leading`, the controllers are already running: wait until they hold the leases.
+    Without it, the API has just started: this is the first chance to revoke kubeconfigs that the restore revived.
     """
     hosts = {host.name: connections[host.name] for host in cluster.control_planes}
     leases = " ".join(f"lease/{name}" for name in ELECTED)
@@ -328,7 +331,9 @@ def delete_leader_leases(
         on_all(hosts, lambda _name, host: host.run(f"systemctl start {kube_apiserver.UNIT}", timeout=START_SECONDS))
         first = hosts[cluster.control_planes[0].name]
         first.run(f"for try in 1 2 3 4 5; do {delete} && exit; sleep 1; done")
-        if leading:
+        if not leading:
+            sync_records(cluster, connections, emit, restored=True)
+        else:
             has_leases = f"{kubectl(f'--namespace=kube-system get {leases}')} >/dev/null 2>&1"
             first.run(f"for try in $(seq {ELECTION_SECONDS}); do {has_leases} && exit; sleep 1; done")
 

@@ -76,7 +76,7 @@ def test_command_summaries_are_not_truncated(group: str, capsys: pytest.CaptureF
 def test_help_shows_defaults(capsys: pytest.CaptureFixture[str]) -> None:
     run(["kubeconfig", "-h"])
     output = " ".join(capsys.readouterr().out.split())
-    for default in ("NAME.kubeconfig", "kubernetes-admin", "system:masters without --user, else none", "365d"):
+    for default in ("NAME.kubeconfig", "kubernetes-admin", "365d"):
         assert f"[default: {default}]" in output
 
 

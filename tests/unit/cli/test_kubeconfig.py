@@ -1,23 +1,31 @@
 """`kubeconfig`: which file is written, and what to try."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 
 import pytest
 import yaml
 
+from kbootstrap.cli.arguments.registration import USAGE
 from kbootstrap.cli.main import run
 from kbootstrap.errors import InvalidInput
 from kbootstrap.pki.kubeconfig import kubeconfig_text
+from kbootstrap.workflows.access.issued import IssuedKubeconfig
 from kbootstrap.workflows.certificates import kubeconfig as workflow
+from tests.unit.workflows.access.world import EXAMPLE
 
 
 @pytest.fixture(autouse=True)
-def made(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    def make(cluster: object, wanted: workflow.KubeconfigOptions) -> str:
+def made(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[workflow.KubeconfigOptions]:
+    requests = []
+
+    @contextmanager
+    def issue(cluster: object, wanted: workflow.KubeconfigOptions, _: object) -> Iterator[tuple[str, IssuedKubeconfig]]:
         name = wanted.name or cluster.name  # type: ignore[attr-defined]
-        assert wanted.lifetime == timedelta(days=30 if wanted.namespaces else 365)
-        return kubeconfig_text(
+        requests.append(wanted)
+        text = kubeconfig_text(
             server_url=f"https://{name}",
             cluster_name=name,
             user=wanted.user,
@@ -26,9 +34,11 @@ def made(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
             key=b"",
             namespaces=wanted.namespaces,
         )
+        yield text, EXAMPLE
 
-    monkeypatch.setattr(workflow, "make_kubeconfig", make)
+    monkeypatch.setattr(workflow, "issue_kubeconfig", issue)
     monkeypatch.chdir(tmp_path)
+    return requests
 
 
 def contexts(path: str) -> list[str]:
@@ -74,3 +84,42 @@ def test_a_kubeconfig_path_list_is_rejected(
     assert code == InvalidInput.exit_code
     assert "lists several files" in capsys.readouterr().err
     assert not Path("one:two").exists()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "groups", "hours", "kind"),
+    [
+        ("", (), 8760, "admin"),
+        ("--user ada --admin", (), 8760, "admin"),
+        ("--user ada", (), 8760, "revocable"),
+        ("--group a --group a", ("a",), 8760, "revocable"),
+        ("--user ada --irrevocable", (), 8760, "irrevocable"),
+        ("--user system:serviceaccount:shop:web", (), 8760, "irrevocable"),
+        ("--break-glass", ("system:masters",), 8, "irrevocable"),
+        ("--group system:masters", ("system:masters",), 8, "irrevocable"),
+        ("--group system:masters --ttl 30d", ("system:masters",), 720, "irrevocable"),
+    ],
+)
+def test_options_select_the_kind_of_kubeconfig(
+    inventory: str,
+    made: list[workflow.KubeconfigOptions],
+    capsys: pytest.CaptureFixture[str],
+    arguments: str,
+    groups: tuple[str, ...],
+    hours: int,
+    kind: str,
+) -> None:
+    assert run(["kubeconfig", "--inventory", inventory, "--output=-", *arguments.split()]) == 0
+    [wanted], printed = made, capsys.readouterr()
+    assert (wanted.groups, wanted.lifetime) == (groups, timedelta(hours=hours))
+    assert (wanted.admin, wanted.revocable) == (kind == "admin", kind != "irrevocable")
+    assert ("cannot be revoked" in " ".join(printed.err.split())) == (kind == "irrevocable")
+    assert yaml.safe_load(printed.out)["kind"] == "Config"
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    ["--admin,--group=a", "--admin,--tenant=a", "--irrevocable", "--break-glass,--ttl=2d", "--user=a ", "--group="],
+)
+def test_contradictory_options_and_invalid_names_are_rejected(inventory: str, arguments: str) -> None:
+    assert run(["kubeconfig", "--inventory", inventory, *arguments.split(",")]) == USAGE

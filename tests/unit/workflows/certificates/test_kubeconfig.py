@@ -1,68 +1,65 @@
 """The content of user kubeconfigs."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
+import yaml
 
-from kbootstrap.errors import CheckFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import issued_by, parse_certificate
-from kbootstrap.pki.issue import create_ca
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.workflows.certificates import kubeconfig as workflow
-from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, make_kubeconfig
+from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, find_ca, make_kubeconfig
 from tests.fakes import FakeConnection
-from tests.unit.workflows.looks import cluster
+from tests.unit.workflows.access.world import CA, CLUSTER
 
-CLUSTER = cluster()
-NOW = datetime.now(UTC)
-CA = create_ca("kubernetes-ca", "demo", NOW, 365)
 OPTIONS = KubeconfigOptions("ada", ("readers",), timedelta(hours=8))
 
 
-def on_hosts(monkeypatch: pytest.MonkeyPatch, held: dict[str, bool], failures: dict[str, KbootstrapError]) -> None:
-    """Control-plane hosts with or without the CA."""
+def test_certificate_is_signed_by_the_ca_for_the_requested_lifetime() -> None:
+    text, record = make_kubeconfig(CLUSTER, CA, OPTIONS)
+    has = parse_credentials(text.encode())
+    details = parse_certificate(has.certificate)
+    assert has.server == "https://198.18.0.100:6443"
+    assert issued_by(has.certificate, CA)
+    assert details.spec.client
+    assert timedelta(hours=7) < details.not_after - datetime.now(UTC) < timedelta(hours=9)
+    assert datetime.fromisoformat(record.expires) == details.not_after
 
-    @contextmanager
-    def reached(*_: object) -> Iterator[tuple[dict[str, FakeConnection], dict[str, KbootstrapError]]]:
-        yield {name: FakeConnection(name) for name in held}, failures
 
-    def read(connection: FakeConnection, facts: Any) -> Facts:
+@pytest.mark.parametrize(
+    ("options", "subject", "impersonated"),
+    [
+        (OPTIONS, ("kbootstrap:ada:ID", ()), ("ada", ["readers"])),
+        (replace(OPTIONS, user="鲁" * 30, groups=()), (f"kbootstrap:{'鲁' * 14}:ID", ()), ("鲁" * 30, [])),
+        (replace(OPTIONS, groups=(), admin=True), ("kbootstrap:ada:ID", ()), (None, None)),
+        (replace(OPTIONS, revocable=False), ("ada", ("readers",)), (None, None)),
+    ],
+)
+def test_only_an_irrevocable_certificate_names_the_user_and_groups(
+    options: KubeconfigOptions, subject: object, impersonated: object
+) -> None:
+    text, record = make_kubeconfig(CLUSTER, CA, options)
+    spec = parse_certificate(parse_credentials(text.encode()).certificate).spec
+    user = yaml.safe_load(text)["users"][0]["user"]
+    assert spec.common_name == record.identity
+    assert (spec.common_name.replace(record.id, "ID"), spec.organizations) == subject
+    assert (user.get("as"), user.get("as-groups")) == impersonated
+
+
+def test_the_ca_is_read_from_any_host_that_has_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    def read(connection: FakeConnection, _facts: Any) -> Facts:
         contents = {paths.CA_CERTIFICATE: CA.certificate, paths.CA_KEY: CA.key}
         return Facts(
             {
-                PathState(path): PathStat("file", content=content) if held[connection.name] else ABSENT
+                PathState(path): PathStat("file", content=content) if connection.name == "cp2" else ABSENT
                 for path, content in contents.items()
             }
         )
 
-    monkeypatch.setattr(workflow, "connect_reachable", reached)
     monkeypatch.setattr(workflow, "read_facts", read)
-
-
-def test_certificate_is_signed_by_the_ca_for_the_requested_user_and_lifetime(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_hosts(monkeypatch, {"cp1": False, "cp2": True}, {})
-    has = parse_credentials(make_kubeconfig(CLUSTER, OPTIONS).encode())
-    details = parse_certificate(has.certificate)
-    assert has.server == "https://198.18.0.100:6443"
-    assert issued_by(has.certificate, CA)
-    assert (details.spec.common_name, details.spec.organizations, details.spec.client) == ("ada", ("readers",), True)
-    assert timedelta(hours=7) < details.not_after - NOW < timedelta(hours=9)
-
-
-def test_fails_without_a_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_hosts(monkeypatch, {"cp1": False}, {})
-    with pytest.raises(CheckFailed, match="cluster CA"):
-        make_kubeconfig(CLUSTER, OPTIONS)
-
-
-def test_connection_errors_are_reported_if_no_host_is_reachable(monkeypatch: pytest.MonkeyPatch) -> None:
-    on_hosts(monkeypatch, {}, {"cp1": Unreachable("no route", host="cp1")})
-    with pytest.raises(KbootstrapError, match="no control-plane host can be reached") as caught:
-        make_kubeconfig(CLUSTER, OPTIONS)
-    assert caught.value.exit_code == Unreachable.exit_code
+    assert find_ca({name: FakeConnection(name) for name in ("cp1", "cp2")}) == CA

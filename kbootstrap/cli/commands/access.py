@@ -1,0 +1,109 @@
+"""`kbootstrap access`: list and revoke the issued kubeconfigs."""
+
+import json
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+from rich.markup import escape
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import add_command
+from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import CheckFailed
+from kbootstrap.formats import to_value
+from kbootstrap.table import Column, Table
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.access.store import Records
+
+STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable": "yellow"}
+
+
+def register(app: typer.Typer) -> None:
+    group = typer.Typer(name="access", help="List and revoke kubeconfigs.", no_args_is_help=True)
+    add_command(group, list_, "list", exits=(4, 7))
+    add_command(group, revoke, exits=(4, 7))
+    app.add_typer(group)
+
+
+def list_(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY, wide: options.Wide = False, json_: options.Json = False
+) -> int:
+    """Show who has which access until when.
+
+    Lists the unexpired kubeconfigs. Exits with 7 if a revoked one may still work.
+    """
+    from kbootstrap.workflows.access.operations import UNRECORDED, list_kubeconfigs  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(inventory)
+    with show_progress(Output(stderr=True), f"access list {cluster.name}"):
+        found = list_kubeconfigs(cluster)
+    records = found.unexpired()
+    unread = [host.name for host in cluster.control_planes if host.name not in found.on_hosts]
+    problems = [
+        f"{record.user} is revoked, but still has permissions: run `kbootstrap access revoke {record.id}`"
+        for record in records
+        if found.state(record) == "revoking"
+    ]
+    if found.bindings is None:
+        problems.append("the API does not respond, so the states are unconfirmed: see `kbootstrap status`")
+    if json_:
+        listed = [{**to_value(one), "identity": one.identity, "state": found.state(one)} for one in records]
+        typer.echo(json.dumps({"kubeconfigs": listed, "problems": problems, "unread": unread}))
+    else:
+        console = Output()
+        show(found, console, wide=wide)
+        for problem in problems:
+            console.print(f"[red]✗[/] {escape(problem)}")
+        if unread:
+            console.print(f"[yellow]![/] the records on {', '.join(unread)} could not be read")
+        console.print(f"Note: {UNRECORDED}.")
+    return CheckFailed.exit_code if problems else 0
+
+
+def show(found: "Records", console: Output, *, wide: bool = False) -> None:
+    """Print a table of the unexpired kubeconfigs."""
+    table = Table("ID", "user", "access", "state", "expires (UTC)", Column("issued by", drop=1), wide=wide)
+    for record in found.unexpired():
+        access = "administrator" if record.admin else ", ".join(record.groups) or "own bindings"
+        state = found.state(record)
+        state = "irrevocable" if state == "valid" and not record.revocable else state
+        expires = record.expires[:16].replace("T", " ")
+        table.row(record.id, record.user, access, (state, STYLES.get(state, "")), expires, record.issued_by)
+    console.print(table if found.unexpired() else "No unexpired kubeconfigs are recorded.")
+
+
+def revoke(
+    name: Annotated[str, typer.Argument(metavar="NAME", help="A user, for all their kubeconfigs, or the ID of one.")],
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    yes: options.IgnoredYes = False,
+    json_: options.Json = False,
+) -> int:
+    """End a user's access at once.
+
+    A revoked kubeconfig never works again; you can issue a new one for the same name. Exits with 7 if one of the
+    user's kubeconfigs still works.
+    """
+    from kbootstrap.workflows.access import operations  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = options.load(inventory, prompts=not yes)
+    with show_progress(Output(stderr=True), f"access revoke {cluster.name}"):
+        done = operations.revoke(cluster, name)
+    if json_:
+        typer.echo(json.dumps(to_value(done)))
+        return CheckFailed.exit_code if done.irrevocable else 0
+    console = Output()
+    for record in done.revoked:
+        console.print(f"Revoked {record.id}, a kubeconfig of {record.user}.", markup=False)
+    if done.revoked:
+        console.print("Open watches and exec sessions go on; `kbootstrap certs renew --all` ends them by restarts.")
+    elif not done.irrevocable:
+        console.print("Nothing to revoke: the CA that signed it was replaced.")
+    if done.revoked and done.unrecorded:
+        hosts = ", ".join(done.unrecorded)
+        console.print(f"[yellow]![/] it is in effect, but not recorded on {hosts}: the next `kbootstrap up` does that")
+    for record in done.irrevocable:
+        text = f"{record.id} is irrevocable and works until {record.expires}, or until `kbootstrap rotate ca`"
+        console.print(f"[red]✗[/] {escape(text)}")
+    return CheckFailed.exit_code if done.irrevocable else 0

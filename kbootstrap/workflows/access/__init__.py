@@ -1,0 +1,1 @@
+"""`access`: the records of issued kubeconfigs, and their revocation."""

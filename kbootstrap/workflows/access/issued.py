@@ -1,0 +1,113 @@
+"""The record of an issued kubeconfig, and the RBAC objects that give it permissions.
+
+Kubernetes cannot revoke a certificate. So the certificate of a revocable kubeconfig names an identity that nothing
+else uses, and one ClusterRoleBinding gives that identity all its permissions: cluster-admin, or only to impersonate
+the user and groups that the kubeconfig is for. Revocation removes the identity from the binding.
+"""
+
+import hashlib
+import json
+import re
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Self
+
+from kbootstrap.formats import from_value, to_value
+from kbootstrap.model.objects.manifests import Object
+
+RBAC = "rbac.authorization.k8s.io"
+RECORD = "kbootstrap.io/kubeconfig"
+"""The label of a kubeconfig's objects, and the annotation of its binding that holds the record."""
+
+ID_BYTES = 4
+_USER_BYTES = 44
+"""The part of a user's name that fits into an identity: a common name has at most 64 bytes."""
+
+
+@dataclass(frozen=True, slots=True)
+class IssuedKubeconfig:
+    """A kubeconfig that was issued. Holds no secret. Times are ISO 8601 in UTC, and `revoked` is empty until then."""
+
+    id: str
+    user: str
+    groups: tuple[str, ...]
+    admin: bool
+    """Whether it is bound to cluster-admin."""
+    revocable: bool
+    """If not, its certificate names the user and groups themselves."""
+    issued: str
+    issued_by: str
+    expires: str
+    ca: str
+    """The SHA-256 fingerprint of the CA certificate that signed it, in hex."""
+    ca_key: str
+    """The `key_digest` of that CA, which stays the same when the CA's certificate is reissued."""
+    revoked: str = ""
+
+    @classmethod
+    def parse(cls, text: str | bytes) -> Self | None:
+        """Parse a stored record; None if it is damaged."""
+        try:
+            record = from_value(cls, json.loads(text))
+            has_zone = datetime.fromisoformat(record.expires).tzinfo is not None
+            return record if has_zone and re.fullmatch(r"[0-9a-f]+", record.id) and record.identity else None
+        except (ValueError, TypeError, AttributeError):
+            return None
+
+    def to_json(self) -> str:
+        return json.dumps(to_value(self))
+
+    @property
+    def identity(self) -> str:
+        """The user name in its certificate."""
+        return identity_of(self.user, self.id) if self.revocable else self.user
+
+    @property
+    def object_name(self) -> str:
+        """The name of its ClusterRoleBinding and ClusterRole."""
+        return f"kbootstrap:kubeconfig:{self.id}"
+
+    @property
+    def needs_binding(self) -> bool:
+        """Whether its binding should name its identity."""
+        return self.revocable and not self.revoked
+
+    def is_expired(self, now: datetime) -> bool:
+        return datetime.fromisoformat(self.expires) <= now
+
+
+def identity_of(user: str, kubeconfig_id: str) -> str:
+    """Return the unique user name in the certificate of a revocable kubeconfig."""
+    return f"kbootstrap:{user.encode()[:_USER_BYTES].decode(errors='ignore')}:{kubeconfig_id}"
+
+
+def key_digest(public_key: bytes) -> str:
+    """Return the SHA-256 digest of a public key (PEM), in hex."""
+    return hashlib.sha256(public_key).hexdigest()
+
+
+def rbac_objects(record: IssuedKubeconfig) -> list[Object]:
+    """Return a kubeconfig's ClusterRole, if it needs one, and its binding.
+
+    A revoked or irrevocable kubeconfig has a binding without subjects, which only stores the record.
+    """
+    metadata = {"name": record.object_name, "labels": {RECORD: record.id}}
+    binding = {
+        "apiVersion": f"{RBAC}/v1",
+        "kind": "ClusterRoleBinding",
+        "metadata": {**metadata, "annotations": {RECORD: record.to_json()}},
+        "roleRef": {
+            "apiGroup": RBAC,
+            "kind": "ClusterRole",
+            "name": "cluster-admin" if record.admin else record.object_name,
+        },
+        "subjects": [{"apiGroup": RBAC, "kind": "User", "name": record.identity}] if record.needs_binding else [],
+    }
+    if record.admin or not record.needs_binding:
+        return [binding]
+    rules = [
+        {"apiGroups": [""], "resources": [resource], "verbs": ["impersonate"], "resourceNames": list(names)}
+        for resource, names in (("users", (record.user,)), ("groups", record.groups))
+        if names  # a rule without names would allow all
+    ]
+    return [{"apiVersion": f"{RBAC}/v1", "kind": "ClusterRole", "metadata": metadata, "rules": rules}, binding]

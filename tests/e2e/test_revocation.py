@@ -1,0 +1,163 @@
+"""Kubeconfigs are revoked within seconds, and stay revoked after a restore or the return of a host."""
+
+import json
+import secrets
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from http import HTTPStatus
+from pathlib import Path
+
+import pyrage  # type: ignore[import-untyped]
+import pytest
+from kubernetes import client, config  # type: ignore[import-untyped]
+
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import wait_until
+
+KEY = pyrage.x25519.Identity.generate()
+NAMESPACE = "revocation"
+SETTINGS = {
+    "tenants": {"team": {"namespaces": [NAMESPACE], "access": {"edit": ["team-editors"]}}},
+    "backup": {"recipients": [str(KEY.to_public())]},
+}
+REVOKE_SECONDS = 10
+"""From the start of the command until every apiserver refuses."""
+
+
+@pytest.fixture(scope="module")
+def bed(plain: Bed) -> Iterator[Bed]:
+    plain.write(SETTINGS)
+    plain.run("up").expect()
+    yield plain
+    plain.write({})
+    plain.run("up", "--allow-data-loss").expect()
+    plain.kubectl(f"delete namespace {NAMESPACE} --wait=false")
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """A kubeconfig on this machine, and its copy on cp1."""
+
+    bed: Bed
+    name: str
+    file: Path
+
+    @property
+    def command(self) -> str:
+        return f"kubectl --kubeconfig=/run/{self.file.name} --namespace={NAMESPACE}"
+
+    def kubectl(self, arguments: str) -> str:
+        return self.bed.ssh("cp1", f"{self.command} --request-timeout=10s {arguments} 2>&1", check=False)
+
+    def responses(self) -> set[str]:
+        """How the apiservers respond to a request for the namespace's Secrets: `ok`, or the error."""
+        request = f"get --raw /api/v1/namespaces/{NAMESPACE}/secrets"
+        servers = (f"https://{self.bed.spec.hosts[host].address}:6443" for host in self.bed.control_planes)
+        script = "".join(
+            f"{self.command} --server={server} {request} 2>&1 >/dev/null && echo ok\n" for server in servers
+        )
+        lines = self.bed.ssh("cp1", script, check=False).splitlines()
+        return {"forbidden" if "(Forbidden)" in line else line for line in lines}
+
+    def states(self) -> list[str]:
+        listed = json.loads(self.bed.run("access", "list", "--json").out)["kubeconfigs"]
+        return sorted(one["state"] for one in listed if one["user"] == self.name)
+
+
+def issue(bed: Bed, *options: str, name: str = "") -> User:
+    user = User(bed, name or f"ada-{secrets.token_hex(3)}", bed.directory / f"{secrets.token_hex(4)}.kubeconfig")
+    bed.run("kubeconfig", f"--user={user.name}", f"--output={user.file}", *options).expect()
+    bed.ssh("cp1", f"umask 077; cat >/run/{user.file.name}", stdin=user.file.read_text())
+    return user
+
+
+@pytest.mark.parametrize("kind", ["admin", "tenant", "user", "group"])
+def test_revocation_takes_seconds_and_affects_nobody_else(bed: Bed, kind: str) -> None:
+    name = f"{kind}-{secrets.token_hex(3)}"
+    options = {"admin": ["--admin"], "tenant": ["--tenant=team"], "group": [f"--group={name}"]}.get(kind, [])
+    if kind in ("user", "group"):
+        bed.kubectl(f"--namespace={NAMESPACE} create rolebinding {name} --clusterrole=edit --{kind}={name}")
+    old = issue(bed, *options, name=name)
+    colleague = issue(bed, "--tenant=team")
+    assert old.responses() == {"ok"}
+    assert "created" in old.kubectl(f"create configmap {name}")
+    began = time.monotonic()
+    done = bed.run("access", "revoke", name).expect(0, "Revoked")
+    assert old.responses() == {"forbidden"}
+    seconds = time.monotonic() - began
+    bed.note(f"`access revoke` took {done.seconds:.1f} s; all apiservers had refused after {seconds:.1f} s")
+    assert seconds < REVOKE_SECONDS
+    new = issue(bed, *options, name=name)
+    assert (old.responses(), new.responses(), colleague.responses()) == ({"forbidden"}, {"ok"}, {"ok"})
+    assert new.states() == ["revoked", "valid"]
+
+
+def test_clients_see_the_expected_user_and_permissions(bed: Bed) -> None:
+    admin, member = issue(bed, "--admin"), issue(bed, "--tenant=team", name=f"Zoë O'Neil {secrets.token_hex(3)}")
+    assert "system:masters" not in admin.kubectl("auth whoami")
+    assert admin.kubectl("auth can-i get secrets --as=somebody --as-group=team-editors") == "yes"
+    whoami = json.loads(member.kubectl("auth whoami --output=json"))["status"]["userInfo"]
+    assert (whoami["username"], whoami["groups"]) == (member.name, ["team-editors", "system:authenticated"])
+    assert "Forbidden" in member.kubectl("get nodes")
+    assert "cannot impersonate" in member.kubectl("get --raw /api/v1/nodes --as=somebody")
+    audited = bed.on_all("grep -h selfsubjectreviews /var/log/kubernetes/audit/audit.log || :", bed.control_planes)
+    events = [json.loads(line) for text in audited.values() for line in text.splitlines()]
+    [event] = [one for one in events if one.get("impersonatedUser", {}).get("username") == member.name]
+    bed.run("access", "revoke", event["user"]["username"]).expect(0, "Revoked")
+
+    def python_status(user: User) -> int:
+        try:
+            client.CoreV1Api(config.new_client_from_config(str(user.file))).list_namespaced_secret(NAMESPACE)
+        except client.ApiException as error:
+            return int(error.status)
+        return HTTPStatus.OK
+
+    users = (admin, issue(bed, "--tenant=team"), issue(bed, "--tenant=team", "--irrevocable", "--ttl=10m"))
+    assert [python_status(user) for user in users] == [HTTPStatus.OK, HTTPStatus.FORBIDDEN, HTTPStatus.OK]
+    bed.run("access", "revoke", users[-1].name).expect(7, "irrevocable", "rotate ca")
+
+
+def test_while_the_api_is_down_only_break_glass_works_and_up_completes_a_revocation(bed: Bed) -> None:
+    user = issue(bed, "--admin")
+    bed.on_all("systemctl stop kube-apiserver", bed.control_planes, timeout=120)
+    try:
+        bed.run("kubeconfig", "--output=-").expect(5, "--break-glass")
+        emergency = issue(bed, "--break-glass", "--ttl=10m")
+        bed.run("access", "revoke", user.name).expect(7, "not revoked yet")
+        bed.run("access", "list").expect(7, "unconfirmed", emergency.name)
+    finally:
+        bed.run("up").expect(0, "still had permissions")
+    assert (user.responses(), emergency.responses()) == ({"forbidden"}, {"ok"})
+    assert "system:masters" in emergency.kubectl("auth whoami")
+    commands = [run["command"] for run in json.loads(bed.run("history", "--json").out)["runs"]]
+    assert any(command.startswith(f"kubeconfig --break-glass --user {emergency.name}") for command in commands)
+
+
+def test_neither_a_returning_host_nor_a_restore_revives_a_kubeconfig(bed: Bed) -> None:
+    old, identity = issue(bed, "--admin"), bed.directory / "backup.key"
+    identity.write_text(f"{KEY}\n")
+    backups = json.loads(bed.run("backup", "run", "--json").expect().out.splitlines()[0])
+    with bed.without_power("cp3"):
+        wait_until(lambda: old.kubectl("auth can-i get secrets") == "yes", seconds=60, what="the API serves")
+        bed.run("access", "revoke", old.name).expect(0, "not recorded on cp3")
+        new = issue(bed, "--tenant=team")
+    wait_until(lambda: new.responses() == {"ok"}, seconds=120, what="the apiserver of cp3 serves")
+    assert old.responses() == {"forbidden"}
+    elsewhere = Bed(bed.spec, bed.directory, environment={"XDG_STATE_HOME": str(bed.directory / "elsewhere")})
+    restored = elsewhere.run("restore", next(iter(backups.values())), f"--identity={identity}", "--yes")
+    restored.expect(0, f"still had permissions: {old.name}")
+    assert (old.responses(), new.responses()) == ({"forbidden"}, {"ok"})
+    bed.note(bed.run("access", "list").expect().out)
+
+
+def test_an_open_watch_lasts_until_the_apiservers_restart(bed: Bed) -> None:
+    user = issue(bed, "--tenant=team")
+    log, watch = f"/run/{user.name}.log", f"/api/v1/namespaces/{NAMESPACE}/configmaps?watch=1"
+    bed.ssh("cp1", f"({user.command} get --raw '{watch}'; echo closed) >{log} 2>&1 </dev/null &")
+    wait_until(lambda: "ADDED" in bed.ssh("cp1", f"cat {log}"), seconds=20, what="the watch is open")
+    bed.run("access", "revoke", user.name).expect(0, "certs renew --all")
+    bed.kubectl(f"--namespace={NAMESPACE} create configmap {user.name}")
+    wait_until(lambda: user.name in bed.ssh("cp1", f"cat {log}"), seconds=20, what="the watch still receives events")
+    bed.note(bed.run("certs", "renew", "--all").expect().timing.splitlines()[0])
+    assert bed.ssh("cp1", f"cat {log}").endswith("closed")

@@ -1,0 +1,131 @@
+"""Issuing, listing and revoking kubeconfigs, with hosts that are away and an API that is down or restored."""
+
+import shutil
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError, PreflightFailed, Unreachable
+from kbootstrap.events import ignore
+from kbootstrap.pki.issue import create_ca
+from kbootstrap.workflows.access import store
+from kbootstrap.workflows.access.issued import IssuedKubeconfig, rbac_objects
+from kbootstrap.workflows.access.operations import revoke
+from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, issue_kubeconfig
+from tests.unit.workflows.access.world import CA, CLUSTER, EXAMPLE, World
+
+
+@pytest.fixture
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    return World(tmp_path, monkeypatch)
+
+
+def test_a_user_without_groups_can_impersonate_no_group() -> None:
+    role, _ = rbac_objects(replace(EXAMPLE, groups=()))
+    assert [(rule["resources"], rule["resourceNames"]) for rule in role["rules"]] == [(["users"], ["ada"])]
+
+
+@pytest.mark.parametrize("change", [{"id": "../x"}, {"id": 1}, {"expires": "2030-01-01"}, {"user": None}])
+def test_a_damaged_record_is_rejected(change: dict[str, str]) -> None:
+    assert IssuedKubeconfig.parse(EXAMPLE.to_json()) == EXAMPLE
+    assert IssuedKubeconfig.parse(replace(EXAMPLE, **change).to_json()) is None  # type: ignore[arg-type]
+
+
+def test_revocation_ends_only_the_named_kubeconfigs_and_survives_reissuing(world: World) -> None:
+    first, second, other = world.issue(), world.issue(admin=True), world.issue("bob")
+    assert len(revoke(CLUSTER, "ada").revoked) == 2
+    new = world.issue()
+    assert [world.is_bound(one) for one in (first, second, other, new)] == [False, False, True, True]
+    revoke(CLUSTER, other.id)
+    assert store.valid_kubeconfigs(CLUSTER, world.connections) == [new]
+    with pytest.raises(InvalidInput) as caught:
+        revoke(CLUSTER, "adda")
+    assert caught.value.hint == "did you mean 'ada'?"
+
+
+@pytest.mark.parametrize("lost", ["local", "cp1 cp2 cp3"])
+def test_a_restore_keeps_later_revocations(world: World, lost: str) -> None:
+    old, kept = world.issue(), world.issue("bob")
+    backup = dict(world.objects)
+    revoke(CLUSTER, "ada")
+    new = world.issue()
+    world.objects = backup
+    for name in lost.split():
+        shutil.rmtree(world.directory / name)
+    assert world.states()[old.id] == "revoking"
+    notes = world.sync(restored=True)
+    assert (world.is_bound(old), world.is_bound(kept), world.is_bound(new)) == (False, True, lost == "local")
+    assert (f"as in the backup: bob ({kept.id})" in notes) == (lost != "local")
+
+
+def test_a_host_that_was_away_learns_of_a_revocation(world: World) -> None:
+    record = world.issue()
+    world.up = ["cp1", "cp2"]
+    assert revoke(CLUSTER, "ada").unrecorded == ("cp3",)
+    shutil.rmtree(world.directory / "local")
+    world.up = ["cp3"]
+    world.sync()
+    assert not world.is_bound(record)
+    world.has_api = False
+    assert world.states() == {record.id: "revoked"}
+
+
+def test_a_binding_that_was_deleted_by_hand_is_not_recreated(world: World) -> None:
+    record = world.issue()
+    world.objects.clear()
+    world.sync()
+    assert world.states() == {record.id: "unbound"}
+
+
+def test_without_the_api_only_an_irrevocable_kubeconfig_is_issued_and_revocation_is_deferred(world: World) -> None:
+    record = world.issue()
+    world.has_api = False
+    with pytest.raises(PreflightFailed, match="needs the API"):
+        world.issue()
+    emergency = world.issue("ada", ("system:masters",), revocable=False)
+    assert "kubeconfig --break-glass --user ada" in (world.directory / "cp2" / "access.jsonl").read_text()
+    with pytest.raises(CheckFailed, match="not revoked yet"):
+        revoke(CLUSTER, "ada")
+    world.has_api = True
+    world.sync()
+    assert world.states() == {record.id: "revoked", emergency.id: "valid"}
+    assert revoke(CLUSTER, "ada").irrevocable == (emergency,)
+
+
+def test_a_kubeconfig_ends_when_its_ca_leaves_the_bundle(world: World) -> None:
+    record, now = world.issue(), datetime.now(UTC)
+    new, reissued = create_ca("new", "demo", now, 9), create_ca("kubernetes-ca", "demo", now, 9, CA.key)
+    world.ca.write_bytes(new.certificate + reissued.certificate)
+    assert world.states() == {record.id: "valid"}
+    world.ca.write_bytes(new.certificate)
+    assert world.states() == {record.id: "ended"}
+
+
+def test_a_kubeconfig_that_cannot_be_delivered_is_revoked(world: World) -> None:
+    options = KubeconfigOptions("ada", (), timedelta(hours=1))
+    with pytest.raises(InvalidInput), issue_kubeconfig(CLUSTER, options, ignore):
+        raise InvalidInput("not a kubeconfig")
+    assert [*world.states().values()] == ["revoked"]
+
+
+def test_long_expired_records_are_deleted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.issue()
+    world.sync()
+    assert len(world.objects) == 2
+    monkeypatch.setattr(store, "KEPT_AFTER_EXPIRY", timedelta(days=-1))
+    world.sync()
+    assert (world.objects, [*world.directory.glob("cp*/*.json")]) == ({}, [])
+
+
+def test_issuing_fails_without_a_cluster_or_a_reachable_host(world: World) -> None:
+    world.ca.unlink()
+    with pytest.raises(CheckFailed, match="cluster CA"):
+        world.issue()
+    with pytest.raises(CheckFailed, match="cluster CA"):
+        world.states()
+    world.up = []
+    with pytest.raises(KbootstrapError, match="no control-plane host can be reached") as caught:
+        world.issue()
+    assert caught.value.exit_code == Unreachable.exit_code
