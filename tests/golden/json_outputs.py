@@ -13,7 +13,7 @@ from unittest.mock import Mock, patch
 from kbootstrap import events
 from kbootstrap.artifacts.store import index
 from kbootstrap.cli.arguments import options
-from kbootstrap.cli.commands import backup, bundle, certs, etcd, history, lab, preflight, status, up
+from kbootstrap.cli.commands import access, backup, bundle, certs, etcd, history, lab, preflight, status, up
 from kbootstrap.cli.terminal import console, failures
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.drills.results import serialization as drill_results
@@ -22,6 +22,7 @@ from kbootstrap.errors import CommandFailed, HostsFailed, InvalidInput, Problem
 from kbootstrap.lab.lab import Lab
 from kbootstrap.probes.reports import report as probe_report
 from kbootstrap.workflows import history as run_history
+from kbootstrap.workflows.access import operations as access_operations
 from kbootstrap.workflows.backups import operations, overview
 from kbootstrap.workflows.certificates import check
 from kbootstrap.workflows.converge import converge
@@ -108,6 +109,12 @@ def _probe_report() -> str:
 
 
 OUTPUTS: Mapping[str, Callable[[], str]] = {
+    "access-list": lambda: _printed(
+        access.list_,
+        access_operations,
+        access_operations.list_kubeconfigs,
+        _fixture("access-list", access, access.show),
+    ),
     "backup-list": lambda: _printed(
         backup.list_, overview, overview.list_backups, _fixture("backup-list", backup, backup.show)
     ),

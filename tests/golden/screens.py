@@ -11,6 +11,7 @@ from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.store.cache import CachedFile
 from kbootstrap.cli.commands import (
+    access,
     artifacts,
     backup,
     bundle,
@@ -34,6 +35,7 @@ from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, B
 from kbootstrap.lab.lab import HostStatus
 from kbootstrap.model.versions import Version
 from kbootstrap.steps.step import Change
+from kbootstrap.workflows.access.store import Binding, Records
 from kbootstrap.workflows.backups.operations import CopyCheck
 from kbootstrap.workflows.backups.overview import summarize
 from kbootstrap.workflows.certificates.check import Certificates
@@ -47,6 +49,7 @@ from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.upgrade.upgrade import Rollout
 from tests.unit.drills.reports.examples import suite
 from tests.unit.workflows import looks, rollouts
+from tests.unit.workflows.access.world import EXAMPLE
 from tests.unit.workflows.certificates import test_check as test_certificates
 from tests.unit.workflows.status import test_status
 
@@ -157,6 +160,17 @@ def _drill_history(console: Output) -> None:
     console.print(trends.terminal(histories(suite()), Rates(4)))
 
 
+def _access_list(console: Output) -> None:
+    records = (
+        replace(EXAMPLE, user=long(EXAMPLE.user), issued_by=long(EXAMPLE.issued_by)),
+        replace(EXAMPLE, id="2b3c4d5e", user="kubernetes-admin", groups=(), admin=True, revoked=EXAMPLE.issued),
+        replace(EXAMPLE, id="3c4d5e6f", user="grace", groups=("system:masters",), revocable=False),
+        replace(EXAMPLE, id="4d5e6f70", user="bob", groups=(), ca_key="2" * 64),
+    )
+    bindings = {record.id: Binding(record, record.needs_binding) for record in records}
+    access.show(Records(records, {"cp1": records}, bindings, ("cp1",), frozenset({EXAMPLE.ca_key})), console)
+
+
 def _history(console: Output) -> None:
     up = PastRun(
         "20261121-034641-ab12", "2026-11-21T03:46:41+00:00", "root@operations", "up", "ok", 650, 35.1, ""
@@ -257,6 +271,7 @@ def _upgrade(console: Output) -> None:
 
 SCREENS: Mapping[str, Callable[[Output], None]] = {
     "artifacts-list": _artifacts,
+    "access-list": _access_list,
     "backup-list": _backups,
     "backup-verify": _verdicts,
     "bundle-diff": _difference,
