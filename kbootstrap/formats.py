@@ -43,6 +43,8 @@ JSON_FIELDS = {
         "member leader version revision raft_term raft_index raft_applied db_bytes db_used_bytes learner alarms cluster"
     ),
     "facts.installed.health.HealthResult": "code seconds error",
+    "facts.installed.maintenance.Maintenance": "host who since resuming",
+    "facts.installed.maintenance.MaintenanceRecord": "serial hosts",
     "facts.installed.volume_backups.VolumeResult": "name namespace claim error last_good",
     "facts.installed.volume_backups.VolumeRun": "at error volumes",
     "facts.kubernetes.nodes.ApiService": "name service message",
@@ -107,7 +109,7 @@ JSON_FIELDS = {
         "cluster version seen_at hosts unreachable endpoint vip vip_holders passed_over=unused_apiservers forwarding "
         "members astray=stale_member_lists disks parts=daemons stopped api missing_nodes certificates backups drills "
         "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates non_members "
-        "foreign_nodes runtime"
+        "foreign_nodes runtime maintenance"
     ),
     "workflows.status.problem.HealthProblem": "where what next=advice",
 }

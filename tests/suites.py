@@ -122,6 +122,12 @@ SUITES = {
     ),
     "takeover": Suite("Clusters and plans of the first release; backups of each release", 11, "takeover"),
     "upgrades": Suite("An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,)),
+    "away": Suite(
+        "A host is drained, powered off and resumed; an upgrade without two hosts",
+        14,
+        "maintenance upgrade_away",
+        versions=(NEWER,),
+    ),
     "upgrade-path": Suite(
         "Upgrades through four versions; etcd downgrades", 22, "upgrade_path etcd_versions", versions=PATH
     ),

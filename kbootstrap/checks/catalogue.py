@@ -6,10 +6,12 @@ from math import ceil
 from shlex import quote
 
 from kbootstrap.checks import endpoints, fast_path
+from kbootstrap.checks.absent_nodes import tolerating_absent
 from kbootstrap.checks.check import Check
 from kbootstrap.checks.vip import vip_condition
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.reference.ports import ETCD_CLIENT
 from kbootstrap.model.sections.addons import PART_OF, enabled_addons
 
 KUBECTL = "/usr/local/bin/kubectl"
@@ -22,7 +24,6 @@ RAFT_ENTRIES_BEHIND = 1000
 entries behind (etcd's --experimental-snapshot-catch-up-entries) would need a full snapshot."""
 
 _CURL = f"{CURL} --show-error --fail"
-_ALL_HEALTHY = f"{ETCDCTL} endpoint health --cluster"
 _IN_SYNC = (
     'NF > 12 { seen++; learners += ($10 == "true"); if (!low || $13 < low) low = $13; if ($13 > high) high = $13 }'
     " END { if (seen < members || learners || high - low > bound) {"
@@ -50,6 +51,12 @@ class CheckContext:
     host: Host
     hosts: tuple[Host, ...]
 
+    @property
+    def excluded_nodes(self) -> list[str]:
+        """The names of the nodes that are not selected for the run."""
+        selected = {host.name for host in self.hosts}
+        return [node.name for node in self.cluster.nodes if node.name not in selected]
+
 
 def etcd_healthy(scope: CheckContext) -> Check:
     """Check that the host's etcd member serves a linearizable read, which implies a leader and a quorum."""
@@ -63,7 +70,7 @@ def etcd_serving(scope: CheckContext) -> Check:
 
 def etcd_replicating(scope: CheckContext) -> Check:
     """Check that all etcd members are healthy voters and none lags, ignoring active alarms."""
-    return _sync_check(scope, "etcd-replicating", _ignoring_alarms(_ALL_HEALTHY))
+    return _sync_check(scope, "etcd-replicating", _ignoring_alarms(_on_members(scope.cluster, "health")))
 
 
 def _ignoring_alarms(health: str) -> str:
@@ -79,14 +86,22 @@ def _ignoring_alarms(health: str) -> str:
 
 def etcd_in_sync(scope: CheckContext) -> Check:
     """Check that all etcd members are healthy voters and none lags. Extra members, as in a migration, are allowed."""
-    return _sync_check(scope, "etcd-in-sync", _ALL_HEALTHY)
+    return _sync_check(scope, "etcd-in-sync", _on_members(scope.cluster, "health"))
+
+
+def _on_members(cluster: Cluster, query: str) -> str:
+    """Return the command `etcdctl endpoint QUERY` for all etcd members, except those that are away."""
+    if not cluster.away_members:
+        return f"{ETCDCTL} endpoint {query} --cluster"
+    urls = (f"https://{host.address}:{ETCD_CLIENT}" for host in cluster.etcd_members if host.name not in cluster.away)
+    return f"ETCDCTL_ENDPOINTS={','.join(urls)} {ETCDCTL} endpoint {query}"
 
 
 def _sync_check(scope: CheckContext, name: str, health: str) -> Check:
-    members = len(scope.cluster.etcd_members)
+    members = len(scope.cluster.etcd_members) - len(scope.cluster.away_members)
     return Check(
         name,
-        f"{health} && {ETCDCTL} endpoint status --cluster |"
+        f"{health} && {_on_members(scope.cluster, 'status')} |"
         f" awk -F', ' '{_IN_SYNC}' members={members} bound={RAFT_ENTRIES_BEHIND} -",
         deadline=60,
         hint="`kbootstrap status` shows every etcd member; on the lagging one: journalctl -u etcd",
@@ -187,7 +202,9 @@ def policies_enforced(_scope: CheckContext) -> Check:
 
 def endpoint_ready(scope: CheckContext) -> Check:
     """Check that the API responds at the address that clients use."""
-    url = f"https://{scope.cluster.endpoint_host}:{scope.cluster.settings.endpoint.port}/readyz"
+    cluster, endpoint = scope.cluster, scope.cluster.settings.endpoint
+    address = cluster.first_control_plane.address if endpoint.mode == "local" else cluster.endpoint_host
+    url = f"https://{address}:{endpoint.port}/readyz"
     return Check(
         "endpoint-ready",
         f"{_CURL} --max-time 3 --cacert {CA} {url}",
@@ -234,10 +251,12 @@ def nodes_ready(scope: CheckContext) -> Check:
 
 def dns_ready(scope: CheckContext) -> Check:
     """Check that all CoreDNS replicas are available."""
+    rollout = f'{KUBECTL} --namespace=kube-system rollout status deployment/coredns --timeout="$(remaining)s"'
+    pods = "--namespace=kube-system --selector=k8s-app=kube-dns"
     return Check(
         "dns-ready",
         f"{fast_path.deployment_complete('kube-system', 'coredns')} ||"
-        f' {KUBECTL} --namespace=kube-system rollout status deployment/coredns --timeout="$(remaining)s"',
+        f" {tolerating_absent(rollout, KUBECTL, scope.excluded_nodes, pods, minimum=1)}",
         deadline=180,
         hint="kubectl -n kube-system describe deployment/coredns shows why its pods do not start",
     )
@@ -248,7 +267,7 @@ def addons_ready(scope: CheckContext) -> Check:
     wait = f"{KUBECTL} wait --for=condition=Available"
     probes: list[str] = []
     for name, addon, *_ in enabled_addons(scope.cluster.settings.addons):
-        probes += (_rollout_probe(name, addon.namespace, workload) for workload in addon.ready)
+        probes += (_rollout_probe(scope, name, addon.namespace, workload) for workload in addon.ready)
         probes += (f'{wait} apiservice/{api} --timeout="$(remaining)s"' for api in addon.apis)
     return Check(
         "addons-ready",
@@ -258,11 +277,12 @@ def addons_ready(scope: CheckContext) -> Check:
     )
 
 
-def _rollout_probe(addon: str, namespace: str, workload: str) -> str:
+def _rollout_probe(scope: CheckContext, addon: str, namespace: str, workload: str) -> str:
     """Return shell code that waits for a workload and, on failure, prints which add-on pods are not running and why."""
     wait = f'{KUBECTL} --namespace={namespace} rollout status {workload} --timeout="$(remaining)s"'
-    pods = pod_errors_script(f"--selector={PART_OF}={addon} --namespace={namespace}")
-    return f"{{ {wait} || {{ {pods}; false; }}; }}"
+    pods = f"--selector={PART_OF}={addon} --namespace={namespace}"
+    wait = tolerating_absent(wait, KUBECTL, scope.excluded_nodes, pods)
+    return f"{{ {wait} || {{ {pod_errors_script(pods)}; false; }}; }}"
 
 
 def pod_errors_script(pods: str) -> str:

@@ -30,7 +30,7 @@ def vip_condition(cluster: Cluster) -> ClusterCondition | None:
     if not cluster.vips:
         return None
     workers = [host for host in cluster.nodes if not host.is_control_plane]
-    queried = (*cluster.vip_hosts, cluster.control_planes[0], *workers[:1])
+    queried = (*cluster.vip_hosts, cluster.first_control_plane, *workers[:1])
     return ClusterCondition(
         {host.name: _needed_facts(cluster, host) for host in queried},
         partial(_evaluate, cluster),

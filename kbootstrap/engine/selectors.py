@@ -8,7 +8,7 @@ from kbootstrap.model.cluster import Cluster, Host, Role
 SELECTORS: Mapping[str, Callable[[Cluster, Host], bool]] = {
     "all": lambda _cluster, _host: True,
     "control-plane": lambda _cluster, host: host.is_control_plane,
-    "first-control-plane": lambda cluster, host: host == cluster.control_planes[0],
+    "first-control-plane": lambda cluster, host: host == cluster.first_control_plane,
     "etcd": lambda _cluster, host: host.is_etcd,
     "plain-etcd": lambda _cluster, host: host.is_etcd and not host.is_node,
     "worker": lambda _cluster, host: Role.WORKER in host.roles,

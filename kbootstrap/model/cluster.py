@@ -155,6 +155,8 @@ class Cluster:
     """The inventory's source text, which is stored on hosts and in backups."""
     all_pairs: bool = field(default=False, compare=False)
     """Whether checks probe every pair of hosts, regardless of cluster size."""
+    away: frozenset[str] = field(default=frozenset(), compare=False)
+    """The hosts that a run must do without: those in maintenance and, in an upgrade, unreachable ones."""
 
     def __getstate__(self) -> dict[str, object]:
         """Omit cached properties from the pickle: another thread may add one during pickling."""
@@ -200,9 +202,19 @@ class Cluster:
     def control_planes(self) -> tuple[Host, ...]:
         return tuple(host for host in self.hosts if host.is_control_plane)
 
+    @property
+    def first_control_plane(self) -> Host:
+        """The host that cluster objects are applied from: the first control-plane host that is not away."""
+        return next((host for host in self.control_planes if host.name not in self.away), self.control_planes[0])
+
     @cached_property
     def etcd_members(self) -> tuple[Host, ...]:
         return tuple(host for host in self.hosts if host.is_etcd)
+
+    @property
+    def away_members(self) -> list[str]:
+        """The names of the etcd hosts that are away."""
+        return [host.name for host in self.etcd_members if host.name in self.away]
 
     @cached_property
     def nodes(self) -> tuple[Host, ...]:

@@ -67,6 +67,8 @@ class Application:
     control_plane_taint: str = "node-role.kubernetes.io/control-plane"
     ingress_classes: tuple[str, ...] = ()
     host: str = HOST
+    avoided_nodes: tuple[str, ...] = ()
+    """The nodes that may lack the image."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""`node`: replace hosts or remove them permanently."""
+"""`node`: take hosts out of service and back, replace them, or remove them permanently."""
 
 import os
 from collections.abc import Callable
@@ -26,15 +26,66 @@ if TYPE_CHECKING:
     from kbootstrap.workflows.nodes.assessment import NodeAssessment, NodeRequest
 
 Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.")]
+Name = Annotated[str, typer.Argument(metavar="NAME", help="A host name, as in the inventory.")]
 
 
 def register(app: typer.Typer) -> None:
-    node = typer.Typer(name="node", help="Replace or remove hosts.", no_args_is_help=True)
+    node = typer.Typer(name="node", help="Drain, resume, replace or remove hosts.", no_args_is_help=True)
+    add_command(node, drain, exits=(CHANGES_PENDING, *CHANGE_EXITS))
+    add_command(node, expand_options(resume), exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, expand_options(replace), exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, remove, exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_hint(node, "add", "add the host to the inventory, then run `kbootstrap up`")
     add_hint(node, "delete", "`kbootstrap node remove` removes a host from the cluster")
     app.add_typer(node)
+
+
+def drain(
+    name: Name,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    force: options.Force = False,
+    delete_emptydir_data: options.DeleteEmptydirData = False,
+    dry_run: options.DryRun = False,
+    verbose: options.Verbose = False,
+    yes: options.IgnoredYes = False,
+    json_: options.Json = False,
+) -> int:
+    """Take a host out of service for maintenance.
+
+    Its pods, VIPs and API clients move to other hosts. It stays out, also after a reboot, until `node resume`.
+    """
+    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.nodes.drain import drain as workflow  # noqa: PLC0415
+
+    cluster, allowed = options.load(inventory), AllowedLosses(force, delete_emptydir_data)
+    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    code = screen.run(f"node drain {name}", lambda emit: workflow(cluster, name, allowed, emit, dry_run=dry_run))
+    if not dry_run:
+        screen.print(f"[bold]{name}[/] may be shut down. `kbootstrap node resume {name}` returns it to service.")
+    return code
+
+
+def resume(
+    source: BundleOptions,
+    name: Name,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    dry_run: options.DryRun = False,
+    verbose: options.Verbose = False,
+    yes: options.IgnoredYes = False,
+    json_: options.Json = False,
+) -> int:
+    """Return a drained host to service.
+
+    The host first catches up with the inventory, including the Kubernetes version, and must pass its health checks.
+    """
+    from kbootstrap.workflows.nodes.resume import resume as workflow  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = source.apply_to(options.load(inventory))
+    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    code = screen.run(f"node resume {name}", lambda emit: workflow(cluster, name, emit, dry_run=dry_run))
+    if not dry_run:
+        screen.print(f"[bold]{name}[/] is in service.")
+    return code
 
 
 def replace(

@@ -39,6 +39,7 @@ def upgrade(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     to: Annotated[str | None, typer.Option("--to", help="Target version. Default: the inventory's.")] = None,
     back: Annotated[bool, typer.Option("--rollback", "--back", help="Roll back to the previous version.")] = False,
+    limit: options.Limit = None,
     dry_run: options.DryRunOnly = False,
     only_plan: Annotated[
         bool, typer.Option("--plan", help="Like --dry-run, but a blocked drain, a lock or bad health is not an error.")
@@ -72,7 +73,7 @@ def upgrade(
 ) -> int:
     """Upgrade or roll back Kubernetes, one host at a time.
 
-    After a failure, run it again to resume.
+    After a failure, run it again to resume. Hosts that --limit excludes catch up in a later run.
 
     Exits with 7 if the upgrade completed but clients were affected or verification failed.
     """
@@ -93,6 +94,7 @@ def upgrade(
         probes=probes,
         rate=probe_rate,
         accept_removed_apis=accept_removed_apis,
+        limit=tuple(limit or ()),
     )
     if dry_run or only_plan:
         with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
@@ -119,10 +121,25 @@ def upgrade(
     target = done.rollout.route.target
     if not json_:
         console.print(f"Cluster [bold]{escape(cluster.name)}[/] runs Kubernetes {target}.")
+        _show_left_behind(done.rollout, console)
     if not keep_inventory:
         _write_version(inventory, target, console, json_=json_)
-    healthy = not verify or run_verification(replace(cluster, kubernetes=target), json_=json_)
+    healthy = not verify or _verify(replace(cluster, kubernetes=target), done.rollout, json_=json_)
     return 0 if unnoticed and healthy else CheckFailed.exit_code
+
+
+def _verify(cluster: "Cluster", rollout: "Rollout", *, json_: bool) -> bool:
+    """Verify the cluster, unless the upgrade skipped hosts: the tests would fail because of them."""
+    if rollout.skipped:
+        Output(stderr=True).print("Not verified: run `kbootstrap verify` once all hosts are upgraded and in service.")
+        return True
+    return run_verification(cluster, json_=json_)
+
+
+def _show_left_behind(rollout: "Rollout", console: Output) -> None:
+    if rollout.left_behind:
+        command = f"`kbootstrap upgrade --to {rollout.route.target}`, or `node resume` for a host in maintenance"
+        console.print(f"Left behind: {rollout.left_behind}. To catch up: {command}.", markup=False)
 
 
 def _report(cluster: "Cluster", done: "UpgradeResult", seen: "Observation") -> "Report":
@@ -177,6 +194,7 @@ def show_rollout(rollout: "Rollout", console: Output, *, wide: bool = False) -> 
     if rollout.stages:
         console.print(_skew_table(rollout, wide=wide))
     show_evictions(rollout.evictions, console)
+    _show_left_behind(rollout, console)
     console.print(f"[bold]{describe_size(rollout.plan)}.[/]")
 
 

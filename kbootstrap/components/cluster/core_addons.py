@@ -40,7 +40,7 @@ class CoreDns:
 
 def is_first_control_plane(ctx: HostContext) -> bool:
     """Whether this is the host that cluster objects are applied from."""
-    return ctx.host == ctx.cluster.control_planes[0]
+    return ctx.host == ctx.cluster.first_control_plane
 
 
 def managed_nodes(ctx: HostContext) -> list[Host]:

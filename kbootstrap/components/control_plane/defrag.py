@@ -1,6 +1,6 @@
 """Defragmentation of a host's etcd member: the script, which `etcd defrag` also runs, and its timer."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 
 from kbootstrap.checks import endpoints
@@ -81,7 +81,7 @@ def script_variables(cluster: Cluster, host: Host) -> DefragScript:
         settings=cluster.settings.etcd.defrag,
         to_stop=to_stop,
         apiservers=tuple(endpoints.apiserver(cluster, other) for other in apiservers),
-        members_healthy=etcd_replicating(CheckContext(cluster, host, cluster.hosts)).probe,
+        members_healthy=etcd_replicating(CheckContext(replace(cluster, away=frozenset()), host, cluster.hosts)).probe,
         check_seconds=scaled(CHECK_SECONDS),
         recovery_seconds=scaled(kube_apiserver.START_SECONDS),
         member_seconds=scaled(MEMBER_SECONDS),

@@ -62,6 +62,11 @@ def newest(installed: Installed) -> Version | None:
     return max((version for parts in installed.values() for version in parts.values()), default=None)
 
 
+def control_plane_versions(installed: Installed) -> set[Version]:
+    """Return the versions of all apiservers, controller managers and schedulers."""
+    return {version for parts in installed.values() for name, version in parts.items() if name not in NODE_COMPONENTS}
+
+
 def upgrade_error(current: Version, target: Version, known: Collection[Version]) -> str | None:
     """Return why a cluster cannot change from one version to another in one step, or None if it can.
 

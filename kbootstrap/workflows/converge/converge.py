@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +15,9 @@ from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.engine.version_record import RECORDED_VERSION, require_not_newer
 from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, ignore
 from kbootstrap.facts.fact import Fact
+from kbootstrap.facts.installed.maintenance import MAINTENANCE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import NOBODY_LEAVING
 from kbootstrap.model.versions import Version
@@ -24,6 +25,12 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.converge.alarms import require_clearable_alarms
 from kbootstrap.workflows.converge.apply import execute_plan, locked_run
+from kbootstrap.workflows.converge.away import (
+    connect_in_service,
+    maintenance_error,
+    require_in_service,
+    require_quorum_without_away,
+)
 from kbootstrap.workflows.converge.etcd_join import JOIN_FACTS, joining_hosts
 from kbootstrap.workflows.converge.etcd_move import leaving_members, require_no_move, require_same_cluster
 from kbootstrap.workflows.converge.former_settings import report_former_settings
@@ -42,7 +49,6 @@ from kbootstrap.workflows.converge.versions import (
 )
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import Drains, drained_nodes, require_drains, warn_of_drain_blockers
-from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan, gather_initial_facts
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
@@ -91,13 +97,15 @@ class PlaybookRequest:
     playbook: Playbook
     directory: Path = Path()
     limit: tuple[str, ...] = ()
+    including: tuple[str, ...] = ()
+    """The hosts to change even if they are in maintenance, whatever version they have."""
 
 
 def plan(cluster: Cluster, goal: PlaybookRequest, emit: Sink) -> Plan:
     """Return the changes that the playbook would make now. Only reads from the hosts."""
-    with connect_targets(cluster, goal.limit) as connections:
-        found = check_and_plan(cluster, connections, goal, emit).plan
-        warn_of_drain_blockers(cluster, connections, Drains(drained_nodes(found)), emit)
+    with connect_in_service(cluster, goal.limit, emit, goal.including) as hosts:
+        found = check_and_plan(hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit), emit).plan
+        warn_of_drain_blockers(cluster, hosts.connections, Drains(drained_nodes(found)), emit)
         return found
 
 
@@ -131,7 +139,11 @@ def converge(
     another run is changing the cluster, and PreflightFailed before anything is changed.
     """
     owner = new_owner(command)
-    with connect_targets(cluster, goal.limit) as connections, locked_run(cluster, connections, owner, emit) as run:
+    with (
+        connect_in_service(cluster, goal.limit, emit, goal.including) as hosts,
+        locked_run(cluster, hosts.connections, owner, emit) as run,
+    ):
+        cluster, connections, goal = hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit)
         wanted = {host.name for host in apply_limit(cluster, goal.limit)}
         targets = {name: host for name, host in connections.items() if name in wanted}
         cluster = before(cluster, targets, owner)
@@ -153,15 +165,12 @@ def converge(
 
 @contextmanager
 def connect_targets(cluster: Cluster, limit: Sequence[str] = ()) -> Iterator[dict[str, Connection]]:
-    """Connect to the target hosts, and to the reachable control-plane hosts (for the keys), etcd hosts (for the
-    member list) and load balancers (which must be updated when an apiserver stops).
-    """
-    wanted = {host.name for host in apply_limit(cluster, limit)}
-    candidates = [host for host in cluster.hosts if host.name in wanted or not host.is_only_worker]
-    with connect_reachable(cluster, candidates) as (connections, failures):
-        missing = {name: failure for name, failure in failures.items() if name in wanted}
-        require_all(missing, "fix access to them; `plan` and `up` can skip a host with --limit '!HOST'")
-        yield connections
+    """Connect as `connect_in_service` does, for a run that cannot skip a host: raises PreflightFailed instead."""
+    wanted = [host.name for host in apply_limit(cluster, limit)]
+    with connect_in_service(cluster, limit, ignore) as hosts:
+        if found := [entry for name, entry in hosts.maintenance.items() if name in wanted]:
+            raise maintenance_error(found)
+        yield hosts.connections
 
 
 def gather_and_preflight(
@@ -176,7 +185,7 @@ def gather_and_preflight(
     Raises PreflightFailed if a host in `wanted` fails preflight, or etcd cannot move to the requested version.
     """
     hosts = {name: cluster.host(name) for name in connections}
-    common: tuple[Fact[Any], ...] = (RECORDED_VERSION, VERSIONS, ETCD_VERSION, *JOIN_FACTS)
+    common: tuple[Fact[Any], ...] = (RECORDED_VERSION, VERSIONS, ETCD_VERSION, MAINTENANCE, *JOIN_FACTS)
     facts = {
         name: (*preflight_facts(cluster, host), *immutable_facts(cluster, host), *common, *more(host))
         for name, host in hosts.items()
@@ -186,7 +195,7 @@ def gather_and_preflight(
         require_not_newer(name, look.facts[RECORDED_VERSION])
     require_preflight(cluster, {name: look for name, look in looks.items() if name in wanted}, emit)
     etcd_version = Version.parse(release_of(cluster).etcd)
-    require_etcd_upgrade_path(etcd_version, {name: look.facts for name, look in looks.items()})
+    require_etcd_upgrade_path(etcd_version, {name: look.facts for name, look in looks.items()}, cluster.away_members)
     return looks
 
 
@@ -201,7 +210,8 @@ def check_and_plan(
     wanted = {host.name for host in apply_limit(cluster, goal.limit)}
     looks = gather_and_preflight(cluster, connections, wanted, emit, extra_facts)
     seen = {name: look.facts for name, look in looks.items()}
-    require_installed_version(cluster, seen)
+    require_in_service(seen, wanted - {*goal.including})
+    require_installed_version(cluster, {name: facts for name, facts in seen.items() if name not in goal.including})
     require_immutable_unchanged(cluster, seen)
     report_former_settings(cluster, seen, emit)
     components = {name for phase in goal.playbook.phases for name in phase.components}
@@ -223,6 +233,7 @@ def check_and_plan(
         cluster, changing, looks, goal.playbook, goal.directory, emit, faults=faults, joining=joining, leaving=leaving
     )
     require_quorum_on_restart(cluster, seen, plan_ctx.plan)
+    require_quorum_without_away(cluster, plan_ctx.plan)
     warn_of_node_ports(cluster, connections, seen, emit)
     warn_of_ingresses(cluster, seen, emit)
     require_updated_controllers(cluster, seen, plan_ctx.plan)

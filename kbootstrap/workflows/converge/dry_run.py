@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import takewhile
 
 from kbootstrap.checks.catalogue import CheckContext
@@ -16,12 +16,12 @@ from kbootstrap.facts.installed.runs import OWNER_FILE, LockOwnerFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run, applicable_checks, locked_run
+from kbootstrap.workflows.converge.away import connect_in_service, require_quorum_without_away
 from kbootstrap.workflows.converge.converge import (
     BeforeHook,
     PlaybookRequest,
     SavedPlan,
     check_and_plan,
-    connect_targets,
     require_same_plan,
 )
 from kbootstrap.workflows.converge.losses import Confirm, confirm_losses, decline
@@ -57,11 +57,13 @@ def preview(
     The `before` hook must not change the hosts. A real run may write to hosts before it plans; `amend` adds the
     changes that would result from those writes to the plan.
     """
-    with connect_targets(cluster, goal.limit) as connections:
+    with connect_in_service(cluster, goal.limit, emit, goal.including) as hosts:
+        cluster, connections, goal = hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit)
         require_unlocked(connections)
         targets = {host.name: connections[host.name] for host in apply_limit(cluster, goal.limit)}
         cluster = before(cluster, targets, new_owner(command))
         plan = amend(check_and_plan(cluster, connections, goal, emit).plan, targets)
+        require_quorum_without_away(cluster, plan)  # again, for the changes that `amend` adds
         if approved is not None:
             require_same_plan(approved, cluster, plan)
         drains = Drains(drained_nodes(plan), allowed)

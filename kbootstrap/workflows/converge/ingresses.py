@@ -34,7 +34,7 @@ class _Route(NamedTuple):
 
 def ingress_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `warn_of_ingresses` needs from a host."""
-    return (Ingresses(),) if host == cluster.control_planes[0] and settings_of(cluster.settings.addons, ADDON) else ()
+    return (Ingresses(),) if host == cluster.first_control_plane and settings_of(cluster.settings.addons, ADDON) else ()
 
 
 def warn_of_ingresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:

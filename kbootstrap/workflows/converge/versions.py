@@ -1,7 +1,8 @@
 """The Kubernetes versions on the hosts and the upgrade path to another. Pure logic without side effects."""
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from kbootstrap.components.binaries import OPT
@@ -9,7 +10,9 @@ from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.engine.plan import Task
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.versions import VersionsInUse
+from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import skew
 from kbootstrap.model.versions import Version
@@ -26,6 +29,31 @@ _COMMAND = re.compile(r"upgrade (\d+\.\d+\.\d+) -> (\d+\.\d+\.\d+)")
 def installed_versions(seen: Mapping[str, Facts]) -> skew.Installed:
     """Return, by host and component, the Kubernetes version that the component's `current` link points to."""
     return {host: {part: found.linked for part, found in facts[VERSIONS].items()} for host, facts in seen.items()}
+
+
+def kubelet_versions(nodes: Iterable[NodeState]) -> dict[str, Version]:
+    """Return the version that each node's kubelet last reported."""
+    found = {}
+    for node in nodes:
+        with suppress(ValueError):  # it has not reported yet, or is not one of kbootstrap's
+            found[node.name] = Version.parse(node.version)
+    return found
+
+
+def absent_versions(
+    cluster: Cluster, kubelets: Mapping[str, Version], maintenance: Mapping[str, Maintenance]
+) -> skew.Installed:
+    """Return what nodes that cannot be read run when they return, judging by their kubelets' last reported versions.
+
+    The control plane of a drained host does not count: it stays disabled until `node resume` has upgraded it.
+    """
+
+    def components(name: str) -> tuple[str, ...]:
+        is_disabled = name in maintenance and not maintenance[name].resuming
+        is_serving = cluster.host(name).is_control_plane and not is_disabled
+        return skew.VERSIONED_COMPONENTS if is_serving else skew.NODE_COMPONENTS
+
+    return {name: dict.fromkeys(components(name), version) for name, version in kubelets.items()}
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +85,8 @@ def upgrade_path(versions: skew.Installed, target: Version, known: Collection[Ve
         raise InvalidInput("Kubernetes is not installed on these hosts", hint="`kbootstrap up` installs it")
     # A minor version is rolled back as a whole, whatever its patches: no component may be newer than an apiserver.
     origin = high if target <= low or target.minor < high.minor else low
+    if high == target and skew.control_plane_versions(versions) == {target}:
+        return UpgradePath(origin, target)  # only nodes catch up, and they may skip minor versions
     for end in (low, high):
         reason = skew.upgrade_error(end, target, known)
         if reason is not None:
@@ -72,13 +102,20 @@ def upgrade_path(versions: skew.Installed, target: Version, known: Collection[Ve
 def previous_version(versions: skew.Installed, entries: Iterable[JournalEntry]) -> Version:
     """Return the Kubernetes version before the last upgrade in the hosts' journals. Raises InvalidInput without one.
 
-    Rollbacks and runs that only finished an interrupted upgrade are ignored.
+    Rollbacks, and runs that only finished an interrupted upgrade or let a host catch up, are ignored.
     """
     current = skew.newest(versions)
+    origins: list[Version] = []
     for entry in sorted(entries, key=lambda entry: entry.at, reverse=True):
-        match = _COMMAND.fullmatch(entry.command)
-        if match is not None and Version.parse(match[1]) < Version.parse(match[2]) == current:
-            return Version.parse(match[1])
+        if (match := _COMMAND.fullmatch(entry.command)) is None:
+            continue
+        origin, target = map(Version.parse, match.groups())
+        if origin < target == current:
+            origins.append(origin)
+        elif origins and target != current:
+            break
+    if origins:
+        return max(origins)
     raise InvalidInput(
         f"the hosts' journals record no upgrade to {current} from an earlier version",
         hint="specify the version: `upgrade --to`",
@@ -105,10 +142,11 @@ def require_installed_version(cluster: Cluster, seen: Mapping[str, Facts]) -> No
     )
 
 
-def require_etcd_upgrade_path(wanted: Version, seen: Mapping[str, Facts]) -> None:
+def require_etcd_upgrade_path(wanted: Version, seen: Mapping[str, Facts], away: Sequence[str] = ()) -> None:
     """Raise PreflightFailed if etcd would move up or down by more than one minor version. Patches may be skipped.
 
-    Source: etcd's documentation, "Upgrading" and "Downgrading".
+    Its minor version cannot change at all while members are `away`: they would hold back the cluster's version, and
+    could not read its data after a downgrade. Source: etcd's documentation, "Upgrading" and "Downgrading".
     """
     versions = {
         host: facts[ETCD_VERSION]["etcd"].linked for host, facts in seen.items() if "etcd" in facts[ETCD_VERSION]
@@ -123,6 +161,11 @@ def require_etcd_upgrade_path(wanted: Version, seen: Mapping[str, Facts]) -> Non
         raise PreflightFailed(
             f"etcd cannot go to {wanted} in one step ({where}); nothing was changed",
             hint="etcd moves one minor version at a time: set the next one in `artifacts.versions` first",
+        )
+    if away and (others := [version for version in versions.values() if version.series != wanted.series]):
+        raise PreflightFailed(
+            f"etcd cannot go from {others[0]} to {wanted} without {', '.join(away)}; nothing was changed",
+            hint=f"until all members are back, set `artifacts: {{versions: {{etcd: {others[0]}}}}}`",
         )
 
 

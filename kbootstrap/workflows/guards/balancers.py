@@ -38,7 +38,7 @@ def out_of_balancers(ctx: GuardContext) -> Iterator[None]:
 
     Does nothing if the apiserver is not serving or is the only one.
     """
-    if not ctx.host.is_control_plane or len(ctx.cluster.control_planes) == 1 or not _is_ready(ctx):
+    if not ctx.host.is_control_plane or len(ctx.cluster.control_planes) == 1 or not is_apiserver_ready(ctx):
         yield
         return
     retrying = ctx.retrying(KbootstrapError, REMOVE_SECONDS, PAUSE_SECONDS)
@@ -54,7 +54,12 @@ def out_of_balancers(ctx: GuardContext) -> Iterator[None]:
         with suppress(KbootstrapError):  # removes the marker at once; the proxies then follow its readiness
             _update_proxies(ctx, "in", AFTER_FAILURE_SECONDS, "the apiserver is not ready")
         raise
-    _update_proxies(ctx, "in", RESTORE_SECONDS, "the apiserver did not return to the proxy's backends")
+    return_to_proxies(ctx)
+
+
+def return_to_proxies(ctx: GuardContext, seconds: int = RESTORE_SECONDS) -> None:
+    """Let all proxies use the host's apiserver once it is ready, and wait for that. Raises CommandFailed."""
+    _update_proxies(ctx, "in", seconds, "the apiserver did not return to the proxy's backends")
 
 
 @contextmanager
@@ -80,7 +85,7 @@ def apiserver_stopped(ctx: GuardContext) -> Iterator[None]:
         start.require("could not start the apiserver again")
 
 
-def _is_ready(ctx: GuardContext) -> bool:
+def is_apiserver_ready(ctx: GuardContext) -> bool:
     """Whether the host's apiserver is ready."""
     url = f"https://{ctx.host.address}:{ctx.cluster.settings.endpoint.port}/readyz"
     probe = f"{CURL} --fail --output /dev/null --max-time {READY_SECONDS} --cacert {paths.CA_CERTIFICATE} {url}"

@@ -32,19 +32,36 @@ def drained(ctx: GuardContext) -> Iterator[None]:
         raise
     yield
     if cordoned_by_us:
-        ctx.retrying(CommandFailed, UNCORDON_SECONDS, PAUSE_SECONDS)(_patch_node, ctx, uncordon(ctx.host.name))
+        _uncordon(ctx)
+
+
+def uncordon_drained(ctx: GuardContext) -> None:
+    """Uncordon the host's node, unless someone else has cordoned it."""
+    if not _is_cordoned_by_others(ctx):
+        _uncordon(ctx)
+
+
+def _uncordon(ctx: GuardContext) -> None:
+    ctx.retrying(CommandFailed, UNCORDON_SECONDS, PAUSE_SECONDS)(_patch_node, ctx, uncordon(ctx.host.name))
 
 
 def _cordon(ctx: GuardContext) -> bool:
     """Cordon the node. Return False if someone else has already cordoned it."""
+    if _is_cordoned_by_others(ctx):
+        return False
+    _patch_node(ctx, cordon(ctx.host.name, ctx.run))
+    return True
+
+
+def _is_cordoned_by_others(ctx: GuardContext) -> bool:
+    """Whether the node has a cordon that is not kbootstrap's. If so, a note tells the user."""
     jsonpath = r'{.spec.unschedulable}{"\t"}{.metadata.annotations.kbootstrap\.io/cordoned}'
     result = ctx.api.run(kubectl(f"get node {ctx.host.name} --output=jsonpath='{jsonpath}'"))
     unschedulable, _, by = result.require("the node cannot be read from the API").text.partition("\t")
     if unschedulable == "true" and not by:
         ctx.note("is already cordoned and stays cordoned")
-        return False
-    _patch_node(ctx, cordon(ctx.host.name, ctx.run))
-    return True
+        return True
+    return False
 
 
 def _patch_node(ctx: GuardContext, command: str) -> None:

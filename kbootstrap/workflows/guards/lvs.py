@@ -28,7 +28,13 @@ def out_of_lvs(ctx: GuardContext) -> Iterator[None]:
     _set_weight(ctx, table, 0)
     time.sleep(DRAIN_SECONDS)
     yield
-    _set_weight(ctx, table, FULL_WEIGHT)
+    return_to_lvs(ctx)
+
+
+def return_to_lvs(ctx: GuardContext) -> None:
+    """Give a control-plane host its full weight on every LVS director that lists it."""
+    if ctx.cluster.lvs is not None:
+        _set_weight(ctx, virtual_server(ctx.cluster, ctx.cluster.lvs), FULL_WEIGHT)
 
 
 def _set_weight(ctx: GuardContext, table: VirtualServer, weight: int) -> None:

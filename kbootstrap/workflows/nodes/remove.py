@@ -12,6 +12,7 @@ from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.etcd import remove_members
+from kbootstrap.workflows.hosts.maintenance import end_maintenance
 from kbootstrap.workflows.nodes.assessment import NodeAssessment
 from kbootstrap.workflows.nodes.corruption import assess_and_disarm
 from kbootstrap.workflows.nodes.decommissioning import decommission
@@ -51,6 +52,7 @@ def remove(cluster: Cluster, assessment: NodeAssessment, emit: Sink) -> Plan:
                     remove_members(cluster, connections, {name}, emit)
         delete_nodes(rest, others, current.nodes_to_delete(cluster), emit)
         recreate_claims(rest, others, current.lost_claims, emit)
+        end_maintenance(rest, others, order.names)
         return rest
 
     return converge(

@@ -11,6 +11,7 @@ from kbootstrap.workflows.converge.converge import PlaybookRequest, converge
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.etcd import remove_members
+from kbootstrap.workflows.hosts.maintenance import end_maintenance
 from kbootstrap.workflows.nodes.assessment import NodeAssessment
 from kbootstrap.workflows.nodes.corruption import assess_and_disarm
 from kbootstrap.workflows.nodes.decommissioning import decommission
@@ -37,11 +38,12 @@ def replace(cluster: Cluster, assessment: NodeAssessment, emit: Sink) -> Plan:
             remove_members(cluster, connections, (), emit)
         delete_nodes(cluster, connections, current.nodes_to_delete(cluster), emit)
         recreate_claims(cluster, serving, current.lost_claims, emit)
+        end_maintenance(cluster, connections, order.names)
         return cluster
 
     return converge(
         cluster,
-        PlaybookRequest(builtin_playbook("up"), limit=assessment.limit(cluster)),
+        PlaybookRequest(builtin_playbook("up"), limit=assessment.limit(cluster), including=order.names),
         emit,
         command=order.command,
         before=remove_old,

@@ -204,7 +204,7 @@ def _chart_planner(
     playbook: Playbook,
 ) -> ChartPlanner | None:
     """Return the chart planner, if the run includes the host that charts are installed from."""
-    if "helm" not in artifacts.artifacts or cluster.control_planes[0].name not in connections:
+    if "helm" not in artifacts.artifacts or cluster.first_control_plane.name not in connections:
         return None
     api_hosts = (connection for name, connection in connections.items() if facts[name].get(RELEASES, None) is not None)
     known, is_new_version = known_releases(facts), playbook.name in VERSION_PLAYBOOKS

@@ -167,9 +167,12 @@ def _application(cluster: Cluster, connections: Mapping[str, Connection], emit: 
             {node.name: connections[node.name] for node in cluster.nodes if node.name in connections},
             lambda _, connection: image.import_on(connection),
         )
-    workers = [host for host in cluster.nodes if host.is_worker]
+    workers = [host for host in cluster.nodes if host.is_worker and host.name in connections]
+    others = tuple(node.name for node in cluster.nodes if node.name not in connections)
     classes = tuple(cluster_wide_controllers(cluster.settings.addons))
-    return Application(image.reference, on_control_plane=len(workers) < REPLICA_HOSTS, ingress_classes=classes)
+    return Application(
+        image.reference, on_control_plane=len(workers) < REPLICA_HOSTS, ingress_classes=classes, avoided_nodes=others
+    )
 
 
 def _request_probes(origin: Origin, stage: ProbeNamespace, rate: float) -> Iterator[Probe]:

@@ -61,7 +61,8 @@ class Routes:
         """Return the probes' targets for a NodePort: one per node, or the endpoint's address, depending on `entry`."""
         if entry == "endpoint":
             return [self._to_node(self.cluster.endpoint_host, "endpoint", port)]
-        return [self._to_node(str(node.address), node.name, port) for node in self.cluster.nodes]
+        nodes = (node for node in self.cluster.nodes if node.name in self.connections)
+        return [self._to_node(str(node.address), node.name, port) for node in nodes]
 
     def to_edge(self, port: int) -> Target:
         """Return the probes' target for `port` at the cluster endpoint's address: direct, else through a tunnel."""

@@ -14,6 +14,7 @@ from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.certificates.check import renewal_advice
 from kbootstrap.workflows.converge.member_hints import removal_hint, role_change_hint
+from kbootstrap.workflows.converge.versions import kubelet_versions
 from kbootstrap.workflows.history import CUT_SHORT
 from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags
 from kbootstrap.workflows.status.host_diagnosis import (
@@ -39,26 +40,49 @@ def diagnose(status: Status, settings: Settings) -> list[HealthProblem]:
 
 def failures(status: Status, settings: Settings) -> list[HealthProblem]:
     """Return the problems that break something now. Failed DNS queries are included only if no cause is known."""
-    causes = [*degraded(status, settings), *_collect((broken_hosts, _dns), status, settings)]
+    causes = _collect((*_DEGRADING, broken_hosts, _dns), status, settings)
     others = _collect((_api_services, _addons, _charts), status, settings)
-    return [*(causes or failed_queries(status, settings)), *others]
+    return [*(causes or _collect((failed_queries,), status, settings)), *others, *_in_maintenance(status)]
 
 
 def degraded(status: Status, settings: Settings) -> list[HealthProblem]:
     """The problems that currently impair the cluster's service or reduce its redundancy."""
-    sources = (_unreachable, _endpoint, _vip, _forwarding, diagnose_etcd, stopped_units, unhealthy_units, _nodes)
-    return _collect(sources, status, settings)
+    return [*_collect(_DEGRADING, status, settings), *_in_maintenance(status)]
 
 
 def etcd_problems(status: Status, settings: Settings) -> list[HealthProblem]:
     """The problems of etcd, with those of the hosts whose members do not respond."""
     down = {host for host, member in status.members.items() if member is None}
-    causes = [problem for problem in _collect((_unreachable, stopped_units), status, settings) if problem.where in down]
+    of_hosts = (*_collect((_unreachable, stopped_units), status, settings), *_in_maintenance(status))
+    causes = [problem for problem in of_hosts if problem.where in down]
     return [*_collect((diagnose_etcd, failed_defrags), status, settings), *causes]
 
 
 def _collect(sources: Iterable[_Source], status: Status, settings: Settings) -> list[HealthProblem]:
-    return [problem for source in sources for problem in source(status, settings)]
+    """Return the sources' problems, except those of hosts in maintenance, where anything may be stopped."""
+    found = (problem for source in sources for problem in source(status, settings))
+    return [problem for problem in found if problem.where not in status.maintenance]
+
+
+def _in_maintenance(status: Status) -> Iterator[HealthProblem]:
+    for host, entry in status.maintenance.items():
+        what = f"is in maintenance since {entry.since}, drained by {entry.who}"
+        when = "once it is reachable, " if host in status.unreachable else ""
+        yield HealthProblem(host, what, f"{when}{entry.advice}")
+
+
+def _lagging_nodes(status: Status, _: Settings) -> Iterator[HealthProblem]:
+    """Report nodes that an upgrade has skipped. A running or failed upgrade is reported as such."""
+    run = status.last_run
+    if status.api is None or status.lock or (run and run.outcome != "ok" and run.command.startswith("upgrade")):
+        return
+    versions = kubelet_versions(node for node in status.api.nodes if node.name in status.hosts)
+    newest = max(versions.values(), default=None)
+    for host, version in versions.items():
+        if version != newest:
+            when = "once it is reachable, " if host in status.unreachable else ""
+            advice = f"{when}`kbootstrap upgrade --to {newest}` lets it catch up"
+            yield HealthProblem(host, f"runs Kubernetes {version}, other nodes {newest}", advice)
 
 
 def _unreachable(status: Status, _: Settings) -> Iterator[HealthProblem]:
@@ -290,7 +314,11 @@ def _resume_advice(command: str, status: Status) -> str:
     return f"`kbootstrap {f'upgrade --to {upgrade[1]}' if upgrade else command}` resumes it"
 
 
+_DEGRADING = (_unreachable, _endpoint, _vip, _forwarding, diagnose_etcd, stopped_units, unhealthy_units, _nodes)
+"""Sources of problems that impair the cluster's service or reduce its redundancy."""
+
 _MAINTENANCE = (
+    _lagging_nodes,
     drifted_files,
     _ready_nodes,
     _out_of_rotation,

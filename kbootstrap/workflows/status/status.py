@@ -19,6 +19,7 @@ from kbootstrap.facts.installed.certificates import CertificateFiles, Expiry, by
 from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
 from kbootstrap.facts.installed.etcd import EtcdMembers, MemberStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, newest_record
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines, LockOwnerFile
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
@@ -150,6 +151,8 @@ class Status:
     """Nodes in the API that are not nodes in the inventory."""
     runtime: Runtime | None = None
     """The results of the runtime checks; None if they were skipped."""
+    maintenance: Mapping[str, Maintenance] = field(default_factory=dict)
+    """The hosts that `node drain` has taken out of service."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
@@ -222,6 +225,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     found += [] if is_director(cluster, host) else [_endpoint(cluster, host)]
     found += [UnitState(unit) for unit in expected_units(cluster, host)]
     found += balancing_facts(cluster, host)
+    found += [] if host.is_only_worker else [MAINTENANCE]
     found += [LastVolumeRun()] if backs_up_volumes(cluster, host) else []
     if host.is_control_plane:
         found += [*_health_checks(cluster, host).values(), _NODES]
@@ -258,6 +262,7 @@ def build_status(
     backups = {name: facts[BACKUPS] for name, facts in etcd_facts.items() if cluster.settings.backup.on}
     changes = {name: facts[CHANGES] for name, facts in etcd_facts.items() if cluster.settings.backup.continuous}
     volumes = {name: run for name, facts in seen.items() if (run := facts.get(LastVolumeRun(), None))}
+    drained = {entry.host: entry for entry in newest_record(seen.values()).hosts}
     declared = [host.name for host in cluster.nodes]
     registered = [node.name for node in api.nodes] if api else []
     return Status(
@@ -298,6 +303,7 @@ def build_status(
         lock=next(iter(locks), None),
         addons=_addons(cluster, seen),
         charts=_charts(cluster, seen),
+        maintenance={host.name: drained[host.name] for host in cluster.hosts if host.name in drained},
     )
 
 

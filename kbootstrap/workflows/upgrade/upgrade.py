@@ -9,11 +9,13 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan
+from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, DeprecatedRequests
+from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import skew
 from kbootstrap.model.sections.addons import incompatible_addons
@@ -22,16 +24,25 @@ from kbootstrap.model.yaml.edit import text_with_version
 from kbootstrap.probes.recording import Observation
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import execute_plan, locked_run
-from kbootstrap.workflows.converge.converge import connect_targets, gather_and_preflight
+from kbootstrap.workflows.converge.away import (
+    Targets,
+    connect_in_service,
+    require_in_service,
+    require_quorum_without_away,
+)
+from kbootstrap.workflows.converge.converge import gather_and_preflight
 from kbootstrap.workflows.converge.dry_run import require_initial_checks, require_unlocked
 from kbootstrap.workflows.converge.etcd_move import require_no_move
 from kbootstrap.workflows.converge.immutable import require_immutable_unchanged
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.service_cidr import require_dns_moved
+from kbootstrap.workflows.converge.unknown_hosts import api_nodes
 from kbootstrap.workflows.converge.versions import (
     Stage,
     UpgradePath,
+    absent_versions,
     installed_versions,
+    kubelet_versions,
     previous_version,
     rollout_stages,
     upgrade_path,
@@ -77,6 +88,8 @@ class UpgradeOptions:
     """What drains may delete permanently."""
     accept_removed_apis: bool = False
     """Whether to continue even if clients use API versions that the target version removes."""
+    limit: tuple[str, ...] = ()
+    """The hosts to upgrade, as `--limit` selects them; empty means all."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +101,13 @@ class Rollout:
     stages: tuple[Stage, ...]
     evictions: Evictions = field(default_factory=dict)
     """Filled in by dry runs only."""
+    skipped: Mapping[str, Version | None] = field(default_factory=dict)
+    """The hosts that are excluded or in maintenance, each with the version that it keeps if that is not the target."""
+
+    @property
+    def left_behind(self) -> str:
+        """A list of the hosts that keep another version, such as "w2 (1.36.4)"; empty if there are none."""
+        return named([f"{name} ({version})" for name, version in self.skipped.items() if version])
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,10 +125,11 @@ def plan_upgrade(cluster: Cluster, options: UpgradeOptions, emit: Sink, *, stric
 
     With `strict`, also raise for temporary obstacles: another run, blocked drains, failing health checks.
     """
-    with connect_targets(cluster) as connections:
+    with connect_in_service(cluster, options.limit, emit) as hosts:
+        connections = hosts.connections
         if strict:
             require_unlocked(connections)
-        rollout, _, target = _prepare(cluster, connections, options, emit)
+        rollout, _, target = _prepare(hosts, options, emit)
         drains = _drains(rollout, options)
         (require_drains if strict else warn_of_drain_blockers)(cluster, connections, drains, emit)
         if strict:
@@ -122,8 +143,12 @@ def upgrade(cluster: Cluster, options: UpgradeOptions, emit: Sink) -> UpgradeRes
     Raises an error, before changing anything, if the upgrade is not allowed. Running it again resumes it.
     """
     owner = new_owner("upgrade")
-    with connect_targets(cluster) as connections, locked_run(cluster, connections, owner, emit) as run:
-        rollout, plan_ctx, target = _prepare(cluster, connections, options, run.emit)
+    with (
+        connect_in_service(cluster, options.limit, emit) as hosts,
+        locked_run(cluster, hosts.connections, owner, emit) as run,
+    ):
+        connections = hosts.connections
+        rollout, plan_ctx, target = _prepare(hosts, options, run.emit)
         require_drains(cluster, connections, _drains(rollout, options), run.emit)
         run.owner, run.allowed = replace(owner, command=rollout.route.command), options.allowed
         run.skipped_guards = frozenset() if options.drain else DRAIN_GUARDS
@@ -143,11 +168,14 @@ def _drains(rollout: Rollout, options: UpgradeOptions) -> Drains:
     return Drains(drained_nodes(rollout.plan) if options.drain else (), options.allowed)
 
 
-def _prepare(
-    cluster: Cluster, connections: Mapping[str, Connection], options: UpgradeOptions, emit: Sink
-) -> tuple[Rollout, PlanContext, Cluster]:
-    looks = gather_and_preflight(cluster, connections, connections, emit)
+def _prepare(hosts: Targets, options: UpgradeOptions, emit: Sink) -> tuple[Rollout, PlanContext, Cluster]:
+    connections = hosts.connections
+    unreachable = {host.name for host in hosts.cluster.hosts if not host.is_only_worker} - connections.keys()
+    cluster = replace(hosts.cluster, away=hosts.cluster.away | unreachable)
+    changing = {host.name: connections[host.name] for host in apply_limit(cluster, hosts.limit)}
+    looks = gather_and_preflight(cluster, connections, changing, emit)
     seen = {name: look.facts for name, look in looks.items()}
+    require_in_service(seen, changing)
     require_immutable_unchanged(cluster, seen)
     require_dns_moved(cluster, seen)
     require_no_move(cluster, seen)
@@ -159,10 +187,33 @@ def _prepare(
     if not options.drain and path.origin.series != path.target.series:
         emit(Note(NO_DRAIN_WARNING, level="warning"))
     target = replace(cluster, kubernetes=path.target, inventory=text_with_version(cluster.inventory, path.target))
-    plan_ctx = build_plan(target, connections, looks, builtin_playbook(path.playbook), Path(), emit)
-    rollout = Rollout(path, plan_ctx.plan, tuple(rollout_stages(versions, plan_batches(plan_ctx.plan), path.target)))
+    plan_ctx = build_plan(target, changing, looks, builtin_playbook(path.playbook), Path(), emit)
+    versions = {**versions, **_absent_versions(hosts, seen)}
+    skipped = {
+        host.name: min({*versions.get(host.name, {}).values()} - {path.target}, default=None)
+        for host in cluster.hosts
+        if host.name not in changing
+    }
+    stages = tuple(rollout_stages(versions, plan_batches(plan_ctx.plan), path.target))
+    rollout = Rollout(path, plan_ctx.plan, stages, skipped=skipped)
     _require_skew(rollout)
+    require_quorum_without_away(cluster, rollout.plan)
     return rollout, plan_ctx, target
+
+
+def _absent_versions(hosts: Targets, seen: Mapping[str, Facts]) -> skew.Installed:
+    """Return what the nodes without a connection run. Raises PreflightFailed if the API cannot tell."""
+    absent = [node.name for node in hosts.cluster.nodes if node.name not in seen]
+    if not absent:
+        return {}
+    reported = kubelet_versions(api_nodes(hosts.cluster, seen))
+    if not reported:
+        raise PreflightFailed(
+            f"cannot tell which version runs on {', '.join(absent)}: the API lists no nodes; nothing was changed",
+            hint="`kbootstrap status` shows what is wrong with the API",
+        )
+    kubelets = {name: reported[name] for name in absent if name in reported}
+    return absent_versions(hosts.cluster, kubelets, hosts.maintenance)
 
 
 def _target(
@@ -223,12 +274,16 @@ def _is_removed(removed: str, target: Version) -> bool:
 
 def _require_skew(rollout: Rollout) -> None:
     """Raise PreflightFailed unless the version skew policy holds after every batch."""
-    problems = [
-        Problem(f"after {stage.phase} on {', '.join(stage.hosts)}: {violation}")
-        for stage in rollout.stages
-        for violation in stage.violations
-    ]
+    problems: dict[str, Problem] = {}
+    for stage in rollout.stages:
+        for violation in stage.violations:
+            problems.setdefault(violation, Problem(f"after {stage.phase} on {', '.join(stage.hosts)}: {violation}"))
     if problems:
         raise PreflightFailed(
-            f"moving to {rollout.route.target} would violate the version skew policy; nothing was changed", problems
+            f"moving to {rollout.route.target} would violate the version skew policy; nothing was changed",
+            [*problems.values()],
+            hint=f"the run skips {rollout.left_behind}: include what the policy needs, after `kbootstrap node resume`"
+            " for a host in maintenance, or `node replace` for a lost one"
+            if rollout.left_behind
+            else None,
         )

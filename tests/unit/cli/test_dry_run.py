@@ -22,6 +22,7 @@ from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.selectors import is_selected
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.maintenance import MAINTENANCE
 from kbootstrap.facts.system.boot import RebootDue
 from kbootstrap.formats import to_value
 from kbootstrap.model.cluster import Cluster
@@ -31,11 +32,12 @@ from kbootstrap.steps.step import Change
 from kbootstrap.workflows.backups import operations
 from kbootstrap.workflows.certificates.renew import _JOURNAL
 from kbootstrap.workflows.converge import converge, dry_run
+from kbootstrap.workflows.converge.away import Targets
 from kbootstrap.workflows.converge.converge import PlaybookRequest
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath
 from kbootstrap.workflows.hosts import access, leaders
-from kbootstrap.workflows.nodes import assessment, preview
+from kbootstrap.workflows.nodes import assessment, preview, resume
 from kbootstrap.workflows.reset import reset
 from kbootstrap.workflows.restore import database, planner, restore, undo
 from kbootstrap.workflows.restore.record import RestoreRecord
@@ -62,6 +64,8 @@ COMMANDS = [
     "certs renew --all",
     "reboot",
     "upgrade",
+    "node drain w1",
+    "node resume w1",
     "node remove w1",
     "node replace w1 --force",
     "reset",
@@ -93,6 +97,7 @@ class World:
             access: {"connect_all": self.connect},
             converge: {"check_and_plan": self.check_and_plan},
             dry_run: {"check_and_plan": self.check_and_plan},
+            resume: {"check_and_plan": self.check_and_plan},
             leaders: {"LEADERS": {"etcd-leader": lambda host: host.name == "cp1"}},
             upgrade: {"_prepare": self.rollout},
             assessment: {
@@ -136,6 +141,7 @@ class World:
             expect_facts(host, {dry_run.LOCK: self.lock.encode()})
             expect_facts(host, {RebootDue(): b"run=r0\n" if name == self.marked else b"run=\n"})
             expect_facts(host, {_JOURNAL: b""})
+            expect_facts(host, {MAINTENANCE: b"{}"})
             expect_workload(host, self.pods)
             host.expect(HEALTH_CHECK, exit_code=0 if self.is_healthy else 1)
         return dict(self.hosts)
@@ -152,7 +158,8 @@ class World:
         )
         return SimpleNamespace(plan=Plan(goal.playbook, tuple(tasks)))
 
-    def rollout(self, cluster: Cluster, *_arguments: object) -> tuple[upgrade.Rollout, object, Cluster]:
+    def rollout(self, hosts: Targets, *_arguments: object) -> tuple[upgrade.Rollout, object, Cluster]:
+        cluster = hosts.cluster
         found = self.check_and_plan(cluster, None, PlaybookRequest(builtin_playbook("upgrade")), None)
         return upgrade.Rollout(UpgradePath(cluster.kubernetes, Version(1, 37, 1)), found.plan, ()), found, cluster
 
@@ -230,7 +237,7 @@ def test_a_locked_cluster_is_refused(command: str, world: World) -> None:
     assert world.run(f"{command} --dry-run")[0] == 6
 
 
-@pytest.mark.parametrize("command", ["reboot --only-needed", "upgrade", "playbook run playbook.yml"])
+@pytest.mark.parametrize("command", ["reboot --only-needed", "upgrade", "node drain w1", "playbook run playbook.yml"])
 def test_a_blocked_drain_is_refused_as_in_the_real_run(
     command: str, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:

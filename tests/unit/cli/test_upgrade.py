@@ -41,7 +41,7 @@ def block_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     def reach(*_arguments: object, **_more: object) -> None:
         raise AssertionError("the hosts were contacted")
 
-    monkeypatch.setattr(upgrades, "connect_targets", reach)
+    monkeypatch.setattr(upgrades, "connect_in_service", reach)
     monkeypatch.setattr(reboots, "converge", reach)
 
 

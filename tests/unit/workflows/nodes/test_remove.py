@@ -36,6 +36,8 @@ class World:
             "delete_nodes",
         ):
             monkeypatch.setattr(workflow, name, getattr(self, name))
+        self.forgotten: list[str] = []
+        monkeypatch.setattr(workflow, "end_maintenance", lambda _rest, _hosts, names: self.forgotten.extend(names))
 
     def converge(self, rest: Cluster, *_arguments: object, before: Any, **_named: object) -> None:
         before(rest, {host.name: FakeConnection(host.name) for host in rest.hosts}, SimpleNamespace(run="r"))
@@ -79,6 +81,7 @@ def test_a_dead_member_leaves_before_a_live_one(names: tuple[str, ...], monkeypa
     order = NodeRequest(names, removes=True, gone=True)
     workflow.remove(CLUSTER, NodeAssessment(order, (), (), (), ()), ignore)
     assert world.done == ["cp3 leaves etcd by cp1 cp2 w1", "cp2 is reset", f"no nodes {' '.join(names)}"]
+    assert world.forgotten == [*names]
 
 
 def test_a_removed_host_is_not_queried_for_the_next_removal(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.pki import paths
-from kbootstrap.probes.application import HOST
+from kbootstrap.probes.application import HOST, manifests
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.reports.summary import summarize
 from kbootstrap.workflows.probing import probing, routes
@@ -259,7 +259,17 @@ def test_with_one_worker_the_application_may_run_on_control_plane_hosts(world: W
     run(world)
     request = [one for one in world.api.requests if one.method == "PATCH" and "/deployments/" in one.path]
     assert b"tolerations" in request[0].body
-    assert not probing._application(with_workers(world.cluster), {}, world.events.append).on_control_plane
+
+
+@pytest.mark.parametrize(("connected", "avoided"), [(("w1", "w2"), ()), (("w1",), ("w2",))])
+def test_the_application_avoids_nodes_without_a_connection(
+    connected: tuple[str, ...], avoided: tuple[str, ...], world: World
+) -> None:
+    cluster = with_workers(world.cluster)
+    names = (*(host.name for host in cluster.control_planes), *connected)
+    application = probing._application(cluster, dict.fromkeys(names, world.connections["w1"]), world.events.append)
+    assert (application.avoided_nodes, application.on_control_plane) == (avoided, bool(avoided))
+    assert ("nodeAffinity" in manifests(application)[0]["spec"]["template"]["spec"]["affinity"]) == bool(avoided)
 
 
 def with_workers(cluster: Cluster) -> Cluster:

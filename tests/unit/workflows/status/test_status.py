@@ -13,6 +13,7 @@ from kbootstrap.facts.installed.certificates import CertificateFile, Certificate
 from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember, MemberStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.installed.maintenance import MaintenanceFile, MaintenanceRecord
 from kbootstrap.facts.installed.runs import LastLines, LockOwnerFile
 from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState, ApiView, Lease, NodeState, Replicas
 from kbootstrap.facts.kubernetes.releases import HelmReleases, ReleaseKey, Revision
@@ -98,6 +99,8 @@ def good(host: Host, fact: Fact[Any]) -> object:
             return None
         case RebootDue():
             return BootState("", required=False)
+        case MaintenanceFile():
+            return MaintenanceRecord()
         case DiskSpace():
             return FREE_SPACE
         case CertificateFiles():

@@ -5,6 +5,7 @@ import secrets
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import cast
 
@@ -18,13 +19,18 @@ from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.versions import BinaryVersions
 from kbootstrap.facts.kubernetes.deprecations import METRIC, DeprecatedRequests
+from kbootstrap.facts.kubernetes.nodes import ApiView, NodeState
 from kbootstrap.formats import to_value
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed, with_version
 from kbootstrap.model.versions import Version
+from kbootstrap.steps.step import Change
+from kbootstrap.workflows.converge.away import Targets
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.converge.unknown_hosts import NODES
 from kbootstrap.workflows.converge.versions import VERSIONS
 from kbootstrap.workflows.planning.artifacts import ClusterArtifacts
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext
@@ -44,11 +50,19 @@ class World:
     """Three control-plane hosts and two workers with these versions and deprecated API requests."""
 
     def __init__(
-        self, there: Installed | None = None, *, journal: Mapping[str, list[JournalEntry]] | None = None
+        self,
+        there: Installed | None = None,
+        *,
+        control_planes: int = 3,
+        journal: Mapping[str, list[JournalEntry]] | None = None,
     ) -> None:
-        self.cluster = ctx(3, 2)
+        self.cluster = ctx(control_planes, 2)
         self.there = there or everywhere(self.cluster, OLD)
         self.hosts = {host.name: FakeConnection(host.name) for host in self.cluster.hosts}
+        self.unreachable: set[str] = set()
+        self.maintenance: dict[str, Maintenance] = {}
+        self.api_responds = True
+        self.restarts_etcd = False
         self.counted: dict[str, str] = {}
         self.events: list[Event] = []
         self.planned: list[Cluster] = []
@@ -73,27 +87,50 @@ class World:
     # Fakes for the functions that read real hosts.
 
     @contextmanager
-    def connect_targets(self, _cluster: Cluster) -> Iterator[dict[str, FakeConnection]]:
-        yield self.hosts
+    def connect_in_service(self, cluster: Cluster, limit: tuple[str, ...], _emit: object) -> Iterator[Targets]:
+        away = frozenset(self.maintenance)
+        limit = (*limit, *(f"!{name}" for name in away))
+        yield Targets(
+            replace(cluster, away=away), limit, {name: self.hosts[name] for name in self.present}, self.maintenance
+        )
+
+    @property
+    def present(self) -> list[str]:
+        return [name for name in self.hosts if name not in {*self.unreachable, *self.maintenance}]
 
     def gather_and_preflight(self, *_arguments: object) -> dict[str, InitialFacts]:
         seen = {
             host: {part: BinaryVersions(found, found) for part, found in parts.items()}
             for host, parts in self.there.items()
+            if host in self.present
         }
-        return {host: InitialFacts(Facts({VERSIONS: parts, ENDPOINT_VIP: None}), 0.0) for host, parts in seen.items()}
+        nodes = (
+            NodeState(name, datetime.now(UTC), str(parts["kubelet"]), "True", "", True)
+            for name, parts in self.there.items()
+        )
+        api = ApiView(tuple(nodes), ()) if self.api_responds else None
+        return {
+            host: InitialFacts(Facts({VERSIONS: parts, ENDPOINT_VIP: None, NODES: api}), 0.0)
+            for host, parts in seen.items()
+        }
 
     def build_plan(
         self,
         cluster: Cluster,
-        _connections: object,
+        connections: Mapping[str, object],
         _looks: object,
         playbook: Playbook,
         _directory: Path,
         _emit: object,
     ) -> PlanContext:
         self.planned.append(cluster)
-        tasks = tasks_of(cluster, playbook, self.there, cluster.kubernetes)
+        tasks = tuple(
+            task for task in tasks_of(cluster, playbook, self.there, cluster.kubernetes) if task.host in connections
+        )
+        restart = Change("restart etcd.service", "", "", disrupts=True)
+        tasks = tuple(
+            replace(task, changes=(restart,)) if self.restarts_etcd and task.phase == "etcd" else task for task in tasks
+        )
         return PlanContext({}, Plan(playbook, tasks), cast(ClusterArtifacts, None))
 
 
@@ -105,7 +142,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
 def in_place(made: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
     monkeypatch.setattr(upgrade, "require_no_move", lambda _cluster, _seen: None)
-    for name in ("connect_targets", "gather_and_preflight", "build_plan"):
+    for name in ("connect_in_service", "gather_and_preflight", "build_plan"):
         monkeypatch.setattr(upgrade, name, getattr(made, name))
     return made
 

@@ -1,0 +1,168 @@
+"""`node drain`: take a host out of service for work by hand, until `node resume`.
+
+The guards of a reboot move its clients away. Its daemons are then disabled, so that health checks keep it out, even
+after a reboot of this host or of a proxy. Its etcd member keeps running: it can still help the quorum.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import partial
+
+from kbootstrap.checks.catalogue import CheckContext, leaders_elected
+from kbootstrap.components.binaries import LOCAL_BIN
+from kbootstrap.components.control_plane import kube_apiserver, kube_controller_manager, kube_scheduler
+from kbootstrap.components.endpoint import keepalived, nginx
+from kbootstrap.engine.lock import new_owner
+from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.engine.runner import wait_for_check
+from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.events import ChangeMade, Note, Sink
+from kbootstrap.facts.installed.maintenance import Maintenance
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.policy.membership import Member, quorum
+from kbootstrap.steps.step import Change
+from kbootstrap.workflows.converge.apply import journaled_run
+from kbootstrap.workflows.converge.away import connect_in_service
+from kbootstrap.workflows.converge.dry_run import Preview, start_run
+from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.guards.balancers import is_apiserver_ready, out_of_balancers, return_to_proxies
+from kbootstrap.workflows.guards.blockers import AllowedLosses
+from kbootstrap.workflows.guards.context import GuardContext
+from kbootstrap.workflows.guards.drain import drained
+from kbootstrap.workflows.guards.drain_checks import Drains, list_evictions, require_drains
+from kbootstrap.workflows.guards.lvs import out_of_lvs
+from kbootstrap.workflows.guards.vips import any_can_take_vip, vips_moved
+from kbootstrap.workflows.hosts.etcd import members, query_members, read_members
+from kbootstrap.workflows.hosts.maintenance import record_maintenance
+
+PHASE = "drain"
+
+_OTHERS_HINT = "`kbootstrap status` shows which other hosts are down or in maintenance; bring them back first"
+
+
+def named_host(cluster: Cluster, name: str) -> Host:
+    """Return the host with this name. Raises InvalidInput."""
+    try:
+        return cluster.host(name)
+    except KeyError:
+        hosts = ", ".join(host.name for host in cluster.hosts)
+        raise InvalidInput(f"the inventory has no host {name}", hint=f"hosts: {hosts}") from None
+
+
+def drain(cluster: Cluster, name: str, allowed: AllowedLosses, emit: Sink, *, dry_run: bool) -> Plan | Preview:
+    """Take a host out of service. Raises PreflightFailed, before any change, if the cluster cannot do without it.
+
+    The host is recorded last: until then, `up` undoes an interrupted drain, and running it again finishes it.
+    """
+    host, owner = named_host(cluster, name), new_owner(f"node drain {name}")
+    with (
+        connect_in_service(cluster, (name,), emit, including=(name,)) as targets,
+        start_run(cluster, targets.connections, owner, emit, dry_run=dry_run) as run,
+        ExitStack() as guards,
+    ):
+        ctx = GuardContext(targets.cluster, host, targets.connections, owner.run, run.emit, allowed)
+        if problems := [*_redundancy_problems(ctx)]:
+            raise PreflightFailed(f"the cluster cannot do without {name}; nothing was changed", problems)
+        drains = Drains([{name}] if host.is_node else [], allowed)
+        require_drains(cluster, ctx.connections, drains, run.emit)
+        _warn(ctx)
+        entry = Maintenance(name, owner.who, owner.since)
+        steps = dict(_steps(ctx, guards))
+        steps["record it as in maintenance"] = partial(record_maintenance, cluster, ctx.connections, entry)
+        task = Task(PHASE, name, tuple(Change(title, "", title) for title in steps))
+        plan = Plan(Playbook(name=PHASE, phases=(Phase(phase=PHASE),)), (task,))
+        if dry_run:
+            return Preview(plan, list_evictions(cluster, ctx.connections, drains))
+        with journaled_run(ctx.connections, plan, run), reported_phase(run.emit, PHASE, name):
+            for title, step in steps.items():
+                step()
+                run.emit(ChangeMade(PHASE, name, title))
+        guards.pop_all()  # without their cleanup, which would return the host to service
+        return plan
+
+
+def _redundancy_problems(ctx: GuardContext) -> Iterator[Problem]:
+    """Report what the cluster would lose with the host. Other hosts in maintenance count as lost."""
+    cluster, host = ctx.cluster, ctx.host
+    if host.is_etcd:
+        voters = [member for member in members(cluster, read_members(cluster, ctx.connections)) if not member.learner]
+        left, needed = len(_successors(ctx, voters)), quorum(len(voters) or len(cluster.etcd_members))
+        if left < needed:
+            yield _lack(f"etcd needs {needed} members for its quorum, and would have {left}", cluster.etcd_members)
+    apiservers = (other for other in cluster.control_planes if other != host and other.name in ctx.connections)
+    if host.is_control_plane and not any(is_apiserver_ready(replace(ctx, host=other)) for other in apiservers):
+        yield _lack("no other apiserver is ready", cluster.control_planes)
+    holders = ctx.connections_to(other for other in cluster.vip_hosts if other != host)
+    if host in cluster.vip_hosts and not any_can_take_vip(holders):
+        yield _lack("no other host can take over the virtual IPs", cluster.vip_hosts)
+
+
+def _lack(what: str, peers: tuple[Host, ...]) -> Problem:
+    alone = "it is the only host with this role: add more, or accept an outage and shut it down as it is"
+    return Problem(what, hint=_OTHERS_HINT if len(peers) > 1 else alone)
+
+
+def _successors(ctx: GuardContext, current: list[Member]) -> list[Member]:
+    return [member for member in current if member.is_healthy_voter and member.host != ctx.host.name]
+
+
+def _warn(ctx: GuardContext) -> None:
+    cluster, host = ctx.cluster, ctx.host
+    if host.is_worker and all(
+        other == host or other.name in cluster.away for other in cluster.nodes if other.is_worker
+    ):
+        ctx.emit(Note("is the last worker in service: its pods stay Pending", host.name, "warning"))
+    if cluster.endpoint_host == str(host.address):
+        ctx.emit(
+            Note("the cluster has no VIP: kubeconfigs with this host's address stop working", host.name, "warning")
+        )
+
+
+def _steps(ctx: GuardContext, guards: ExitStack) -> Iterator[tuple[str, Callable[[], object]]]:
+    """Yield the title and function of each step. Pods go first, so that a blocked eviction changes nothing."""
+    cluster, host = ctx.cluster, ctx.host
+    if host.is_node:
+        yield "cordon the node and evict its pods", lambda: guards.enter_context(drained(ctx))
+    if host.is_control_plane:
+        yield "disable the controller manager and the scheduler", partial(_disable_controllers, ctx)
+    if host in cluster.vip_hosts:
+        yield "hand over its virtual IPs", lambda: guards.enter_context(vips_moved(ctx))
+        yield "disable keepalived", partial(_disable, ctx, keepalived.UNIT)
+    if host.is_control_plane:
+        yield "remove the apiserver from the proxies", lambda: guards.enter_context(out_of_balancers(ctx))
+        yield "disable the apiserver", partial(_disable_apiserver, ctx)
+    if host.is_control_plane and cluster.lvs is not None:
+        yield "remove its proxy from LVS", lambda: guards.enter_context(out_of_lvs(ctx))
+        yield "disable its proxy", partial(_disable, ctx, nginx.UNIT)
+    if host.is_etcd:
+        yield "hand over etcd's leadership, if it has it", partial(_move_leader, ctx)
+
+
+def _disable(ctx: GuardContext, *units: str) -> None:
+    seconds = ctx.cluster.settings.kube_apiserver.shutdown_delay_seconds + 2 * kube_apiserver.STOP_MARGIN_SECONDS
+    names = " ".join(units)
+    # Synced, because the power may be cut next.
+    command = f"systemctl disable --now --quiet {names} && sync --file-system /etc/systemd/system"
+    ctx.connection.run(command, timeout=seconds * ctx.scale).require(f"could not disable {names}")
+
+
+def _disable_controllers(ctx: GuardContext) -> None:
+    _disable(ctx, kube_controller_manager.UNIT, kube_scheduler.UNIT)
+    check = leaders_elected(CheckContext(ctx.cluster, ctx.host, ()))
+    wait_for_check(check, ctx.host.name, {ctx.api.name: ctx.api}, ctx.scale)
+
+
+def _disable_apiserver(ctx: GuardContext) -> None:
+    _disable(ctx, kube_apiserver.UNIT)
+    with suppress(KbootstrapError):  # only removes the proxies' markers, which `up` would take for leftovers
+        return_to_proxies(ctx, seconds=1)
+
+
+def _move_leader(ctx: GuardContext) -> None:
+    current = [*query_members(ctx.cluster, ctx.connections)]
+    if any(member.is_leader and member.host == ctx.host.name for member in current):
+        for successor in _successors(ctx, current)[:1]:
+            command = f"{LOCAL_BIN / 'etcdctl'} --command-timeout=10s move-leader {successor.id:x}"
+            ctx.connection.run(command).require(f"could not make {successor.host} the leader of etcd")

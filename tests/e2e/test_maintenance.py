@@ -1,0 +1,84 @@
+"""A host is drained, powered off and resumed without a failed request, and stays out of service in between."""
+
+import time
+
+from kbootstrap.cli.arguments.options import load
+from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
+from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
+from kbootstrap.probes.reports.report import Report
+from kbootstrap.workflows.converge.converge import connect_targets
+from kbootstrap.workflows.hosts.leaders import leads_etcd
+from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
+from tests.e2e.bed import Bed
+from tests.e2e.observe import vip_holders
+
+POWERLESS_SECONDS = 10
+
+
+def is_cordoned(bed: Bed, node: str) -> bool:
+    return bed.kubectl(f"get node {node} --output=jsonpath='{{.spec.unschedulable}}'") == "true"
+
+
+def require_out(bed: Bed, host: str) -> None:
+    """Assert that a control-plane host gets no clients and has no pods."""
+    assert set(
+        bed.ssh(host, f"systemctl is-active {KEEPALIVED} {' '.join(CONTROL_PLANE_UNITS)}", check=False).split()
+    ) == {"inactive"}
+    assert host not in vip_holders(bed)
+    assert is_cordoned(bed, host)
+    assert str(bed.spec.hosts[host].address) not in bed.kubectl("get endpointslice kubernetes --output=yaml")
+    assert not bed.kubectl(f"get pods --all-namespaces --no-headers --field-selector=spec.nodeName={host}")
+
+
+def test_the_vip_holder_is_drained_powered_off_and_resumed(plain: Bed) -> None:
+    [holder] = vip_holders(plain)
+    other = next(name for name in plain.control_planes if name != holder)
+    member = plain.ssh(holder, "etcdctl endpoint status | cut -d, -f2")
+    plain.on_all(f"etcdctl move-leader {member} 2>&1 || :", plain.control_planes)
+    cluster = load(plain.inventory)
+    plain.note(plain.run("node", "drain", holder, "--plan").expect(2, "hand over its virtual IPs").text)
+    assert vip_holders(plain) == [holder]
+    with connect_targets(cluster) as connections:
+        assert leads_etcd(connections[holder])
+        others = {name: connection for name, connection in connections.items() if name != holder}
+        with probe_cluster(cluster, others, lambda _: None, ProbeSettings(rate=10, entry="endpoint")) as recording:
+            plain.note(plain.run("node", "drain", holder).expect(0, "may be shut down").timing)
+            try:
+                require_out(plain, holder)
+                assert not leads_etcd(connections[holder])
+                with plain.without_power(holder):
+                    time.sleep(POWERLESS_SECONDS)
+                    plain.note(plain.run("status").expect(7, f"`kbootstrap node resume {holder}`").text)
+                    plain.run("up").expect(0, "is in maintenance and is skipped")
+                plain.run("node", "drain", other).expect(5, "quorum")
+                plain.run("reboot", "--plan").expect(5, "quorum")
+                plain.run("reboot", "--limit", holder).expect(5, "in maintenance")
+                plain.run("up").expect(0, "is in maintenance and is skipped")
+                require_out(plain, holder)
+                plain.note(plain.run("node", "resume", holder, "--plan").expect(2, "start kube-apiserver").text)
+            finally:
+                plain.note(plain.run("node", "resume", holder).expect(0, "is in service").timing)
+    report = Report.of("maintenance", [], recording.observation())
+    plain.note(report.verdict)
+    plain.run("status").expect(0, "healthy")
+    assert not is_cordoned(plain, holder)
+    plain.run("up").expect()  # cluster objects are applied from the first host again
+    plain.require_converged()
+    assert report.summary.unnoticed, report.summary.problems
+
+
+def test_a_cordon_by_hand_is_kept(plain: Bed) -> None:
+    plain.kubectl("cordon w2")
+    try:
+        plain.run("node", "drain", "w2").expect()
+        plain.run("node", "resume", "w2").expect(0, "stays cordoned")
+        assert is_cordoned(plain, "w2")
+    finally:
+        plain.kubectl("uncordon w2")
+
+
+def test_resume_undoes_an_interrupted_drain(plain: Bed) -> None:
+    plain.kill_after(("node", "drain", "cp3"), "disable keepalived")
+    plain.run("node", "resume", "cp3").expect(0, "is not in maintenance")
+    plain.run("status").expect(0, "healthy")
+    assert not is_cordoned(plain, "cp3")

@@ -1,0 +1,83 @@
+"""What `node drain` refuses and does for each role, and the order of `node resume`."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from kbootstrap.errors import InvalidInput, PreflightFailed
+from kbootstrap.events import ignore
+from kbootstrap.model.policy.membership import Member, MemberState
+from kbootstrap.workflows.converge import dry_run
+from kbootstrap.workflows.converge.away import Targets
+from kbootstrap.workflows.converge.dry_run import Preview
+from kbootstrap.workflows.guards.blockers import NO_LOSSES
+from kbootstrap.workflows.nodes import drain
+from kbootstrap.workflows.nodes.resume import resume_playbook
+from tests.golden.contexts import TOPOLOGIES
+from tests.unit.workflows.guards.stage import Stage
+
+
+def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:
+    """Return the steps of a drain in a healthy cluster, except that `lost` is down or in maintenance."""
+    cluster = TOPOLOGIES[topology]
+    stage = Stage(cluster, [host.name for host in cluster.hosts if host.name != lost])
+    stage.expect(".*(readyz|is-active).*")
+    states = {True: MemberState.UNREACHABLE, False: MemberState.HEALTHY}
+    members = [Member(host.name, states[host.name == lost]) for host in cluster.etcd_members]
+
+    @contextmanager
+    def connect(*_arguments: object, **_named: object) -> Iterator[Targets]:
+        yield Targets(cluster, (), dict(stage.hosts), {})
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(drain, "connect_in_service", connect)
+        patch.setattr(drain, "members", lambda *_: members)
+        patch.setattr(dry_run, "require_unlocked", lambda _: None)
+        for unused in ("read_members", "require_drains", "list_evictions"):
+            patch.setattr(drain, unused, lambda *_: {})
+        found = drain.drain(cluster, name, NO_LOSSES, ignore, dry_run=True)
+    assert isinstance(found, Preview)
+    assert found.plan is not None
+    return [change.title for change in found.plan.tasks[0].changes]
+
+
+@pytest.mark.parametrize(
+    ("topology", "name", "words"),
+    [
+        ("vip", "w1", "evict record"),
+        ("vip", "cp1", "evict scheduler virtual keepalived proxies apiserver leadership record"),
+        ("lvs-dr", "cp1", "evict scheduler proxies apiserver LVS proxy leadership record"),
+        ("load-balancers", "lb1", "virtual keepalived record"),
+    ],
+)
+def test_the_steps_depend_on_the_role(topology: str, name: str, words: str) -> None:
+    for word, title in zip(words.split(), planned_steps(topology, name), strict=True):
+        assert word in title
+
+
+@pytest.mark.parametrize(
+    ("topology", "name", "lost", "problem"),
+    [
+        ("vip", "cp1", "cp2", "etcd needs 2 members for its quorum, and would have 1"),
+        ("load-balancers", "lb1", "lb2", "no other host can take over the virtual IPs"),
+        ("single", TOPOLOGIES["single"].hosts[0].name, "", "no other apiserver is ready"),
+    ],
+)
+def test_a_host_that_the_cluster_needs_is_refused(topology: str, name: str, lost: str, problem: str) -> None:
+    with pytest.raises(PreflightFailed) as caught:
+        planned_steps(topology, name, lost)
+    assert problem in [found.message for found in caught.value.problems]
+
+
+@pytest.mark.parametrize("name", ["w9", "worker", "!w1", ""])
+def test_only_a_host_name_is_accepted(name: str) -> None:
+    with pytest.raises(InvalidInput, match="the inventory has no host"):
+        planned_steps("vip", name)
+
+
+def test_resume_neither_uncordons_nor_takes_a_vip_before_the_gates() -> None:
+    playbook = resume_playbook()
+    assert not any("cordons" in phase.components for phase in playbook.phases)
+    [vips] = [phase for phase in playbook.phases if "keepalived" in phase.components]
+    assert {"etcd-gates", "control-plane-gates", "node-gates"} <= {*playbook.prerequisites(vips)[1]}
