@@ -32,7 +32,9 @@ nav:
           - how-to/playbooks.md
       - Grant access:
           - how-to/access.md
+          - how-to/oidc.md
           - how-to/tenants.md
+          - how-to/hardening.md
       - Run applications:
           - how-to/addons.md
           - how-to/manifests.md

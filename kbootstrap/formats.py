@@ -100,7 +100,9 @@ JSON_FIELDS = {
     ),
     "workflows.status.balancing.Forwarding": "host address server",
     "workflows.status.balancing.UnusedApiServer": "server state reason hosts",
-    "workflows.status.runtime.HostRuntime": "restarts unhealthy disabled faults dns vrrp bad_credentials drifted",
+    "workflows.status.runtime.HostRuntime": (
+        "restarts unhealthy disabled faults dns vrrp bad_credentials drifted issuers"
+    ),
     "workflows.status.runtime.Runtime": "hosts missing_objects diverged",
     "workflows.status.status.Endpoint": "address answered=responded failed seconds",
     "workflows.status.status.DaemonStatus": "host unit active health leads=is_leader",

@@ -74,6 +74,13 @@ SUITES = {
         "up playbook lock drains verify drift removal images reset places",
         artifacts=("crane",),
     ),
+    "oidc": Suite(
+        "Logins through a real OIDC provider, Pod Security, the audit policy and files that flags name",
+        9,
+        "oidc",
+        artifacts=(*VOLUMES, "kube-router"),
+        packages=("libpq5",),
+    ),
     "kill": Suite("`up` is killed at ten moments; etcd on five hosts of its own", 12, "kill topologies"),
     "keys": Suite(
         "Encryption keys and CAs are edited and damaged by hand; their backup is restored",

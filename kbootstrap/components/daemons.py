@@ -34,6 +34,7 @@ from kbootstrap.model.cluster import (
     is_real_server,
 )
 from kbootstrap.model.sections.addons import enforce_policies, settings_of
+from kbootstrap.model.sections.flag_files import files_directory
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import REPLACED
 
@@ -76,6 +77,7 @@ _APISERVER_FILES = (
     ADMIN_CONF,
     KUBECTL_COMMAND,
     kube_apiserver.DIRECTORY,
+    *map(files_directory, ("kube_apiserver", "kube_controller_manager", "kube_scheduler")),
     *(path for stem in kube_apiserver.CERTIFICATES for path in key_pair(stem)),
     paths.CA_KEY,
     paths.ETCD_CA_KEY,

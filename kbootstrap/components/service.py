@@ -6,6 +6,7 @@ from pathlib import PurePosixPath
 from types import MappingProxyType
 from typing import Literal
 
+from kbootstrap.model.proxy_config import ProxyConfig
 from kbootstrap.render.renderer import render_in
 from kbootstrap.resources import directory
 from kbootstrap.steps.file import File
@@ -13,6 +14,9 @@ from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 
 UNIT_DIRECTORY = PurePosixPath("/etc/systemd/system")
+
+PRIVATE = 0o600
+"""The mode that the CIS benchmark asks for in the unit files of etcd, the control plane and the kubelet."""
 
 HTTP2_PING: Mapping[str, str] = MappingProxyType(
     {"HTTP2_READ_IDLE_TIMEOUT_SECONDS": "5", "HTTP2_PING_TIMEOUT_SECONDS": "5"}
@@ -83,15 +87,18 @@ class Service:
     oom_score: int = 0
     options: Mapping[str, str] = field(default_factory=dict)
     """Additional lines of the [Service] section."""
+    mode: int = 0o644
+    """The mode of the unit file."""
 
-    def file(self, name: str, mode: int = 0o644) -> File:
+    def file(self, name: str) -> File:
         """Return the step that writes the systemd unit file. `name` includes the suffix, as in `etcd.service`."""
         values = {item.name: getattr(self, item.name) for item in fields(self)} | {
             "after": " ".join(("network-online.target", *self.after)),
             "environment": [unit_word(f"{key}={value}", dollar="$") for key, value in self.environment.items()],
             "command": [unit_word(part) for part in self.command],
         }
-        return File(unit_path(name), render_in(directory("templates"), "systemd/service.j2", **values).encode(), mode)
+        text = render_in(directory("templates"), "systemd/service.j2", **values)
+        return File(unit_path(name), text.encode(), self.mode)
 
     def steps(self, name: str, *inputs: PurePosixPath) -> list[Step]:
         """Write the unit file and run the unit. It restarts when that file or one of `inputs` changes."""
@@ -101,6 +108,12 @@ class Service:
 def unit_path(name: str) -> PurePosixPath:
     """The path of a kbootstrap unit file."""
     return UNIT_DIRECTORY / name
+
+
+def proxy_file(path: PurePosixPath, proxy: ProxyConfig) -> File:
+    """The environment file with a daemon's HTTP proxy variables. It is private, whereas systemd shows a unit's own."""
+    lines = "".join(f"{name}={value}\n" for name, value in proxy.environment.items())
+    return File(path, lines.encode(), 0o600, secret=True)
 
 
 def flags(wanted: Mapping[str, object], extra: Mapping[str, str]) -> tuple[str, ...]:

@@ -47,9 +47,14 @@ class File(PathStep):
             lines.append(masked if self.secret else unified_diff(now.content, self.content, self.path))
             if now.content and has_key_material(self.path, self.content):
                 lines.append(f"the previous content is kept in {self.path.parent / REPLACED}")
+        if same:  # not rewritten: systemd would need a reload after a unit file gets a new modification time
+            script = f"chown {quote(f'{self.owner}:{self.group}')} {quote(self.path)}\n"
+            script += f"chmod {self.mode:04o} {quote(self.path)}"
+        else:
+            script = _remove_directory(now, self.path) + write_file(self.path, self.content, *wanted)
         return Change(
             title=f"{'update' if now.exists else 'write'} {self.path}",
-            script=_remove_directory(now, self.path) + write_file(self.path, self.content, *wanted),
+            script=script,
             fingerprint=fingerprint("file", self.path, MASKED if self.secret else self.content, *wanted),
             diff="\n".join(filter(None, lines)),
             # A permission change alone does not require restarting the file's readers.

@@ -5,6 +5,7 @@ from typing import Any
 from kbootstrap.components.cluster.inventory_objects import AppliedObjects, LastAppliedRecords
 from kbootstrap.components.cluster.manifests import ManagedObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
+from kbootstrap.components.flag_files import DirectoryEntries
 from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.components.node.registries import RegistryFiles
 from kbootstrap.facts.fact import Fact, Facts
@@ -38,6 +39,7 @@ _NOTHING: dict[type[Fact[Any]], object] = {
     Request: Response(),
     ClusterNodes: {},
     RegistryFiles: (),
+    DirectoryEntries: (),
 }
 
 

@@ -11,6 +11,7 @@ from kbootstrap.components.cluster.namespaces import Namespaces
 from kbootstrap.components.cluster.node_labels import NodeLabels
 from kbootstrap.components.endpoint.lvs import IpvsTable
 from kbootstrap.components.endpoint.upstreams import RestoreApiservers
+from kbootstrap.components.flag_files import FlagFiles
 from kbootstrap.components.node.images import ImportedImage, UnpinUnusedImages
 from kbootstrap.components.node.name_servers import PodNameServers
 from kbootstrap.components.node.registries import PruneRegistries
@@ -90,6 +91,8 @@ def step_text(step: Step) -> str:
             return f"=== node {node} {dict(labels)} {' '.join(map(str, taints))}\n"
         case PruneRegistries():
             return "=== no files of other registries\n"
+        case FlagFiles(directory):
+            return f"=== no other files in {directory}\n"
         case IpvsTable(wanted):
             return f"=== table of IPVS\n{wanted}\n"
         case Uncordon(node):

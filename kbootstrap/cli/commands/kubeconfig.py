@@ -42,6 +42,36 @@ def _require_names(*names: str) -> None:
             raise typer.BadParameter(f"{name!r} is not a name: it is empty, or has outer spaces or control characters")
 
 
+def _write_oidc(
+    inventory: Path,
+    issuer: str | None,
+    tenant: str | None,
+    name: str | None,
+    output: Path | None,
+    *,
+    merge: bool,
+    force: bool,
+) -> None:
+    """Write a kubeconfig for kubelogin. The arguments are the options of `kubeconfig`."""
+    from kbootstrap.workflows.certificates.kubeconfig_file import write_kubeconfig  # noqa: PLC0415 - not for --help
+    from kbootstrap.workflows.certificates.membership import find_tenant  # noqa: PLC0415
+    from kbootstrap.workflows.certificates.oidc import choose_issuer, oidc_kubeconfig  # noqa: PLC0415
+
+    cluster = options.load(inventory)
+    issuer, name = choose_issuer(cluster, issuer), name or cluster.name
+    namespaces, team = (tuple(find_tenant(cluster, tenant).namespaces), f"{tenant}-") if tenant else ((), "")
+    user = f"{team}oidc-{issuer}"
+    with show_progress(Output(stderr=True), f"kubeconfig {cluster.name}"):
+        text = oidc_kubeconfig(cluster, issuer, user, name, namespaces)
+    if output == options.STDIO:
+        typer.echo(text, nl=False)
+        return
+    path = output or Path(f"{cluster.name}-{team}oidc.kubeconfig")
+    write_kubeconfig(text, path, current=merge, alone=output is None and not merge, force=force)
+    command = shlex.join(["kubectl", f"--kubeconfig={path}", f"--context={user}@{name}", "auth", "whoami"])
+    Output().print(f"Wrote {path}. It needs kubelogin (kubectl krew install oidc-login). Try: {command}", markup=False)
+
+
 def kubeconfig(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     output: Annotated[
@@ -85,6 +115,15 @@ def kubeconfig(
             " the Python client.",
         ),
     ] = False,
+    oidc: Annotated[
+        bool,
+        typer.Option(
+            "--oidc", help="Log in with kubelogin instead of a certificate. The default file ends in -oidc.kubeconfig."
+        ),
+    ] = False,
+    issuer: Annotated[
+        str | None, typer.Option(metavar="NAME", help="The OIDC issuer, if there are several. Implies --oidc.")
+    ] = None,
     merge: Annotated[
         bool, typer.Option("--merge", help="Merge into the existing file and set the current context.")
     ] = False,
@@ -103,6 +142,15 @@ def kubeconfig(
     from kbootstrap.workflows.certificates.kubeconfig_file import write_kubeconfig  # noqa: PLC0415
     from kbootstrap.workflows.certificates.membership import Membership, membership  # noqa: PLC0415
 
+    if output is not None and os.pathsep in str(output) and str(output) == os.environ.get("KUBECONFIG"):
+        raise InvalidInput(
+            "cannot write the kubeconfig: KUBECONFIG lists several files", hint="choose the one to add to with --output"
+        )
+    if oidc or issuer:
+        if any((user, admin, group, ttl, break_glass, irrevocable)):
+            raise typer.BadParameter("with --oidc, the issuer decides on the user, the groups and the lifetime")
+        _write_oidc(inventory, issuer, tenant, name, output, merge=merge, force=force)
+        return
     groups = tuple(dict.fromkeys([*(group or ()), *([ADMIN_GROUP] if break_glass else [])]))
     user_name, is_superuser = user or tenant or ADMIN_USER, ADMIN_GROUP in groups
     admin = admin or not (user or groups or tenant)
@@ -113,10 +161,6 @@ def kubeconfig(
     if break_glass and (tenant or lifetime > _lifetime(BREAK_GLASS_MAX_TTL)):
         raise typer.BadParameter(f"--break-glass takes no --tenant, and a --ttl of at most {BREAK_GLASS_MAX_TTL}")
     _require_names(user_name, *groups)
-    if output is not None and os.pathsep in str(output) and str(output) == os.environ.get("KUBECONFIG"):
-        raise InvalidInput(
-            "cannot write the kubeconfig: KUBECONFIG lists several files", hint="choose the one to add to with --output"
-        )
     cluster = options.load(inventory)
     member = Membership(groups) if tenant is None else membership(cluster, tenant, groups)
     revocable = admin or not (irrevocable or is_superuser or user_name.startswith(SERVICE_ACCOUNT_PREFIX))

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from kbootstrap.components.cluster import addon_files
+from kbootstrap.components.cluster import addon_files, admin_groups
 from kbootstrap.components.cluster.changes import NAMESPACE
 from kbootstrap.components.cluster.charts import deployed_revisions
 from kbootstrap.components.cluster.core_addons import coredns, is_first_control_plane, rbac
@@ -44,10 +44,13 @@ def inventory_objects(ctx: HostContext) -> list[Step]:
     addons = _addon_objects(ctx, known)
     tenants = tenant_objects(ctx.cluster, [item for objects in ctx.manifests.values() for item in objects])
     known |= {ObjectKey.of(item): "the inventory's tenants" for item in tenants}
+    admins = admin_groups.admin_objects(ctx.cluster)
+    known |= {ObjectKey.of(item): admin_groups.ENTRY for item in admins}
     problems = [*_problems(ctx, known), *outdated_crds(ctx)]
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
-    entries = {**addons, **({TENANTS: tenants} if tenants else {}), **ctx.manifests}
+    own = {TENANTS: tenants, admin_groups.ENTRY: admins}
+    entries = {**addons, **{name: objects for name, objects in own.items() if objects}, **ctx.manifests}
     objects = InventoryObjects(entries, _after_charts(ctx, entries), namespaces=named_namespaces(ctx))
     return [*_namespaces(ctx, entries), objects]
 

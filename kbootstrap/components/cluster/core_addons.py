@@ -10,7 +10,7 @@ import yaml
 
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane.kube_apiserver import KUBELET_CLIENT_USER
+from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_USER
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.facts.kubernetes.objects import object_path

@@ -32,7 +32,7 @@ _FORBIDDEN_SCOPES = {
 
 def tenant_objects(cluster: Cluster, manifests: Collection[Object] = ()) -> tuple[Object, ...]:
     """All objects of the inventory's tenants; none without tenants. The hostnames in `manifests` are protected."""
-    tenants = cluster.settings.tenants
+    tenants, level = cluster.settings.tenants, cluster.settings.kube_apiserver.pod_security
     if not tenants:
         return ()
     return (
@@ -43,7 +43,7 @@ def tenant_objects(cluster: Cluster, manifests: Collection[Object] = ()) -> tupl
             item
             for name, tenant in tenants.items()
             for namespace in tenant.namespaces
-            for item in _in_namespace(cluster, name, namespace, tenant.rules(namespace))
+            for item in _in_namespace(cluster, name, namespace, tenant.rules(namespace, level))
         ),
     )
 

@@ -7,7 +7,7 @@ from kbootstrap.components.binaries import ETCD, LIBEXEC, LOCAL_BIN
 from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import system_user
-from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, STRICT_SANDBOX, Service, flags, unit_path
+from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, PRIVATE, STRICT_SANDBOX, Service, flags, unit_path
 from kbootstrap.components.wrapper import wrapper
 from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -112,6 +112,7 @@ def _service(ctx: HostContext) -> list[Step]:
         start_seconds=0,  # no timeout: it is ready only with a quorum, however late the other hosts are
         stop_seconds=STOP_SECONDS,
         oom_score=CRITICAL_POD_OOM_SCORE,
+        mode=PRIVATE,
         options={"User": USER, "Group": USER, "ReadWritePaths": str(DATA), "UMask": "0077", **STRICT_SANDBOX},
     )
     inputs = (unit_path(UNIT), GUARD, *ETCD.inputs(ctx), paths.ETCD_CA_CERTIFICATE, *key_pair(SERVER), *key_pair(PEER))

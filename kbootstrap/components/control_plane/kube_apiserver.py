@@ -1,6 +1,6 @@
 """kube-apiserver: one on every control-plane host, under systemd."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 from types import MappingProxyType
@@ -9,16 +9,31 @@ from kbootstrap.components.binaries import APISERVER
 from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.control_plane.apiserver_config import (
+    KUBELET_CLIENT_USER,
+    admission_config,
+    audit_policy,
+    authentication_config,
+)
 from kbootstrap.components.control_plane.pki import final_encryption
-from kbootstrap.components.node.flannel import USER as FLANNEL_USER
-from kbootstrap.components.reporting import USER as REPORTER
-from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, STRICT_SANDBOX, Service, flags, unit_path
+from kbootstrap.components.flag_files import FlagFiles, flag_files
+from kbootstrap.components.service import (
+    CRITICAL_POD_OOM_SCORE,
+    PRIVATE,
+    STRICT_SANDBOX,
+    Service,
+    flags,
+    proxy_file,
+    unit_path,
+)
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.facts.installed.flags import UnitFlags
+from kbootstrap.facts.installed.issuers import IssuerFailure
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.authentication import ISSUER_PREFIX
+from kbootstrap.model.validation.server_certificates import certificates_only
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
@@ -28,6 +43,10 @@ FLAGS = UnitFlags(unit_path(UNIT))
 DIRECTORY = PurePosixPath("/etc/kubernetes/apiserver")
 AUTHENTICATION = DIRECTORY / "authentication.yaml"
 AUDIT_POLICY = DIRECTORY / "audit-policy.yaml"
+ADMISSION = DIRECTORY / "admission.yaml"
+PROXY = DIRECTORY / "proxy.env"
+ISSUER_CAS = DIRECTORY / "issuers"
+"""The CAs of the OIDC issuers, for `status`. The apiserver has them in its authentication configuration."""
 AUDIT_LOG = PurePosixPath("/var/log/kubernetes/audit/audit.log")
 
 SERVING = paths.PKI / "apiserver"
@@ -37,7 +56,6 @@ FRONT_PROXY_CLIENT = paths.PKI / "front-proxy-client"
 CERTIFICATES = (SERVING, KUBELET_CLIENT, ETCD_CLIENT, FRONT_PROXY_CLIENT)
 """The certificate paths, without suffix."""
 
-KUBELET_CLIENT_USER = "kube-apiserver-kubelet-client"
 FRONT_PROXY_USER = "front-proxy-client"
 
 START_SECONDS = 300
@@ -56,9 +74,6 @@ LOG_LIMIT: Mapping[str, str] = MappingProxyType({"LogRateLimitIntervalSec": "10s
 isolated host, journald used a tenth of a CPU. A normal start logs about 400 lines."""
 
 ISSUER_FLAG = "service-account-issuer"
-ISSUER_PREFIX = "https://kubernetes.default.svc."
-"""The issuer's prefix; the cluster domain follows."""
-ANONYMOUS_PATHS = ("/livez", "/readyz", "/healthz")
 AUDIT_BACKUPS = 10
 AUDIT_MEGABYTES = 100
 
@@ -74,7 +89,17 @@ def kube_apiserver(ctx: HostContext) -> list[Step]:
     """
     faults = (_RECONNECTS_LATE,) if ctx.host.name in ctx.joining else ()
     service = _service(ctx, _transitional_issuers(ctx), faults)
-    return [APISERVER.activate(ctx), *_certificates(ctx), *_files(ctx), *service]
+    service = _issuer_cas(ctx).around(flag_files(ctx, "kube_apiserver").around(service))
+    files = _config_files(ctx)
+    unused = {AUDIT_POLICY, ADMISSION, PROXY} - {file.path for file in files}
+    return [
+        APISERVER.activate(ctx),
+        *_certificates(ctx),
+        *_directories(ctx),
+        *files,
+        *service,
+        *map(Absent, sorted(unused)),  # last: until then, the unit names them
+    ]
 
 
 def token_issuer(ctx: HostContext) -> list[Step]:
@@ -125,29 +150,58 @@ def _address(text: str) -> IPv4Address | None:
         return None
 
 
-def _files(ctx: HostContext) -> list[Step]:
-    authentication = render_file("kube-apiserver/authentication.yaml.j2", anonymous_paths=ANONYMOUS_PATHS)
-    steps: list[Step] = [Directory(DIRECTORY), File(AUTHENTICATION, authentication)]
+def _directories(ctx: HostContext) -> list[Step]:
     if ctx.cluster.settings.kube_apiserver.audit_log_days == 0:
-        return [*steps, Absent(AUDIT_POLICY)]
-    policy = render_file("kube-apiserver/audit-policy.yaml.j2", flannel_user=FLANNEL_USER, reporter=REPORTER)
-    return [*steps, Directory(AUDIT_LOG.parent.parent), Directory(AUDIT_LOG.parent, 0o700), File(AUDIT_POLICY, policy)]
+        return [Directory(DIRECTORY)]
+    return [Directory(DIRECTORY), Directory(AUDIT_LOG.parent.parent), Directory(AUDIT_LOG.parent, 0o700)]
+
+
+def _config_files(ctx: HostContext) -> list[File]:
+    """The configuration files that the inventory calls for. Only OIDC issuers make the apiserver use the HTTP proxy."""
+    settings = ctx.cluster.settings
+    contents = {
+        AUTHENTICATION: authentication_config(ctx),
+        AUDIT_POLICY: audit_policy(ctx),
+        ADMISSION: admission_config(settings.kube_apiserver),
+    }
+    files = [File(path, content) for path, content in contents.items() if content is not None]
+    return [*files, proxy_file(PROXY, ctx.http_proxy)] if ctx.http_proxy and settings.authentication.issuers else files
+
+
+def _issuer_cas(ctx: HostContext) -> FlagFiles:
+    cas = {name: one.ca_file for name, one in ctx.cluster.settings.authentication.issuers.items() if one.ca_file}
+    files = (File(_issuer_ca(name), certificates_only(ctx.files[source])) for name, source in cas.items())
+    return FlagFiles(ISSUER_CAS, tuple(files))
+
+
+def _issuer_ca(name: str) -> PurePosixPath:
+    return ISSUER_CAS / f"{name}.crt"
+
+
+def issuer_checks(cluster: Cluster) -> dict[str, IssuerFailure]:
+    """The facts that tell whether an apiserver can use each OIDC issuer, by the issuer's name."""
+    return {
+        name: IssuerFailure(issuer.url, _issuer_ca(name) if issuer.ca_file else None, UNIT, AUTHENTICATION)
+        for name, issuer in cluster.settings.authentication.issuers.items()
+    }
 
 
 def _service(ctx: HostContext, accepted: tuple[str, ...], faults: tuple[str, ...] = ()) -> list[Step]:
-    settings = ctx.cluster.settings
+    settings, configs = ctx.cluster.settings, [file.path for file in _config_files(ctx)]
     service = Service(
         description="Kubernetes API server",
         documentation="https://kubernetes.io/docs/reference/command-line-tools-reference/kube-apiserver/",
-        command=(str(APISERVER.path()), *_arguments(ctx, accepted)),
+        command=(str(APISERVER.path()), *_arguments(ctx, accepted, configs)),
         limit_nofile=settings.systemd.limit_nofile,
         type="notify",
         after=(etcd.UNIT,),
         environment=settings.kube_apiserver.environment,
+        environment_file=PROXY if PROXY in configs else None,
         before_start=(f"-/usr/bin/install -m 600 {paths.ENCRYPTION_CONFIG} {paths.RUNNING_ENCRYPTION_CONFIG}",),
         start_seconds=START_SECONDS,
         stop_seconds=settings.kube_apiserver.shutdown_delay_seconds + STOP_MARGIN_SECONDS,
         oom_score=CRITICAL_POD_OOM_SCORE,
+        mode=PRIVATE,
         options={
             "ReadWritePaths": f"-{AUDIT_LOG.parent}",
             "RuntimeDirectory": paths.RUNNING_ENCRYPTION_CONFIG.parent.name,
@@ -155,12 +209,11 @@ def _service(ctx: HostContext, accepted: tuple[str, ...], faults: tuple[str, ...
             **STRICT_SANDBOX,
         },
     )
-    audited = () if settings.kube_apiserver.audit_log_days == 0 else (AUDIT_POLICY,)
     inputs = (
         unit_path(UNIT),
         *APISERVER.inputs(ctx),
-        AUTHENTICATION,
-        *audited,
+        *configs,
+        *flag_files(ctx, "kube_apiserver").paths,
         paths.ENCRYPTION_CONFIG,
         paths.CA_CERTIFICATE,
         paths.ETCD_CA_CERTIFICATE,
@@ -172,7 +225,7 @@ def _service(ctx: HostContext, accepted: tuple[str, ...], faults: tuple[str, ...
     return [service.file(UNIT), Unit(UNIT, inputs, faults=faults)]
 
 
-def _arguments(ctx: HostContext, accepted: tuple[str, ...]) -> tuple[str, ...]:
+def _arguments(ctx: HostContext, accepted: tuple[str, ...], configs: Collection[PurePosixPath]) -> tuple[str, ...]:
     cluster, host = ctx.cluster, ctx.host
     network, settings = cluster.settings.network, cluster.settings.kube_apiserver
     etcd_timeout = f"{round(ETCD_CHECK_TIMEOUT_MS * cluster.settings.timeouts.of_daemons)}ms"
@@ -199,7 +252,8 @@ def _arguments(ctx: HostContext, accepted: tuple[str, ...]) -> tuple[str, ...]:
             "client-ca-file": paths.CA_CERTIFICATE,
             "authentication-config": AUTHENTICATION,
             "authorization-mode": "Node,RBAC",
-            "enable-admission-plugins": "NodeRestriction",
+            "enable-admission-plugins": ",".join(("NodeRestriction", *sorted(settings.admission_plugins))),
+            **({"admission-control-config-file": ADMISSION} if ADMISSION in configs else {}),
             ISSUER_FLAG: accepted,
             "service-account-key-file": paths.SERVICE_ACCOUNT_PUBLIC,
             "service-account-signing-key-file": paths.SERVICE_ACCOUNT_PRIVATE,
@@ -223,6 +277,7 @@ def _arguments(ctx: HostContext, accepted: tuple[str, ...]) -> tuple[str, ...]:
             "shutdown-delay-duration": f"{settings.shutdown_delay_seconds}s",
             "shutdown-send-retry-after": True,
             "goaway-chance": 0.001 if len(cluster.control_planes) > 1 else 0,
+            **({"audit-policy-file": AUDIT_POLICY} if AUDIT_POLICY in configs else {}),
             **_audit(settings.audit_log_days),
         },
         settings.extra_args,
@@ -233,7 +288,6 @@ def _audit(days: int) -> dict[str, object]:
     if days == 0:
         return {}
     return {
-        "audit-policy-file": AUDIT_POLICY,
         "audit-log-path": AUDIT_LOG,
         "audit-log-maxage": days,
         "audit-log-maxbackup": AUDIT_BACKUPS,

@@ -7,7 +7,16 @@ from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.controllers import client_flags
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER_UNIT
-from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, HTTP2_PING, STRICT_SANDBOX, Service, flags, unit_path
+from kbootstrap.components.flag_files import flag_files
+from kbootstrap.components.service import (
+    CRITICAL_POD_OOM_SCORE,
+    HTTP2_PING,
+    PRIVATE,
+    STRICT_SANDBOX,
+    Service,
+    flags,
+    unit_path,
+)
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.pki import paths
@@ -47,6 +56,7 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
         environment=HTTP2_PING,
         after_stop=(f"-{RELEASE_SCRIPT}",),
         oom_score=CRITICAL_POD_OOM_SCORE,
+        mode=PRIVATE,
         options=STRICT_SANDBOX,
     )
     inputs = (
@@ -57,13 +67,14 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
         paths.FRONT_PROXY_CA_CERTIFICATE,
         paths.SERVICE_ACCOUNT_PRIVATE,
     )
+    files = flag_files(ctx, "kube_controller_manager")
     bundled = _has_bundle(ctx)
     return [
         CONTROLLER_MANAGER.activate(ctx),
         *([File(paths.CA_SIGNER, ctx.pki.kubernetes.signer.public_bytes(PEM))] if bundled else []),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         File(RELEASE_SCRIPT, release_script(KUBECTL.path(), KUBECONFIG), 0o755),
-        *service.steps(UNIT, *inputs),
+        *files.around(service.steps(UNIT, *inputs, *files.paths)),
         *([] if bundled else [Absent(paths.CA_SIGNER)]),
     ]
 

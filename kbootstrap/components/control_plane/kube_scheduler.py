@@ -5,7 +5,8 @@ from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.controllers import client_flags
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER_UNIT
-from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, HTTP2_PING, STRICT_SANDBOX, Service, flags
+from kbootstrap.components.flag_files import flag_files
+from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, HTTP2_PING, PRIVATE, STRICT_SANDBOX, Service, flags
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import Step
@@ -39,7 +40,13 @@ def kube_scheduler(ctx: HostContext) -> list[Step]:
         after=(APISERVER_UNIT,),
         environment=HTTP2_PING,
         oom_score=CRITICAL_POD_OOM_SCORE,
+        mode=PRIVATE,
         options=STRICT_SANDBOX,
     )
     inputs = (*SCHEDULER.inputs(ctx), KUBECONFIG, paths.CA_CERTIFICATE, paths.FRONT_PROXY_CA_CERTIFICATE)
-    return [SCHEDULER.activate(ctx), kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER), *service.steps(UNIT, *inputs)]
+    files = flag_files(ctx, "kube_scheduler")
+    return [
+        SCHEDULER.activate(ctx),
+        kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
+        *files.around(service.steps(UNIT, *inputs, *files.paths)),
+    ]

@@ -6,7 +6,7 @@ from kbootstrap.components.binaries import CNI_PLUGINS, CONTAINERD, CRICTL, LOCA
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, registries
-from kbootstrap.components.service import NODE_OOM_SCORE, Service
+from kbootstrap.components.service import NODE_OOM_SCORE, Service, proxy_file
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File, Link
@@ -67,11 +67,8 @@ def _config(ctx: HostContext) -> list[Step]:
 
 
 def _proxy(ctx: HostContext) -> Step:
-    """Write containerd's HTTP proxy variables, which CNI plugins inherit, to a private file: unit files are public."""
-    if ctx.http_proxy is None:
-        return Absent(PROXY)
-    lines = "".join(f"{name}={value}\n" for name, value in ctx.http_proxy.environment.items())
-    return File(PROXY, lines.encode(), 0o600, secret=True)
+    """Write containerd's HTTP proxy variables, which CNI plugins inherit, to a private file."""
+    return Absent(PROXY) if ctx.http_proxy is None else proxy_file(PROXY, ctx.http_proxy)
 
 
 def _service(ctx: HostContext) -> list[Step]:

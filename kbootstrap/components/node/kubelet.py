@@ -6,12 +6,13 @@ from typing import Any
 from kbootstrap.components.binaries import KUBELET
 from kbootstrap.components.certificates import certificate, key_pair, kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
 from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
 from kbootstrap.components.node.flannel import before_kubelet
 from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_servers
 from kbootstrap.components.objects import deep_merge, yaml_file
-from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, Service, flags, unit_path
+from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, PRIVATE, Service, flags
 from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.model.reference import ports
@@ -19,11 +20,8 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
-from kbootstrap.steps.unit import Unit
 
 UNIT = "kubelet.service"
-UNIT_MODE = 0o600
-"""CIS 4.1.1."""
 PORT = ports.KUBELET
 """The port of the kubelet API."""
 DIRECTORY = PurePosixPath("/var/lib/kubelet")
@@ -81,11 +79,13 @@ def _service(ctx: HostContext) -> list[Step]:
         environment=HTTP2_PING,
         start_seconds=START_SECONDS,
         oom_score=NODE_OOM_SCORE,
+        mode=PRIVATE,
         # Volume mounts and their helpers must survive a kubelet restart (as in the upstream packages).
         options={"KillMode": "process", "CPUAccounting": "true", "MemoryAccounting": "true"},
     )
-    inputs = (unit_path(UNIT), *KUBELET.inputs(ctx), CONFIG, KUBECONFIG, paths.CA_CERTIFICATE, *key_pair(SERVING))
-    return [service.file(UNIT, UNIT_MODE), Unit(UNIT, inputs)]
+    inputs = (*KUBELET.inputs(ctx), CONFIG, KUBECONFIG, paths.CA_CERTIFICATE, *key_pair(SERVING))
+    files = flag_files(ctx, "kubelet")
+    return files.around(service.steps(UNIT, *inputs, *files.paths))
 
 
 def _config(ctx: HostContext) -> dict[str, Any]:

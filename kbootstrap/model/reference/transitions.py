@@ -38,6 +38,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             """,
             "applies only to what is created afterward": """
                 certificates.ca_days certificates.days certificates.renew_before_days network.node_prefix
+                authentication.issuers.scopes authentication.issuers.kubelogin_args
             """,
             "a renewed certificate is installed, host by host; another key needs `rotate`": """
                 certificates.ca certificates.ca.certificate certificates.ca.key certificates.etcd_ca
@@ -50,12 +51,21 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "apiservers restart, one at a time": """
                 kube_apiserver kube_apiserver.extra_sans kube_apiserver.extra_args kube_apiserver.environment
                 kube_apiserver.audit_log_days kube_apiserver.encryption kube_apiserver.shutdown_delay_seconds
-                network.node_ports
+                kube_apiserver.audit_policy kube_apiserver.pod_security kube_apiserver.admission_plugins
+                kube_apiserver.files kube_apiserver.secret_files network.node_ports authentication
+                authentication.issuers authentication.issuers.url authentication.issuers.client_id
+                authentication.issuers.audiences authentication.issuers.ca_file authentication.issuers.required_claims
+                authentication.issuers.username_claim authentication.issuers.username_prefix
+                authentication.issuers.groups_claim authentication.issuers.groups_prefix
             """,
             "controller-managers and schedulers restart, one at a time": """
                 kube_controller_manager kube_controller_manager.extra_args kube_scheduler kube_scheduler.extra_args
+                kube_controller_manager.files kube_controller_manager.secret_files kube_scheduler.files
+                kube_scheduler.secret_files
             """,
-            "kubelets restart, node by node; pods keep running": "kubelet kubelet.config kubelet.extra_args",
+            "kubelets restart, node by node; pods keep running": """
+                kubelet kubelet.config kubelet.extra_args kubelet.files kubelet.secret_files
+            """,
             "kube-proxy restarts, node by node; connections stay open": "kube_proxy kube_proxy.config",
             "node by node; each refuses new connections to Services for up to a second": "kube_proxy.mode",
             "containerd restarts, node by node; pods keep running": """
@@ -95,7 +105,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 tenants tenants.quota tenants.defaults tenants.defaults.requests tenants.defaults.limits
                 tenants.access tenants.access.admin tenants.access.edit tenants.access.view tenants.pod_security
                 tenants.namespaces.quota tenants.namespaces.defaults tenants.namespaces.access
-                tenants.namespaces.pod_security tenants.hostnames
+                tenants.namespaces.pod_security tenants.hostnames authentication.admins
             """,
             "a removed namespace stays in the cluster, with its contents": "tenants.namespaces",
             "set on the node; running pods stay": "groups.labels groups.taints hosts.labels hosts.taints",

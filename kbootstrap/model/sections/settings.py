@@ -7,6 +7,7 @@ published figure, its source is noted next to it.
 import re
 from ipaddress import IPv4Network
 from math import ceil
+from pathlib import Path
 from typing import Annotated, Any, Literal, Self
 
 from pydantic import (
@@ -20,19 +21,22 @@ from pydantic import (
 )
 
 from kbootstrap.model.sections.addons import Addons
+from kbootstrap.model.sections.admission import AdmissionPlugins
 from kbootstrap.model.sections.applications import Application, IngressController
+from kbootstrap.model.sections.authentication import Authentication
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.model.sections.certificates import Certificates
 from kbootstrap.model.sections.charts import Chart, ReleaseName
 from kbootstrap.model.sections.daemon_configs import KUBE_PROXY, KUBELET, typed_as
 from kbootstrap.model.sections.drills import Drills, Power
+from kbootstrap.model.sections.flag_files import Component
 from kbootstrap.model.sections.host import HostPreparation
 from kbootstrap.model.sections.image_registry import ImageRegistry
 from kbootstrap.model.sections.load_balancer import LoadBalancer
 from kbootstrap.model.sections.manifest_sources import ManifestEntry
 from kbootstrap.model.sections.proxy import Proxy
 from kbootstrap.model.sections.registries import Registry, registry_name
-from kbootstrap.model.sections.tenants import Tenant
+from kbootstrap.model.sections.tenants import PodSecurity, Tenant
 from kbootstrap.model.values.calendar import to_calendar_event
 from kbootstrap.model.values.fields import (
     Address,
@@ -227,30 +231,29 @@ class Etcd(Section):
     environment: Environment = Field({}, description="environment variables, e.g. GOGC: 200 for less CPU, more memory")
 
 
-class ApiServer(Section):
+class ApiServer(Component):
     """kube-apiserver."""
 
     extra_sans: tuple[DnsName, ...] = Field((), description="additional names and addresses in its certificate")
-    extra_args: Args = Field({}, description="additional flags, without leading dashes")
     environment: Environment = Field({}, description="environment variables, e.g. GOGC: 200 for less CPU, more memory")
     audit_log_days: Annotated[int, Field(ge=0)] = Field(30, description="audit log retention; 0 disables the audit log")
+    audit_policy: Path | None = Field(None, description="file with an audit policy that replaces kbootstrap's")
+    pod_security: PodSecurity = Field(
+        "privileged", description="the Pod Security Standard of namespaces without a label, except kube-system"
+    )
+    admission_plugins: AdmissionPlugins = Field(
+        {}, description="admission plugins to enable or configure, each with its configuration or {}"
+    )
     encryption: Literal["secretbox", "none"] = Field("secretbox", description="encryption of Secrets at rest")
     shutdown_delay_seconds: Annotated[int, Field(ge=0, le=120)] = Field(
         10, description="how long it keeps serving after announcing its shutdown"
     )
 
 
-class Component(Section):
-    """A daemon that is configured only through flags."""
-
-    extra_args: Args = Field({}, description="additional flags, without leading dashes")
-
-
-class Kubelet(Section):
+class Kubelet(Component):
     """kubelet; `config` is merged over the KubeletConfiguration."""
 
     config: Annotated[dict[str, Any], typed_as(KUBELET)] = Field({}, description="keys of the KubeletConfiguration")
-    extra_args: Args = Field({}, description="additional flags, without leading dashes")
 
 
 class KubeProxy(Section):
@@ -380,6 +383,7 @@ class Tuning(Section):
     flannel: Flannel = Flannel()
     etcd: Etcd = Etcd()
     kube_apiserver: ApiServer = ApiServer()
+    authentication: Authentication = Authentication()
     kube_controller_manager: Component = Component()
     kube_scheduler: Component = Component()
     kubelet: Kubelet = Kubelet()

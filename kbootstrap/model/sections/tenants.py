@@ -79,7 +79,8 @@ class Rules(Section):
     defaults: Defaults = Defaults()
     access: Access = Access()
     pod_security: PodSecurity | None = Field(
-        None, description="the Pod Security Standard that pods must meet; default: baseline"
+        None,
+        description="Pod Security Standard that pods must meet; default: baseline, or the cluster's if stricter",
     )
 
 
@@ -109,8 +110,12 @@ class Tenant(Rules):
         """Whether a hostname is reserved for this tenant in `hostnames`, exactly or by a wildcard."""
         return any(hostname == own or (own[0] == "*" and hostname.endswith(own[1:])) for own in self.hostnames)
 
-    def rules(self, namespace: str) -> Rules:
-        """Return the effective rules of a namespace: its own values override the tenant's, and groups are merged."""
+    def rules(self, namespace: str, cluster_level: PodSecurity = "privileged") -> Rules:
+        """Return the effective rules of a namespace: its own values override the tenant's, and groups are merged.
+
+        `cluster_level` is the cluster's default Pod Security level.
+        """
+        default: PodSecurity = "restricted" if cluster_level == "restricted" else "baseline"
         own = self.namespaces[namespace]
         return Rules(
             quota={**self.quota, **own.quota},
@@ -121,5 +126,5 @@ class Tenant(Rules):
             access=Access.model_validate(
                 {role: tuple(dict.fromkeys((*groups, *getattr(own.access, role)))) for role, groups in self.access}
             ),
-            pod_security=own.pod_security or self.pod_security or "baseline",
+            pod_security=own.pod_security or self.pod_security or default,
         )

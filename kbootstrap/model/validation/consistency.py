@@ -6,6 +6,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.validation import (
     addon_checks,
+    apiserver_checks,
     application_checks,
     daemon_config_checks,
     flag_checks,
@@ -45,6 +46,11 @@ def check_consistency(
         (flag_checks.check_etcd(cluster), []),
         (flag_checks.check_per_host_flags(cluster), ["hosts", "groups"]),
         (flag_checks.check_apiserver(cluster), []),
+        (apiserver_checks.check_issuers(cluster), []),
+        (apiserver_checks.check_admins(cluster), []),
+        (apiserver_checks.check_overrides(cluster), []),
+        (apiserver_checks.check_admission_plugins(cluster), []),
+        (apiserver_checks.check_flag_files(cluster), []),
         (daemon_config_checks.check_keys_and_types(cluster), ["cluster"]),
         (daemon_config_checks.check_reservations(cluster), []),
         (settings_checks.check_sysctls(cluster), []),

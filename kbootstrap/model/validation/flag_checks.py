@@ -27,7 +27,15 @@ ETCD_FLAGS = frozenset(
 
 _ETCD_WITH_GATES = Version(3, 6, 0)
 _FALSE = ("", "0", "f", "false")
-_OWN_AUTHENTICATION = "in a file of your own, named by the flag authentication-config: see docs/how-to/settings.md"
+_OIDC_KEYS = {
+    "issuer-url": "url",
+    **{
+        flag: flag.replace("-", "_")
+        for flag in ("client-id", "ca-file", "username-claim", "username-prefix", "groups-claim", "groups-prefix")
+    },
+    "required-claim": "required_claims",
+}
+"""The keys of an issuer, by the `oidc-` flag that they replace."""
 _MOUNT = f"mount the disk at {ETCD_DATA} instead: docs/how-to/settings.md shows how"
 
 
@@ -50,7 +58,19 @@ class _Exclusion:
 
 _EXCLUSIONS: Mapping[str, tuple[_Exclusion, ...]] = {
     "kube_apiserver": (
-        _Exclusion("oidc-*", "authentication-config", f"configure OIDC under `jwt` {_OWN_AUTHENTICATION}", unless=""),
+        *(
+            _Exclusion(
+                f"oidc-{flag}",
+                "authentication-config",
+                f"set authentication.issuers.NAME.{key} instead: see docs/how-to/oidc.md",
+                unless="",
+            )
+            for flag, key in _OIDC_KEYS.items()
+        ),
+        _Exclusion(
+            "oidc-signing-algs", "authentication-config", "remove it: all asymmetric algorithms are accepted", unless=""
+        ),
+        _Exclusion("oidc-*", "authentication-config", "use `authentication`: see docs/how-to/oidc.md", unless=""),
         _Exclusion(
             "anonymous-auth",
             "authentication-config",
@@ -137,6 +157,7 @@ def check_extra_args(cluster: Cluster) -> Iterator[Issue]:
                     daemon = section.replace("_", "-")
                     message = f"{daemon} does not start with this flag, because kbootstrap sets --{exclusion.ours}"
                     yield Issue(where, message, exclusion.hint)
+                    break
             if key := _INVENTORY_KEYS[section].get(flag):
                 message = f"this overrides {key}, which the rest of kbootstrap still uses"
                 yield Issue(where, message, f"set {key} instead", warning=True)

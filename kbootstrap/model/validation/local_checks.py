@@ -25,9 +25,11 @@ from kbootstrap.model.objects.manifests import (
 from kbootstrap.model.resolve import PathResolver
 from kbootstrap.model.sections.addons import files, secrets
 from kbootstrap.model.sections.applications import Application
+from kbootstrap.model.sections.flag_files import SECTIONS
 from kbootstrap.model.sections.image_registry import MAX_PASSWORD_BYTES
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.validation.alertmanager_file import check_alertmanager_config
+from kbootstrap.model.validation.audit_policy import check_audit_policy
 from kbootstrap.model.validation.ca_checks import check_cas
 from kbootstrap.model.validation.chart_files import chart_problems
 from kbootstrap.model.validation.issue import Issue
@@ -65,6 +67,10 @@ def check_local_files(
     for location, secret in secrets(inventory.addons):
         # Only warnings, because `status` and `open` must work without them. `plan` and `up` have their own check.
         yield from (replace(issue, warning=True) for issue in _check_password(location, secret, paths, environ))
+    for section in SECTIONS:
+        for name, path in getattr(settings, section).secret_files.items():
+            issues = _check_file((section, "secret_files", name), path, Privacy.REQUIRED)
+            yield from (replace(issue, warning=True) for issue in issues)  # as for the add-ons' secrets
     yield from _check_registries(settings)
     for name, target in settings.backup.targets.items():
         for option, source in target.secrets.items():
@@ -90,6 +96,7 @@ def check_repository_files(settings: Settings, directory: Path, *, local: bool) 
 
     yield from _check_schedule(settings.backup.schedule)
     yield from _check_manifests(settings, is_checked)
+    yield from _check_daemon_files(settings, is_checked)
     for name, chart in settings.charts.items():
         for problem in chart_problems(chart, is_checked):
             yield Issue(("charts", name), f"{problem.place}: {problem.message}", problem.hint)
@@ -141,6 +148,19 @@ def _check_ca_key(where: Location, path: Path, chain: Sequence[x509.Certificate]
     if chain and key.public_key() != chain[0].public_key():
         message = f"{path} is not the key of {chain[0].subject.rfc4514_string()}"
         yield Issue(where, message, "use the key that the certificate was requested with")
+
+
+def _check_daemon_files(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Issue]:
+    """Check the issuers' CAs, the audit policy and the files that flags name."""
+    for name, issuer in settings.authentication.issuers.items():
+        if issuer.ca_file is not None and is_checked(issuer.ca_file):
+            yield from _check_ca_file(("authentication", "issuers", name, "ca_file"), issuer.ca_file)
+    where, policy = ("kube_apiserver", "audit_policy"), settings.kube_apiserver.audit_policy
+    if policy is not None and is_checked(policy):
+        yield from [*_check_file(where, policy)] or check_audit_policy(where, policy.read_bytes())
+    for section in SECTIONS:
+        for name, path in getattr(settings, section).files.items():
+            yield from _check_file((section, "files", name), path) if is_checked(path) else ()
 
 
 def _is_ignored(path: Path, directory: Path) -> bool:

@@ -69,10 +69,11 @@ def check_former_services(cluster: Cluster) -> Iterator[Issue]:
         elif former.overlaps(current) and former.network_address != current.network_address:
             message = f"{former} overlaps network.services {current}, which starts at another address"
             yield Issue(where, message, "choose a CIDR that does not overlap, or starts at the same address")
-    plugins = cluster.settings.kube_apiserver.extra_args.get("enable-admission-plugins", "")
-    if cluster.settings.network.former_services and DENIES_FORMER_ADDRESSES in plugins.split(","):
+    apiserver = cluster.settings.kube_apiserver
+    plugins = [*apiserver.admission_plugins, *apiserver.extra_args.get("enable-admission-plugins", "").split(",")]
+    if cluster.settings.network.former_services and DENIES_FORMER_ADDRESSES in plugins:
         message = f"{DENIES_FORMER_ADDRESSES} prevents Services from serving addresses in a former CIDR"
-        hint = "remove it from enable-admission-plugins until former_services is empty"
+        hint = "remove it from admission_plugins or enable-admission-plugins until former_services is empty"
         yield Issue(_FORMER_SERVICES, message, hint)
 
 

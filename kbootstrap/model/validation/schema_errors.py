@@ -69,8 +69,9 @@ _ELSEWHERE = {
     ("etcd", "datadir"): "mount the disk at /var/lib/etcd: docs/how-to/settings.md shows how",
     ("containerd", "version"): "it belongs at artifacts.versions.containerd",
     ("flannel", "version"): "it belongs at artifacts.versions.flannel",
-    ("kube_apiserver", "oidc"): "docs/how-to/settings.md shows how to configure OIDC",
-    ("kube_scheduler", "config"): "name a file on the hosts in extra_args, as the flag config",
+    ("kube_apiserver", "oidc"): "it belongs at authentication.issuers: see docs/how-to/oidc.md",
+    ("oidc",): "it belongs at authentication.issuers: see docs/how-to/oidc.md",
+    ("kube_scheduler", "config"): "put the file into `files`, and name it in extra_args, as the flag config",
     ("artifacts", "versions", "kubernetes"): "it belongs at cluster.kubernetes",
 }
 """Hints for keys that users expect in a section, by location (lower case, without separators)."""

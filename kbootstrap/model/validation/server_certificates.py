@@ -24,6 +24,11 @@ def certificates(pem: bytes) -> Sequence[x509.Certificate]:
         return ()
 
 
+def certificates_only(pem: bytes) -> bytes:
+    """Return the certificates of a PEM file, without comments or keys that it may also hold."""
+    return b"".join(cert.public_bytes(Encoding.PEM) for cert in certificates(pem))
+
+
 def certificate_problems(pem: bytes, names: Sequence[str], now: datetime) -> Iterator[tuple[str, str]]:
     """Yield a message and hint for each problem with serving the certificates in `pem` for these names."""
     chain = certificates(pem)

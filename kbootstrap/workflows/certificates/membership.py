@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.tenants import Tenant
 from kbootstrap.model.validation.schema_errors import did_you_mean
 
 
@@ -16,11 +17,8 @@ class Membership:
     namespaces: tuple[str, ...] = ()
 
 
-def membership(cluster: Cluster, name: str, groups: Collection[str] = ()) -> Membership:
-    """Return the tenant's `groups` and the namespaces they can access, for a member's kubeconfig.
-
-    The default is the first `edit` group, else the first `admin` group. Raises InvalidInput if there is no such group.
-    """
+def find_tenant(cluster: Cluster, name: str) -> Tenant:
+    """Return the tenant with this name. Raises InvalidInput."""
     tenants = cluster.settings.tenants
     if name not in tenants:
         suggestion = did_you_mean(name, tenants)
@@ -28,7 +26,16 @@ def membership(cluster: Cluster, name: str, groups: Collection[str] = ()) -> Mem
         raise InvalidInput(
             f"the inventory has no tenant {name}", hint=f"did you mean {suggestion!r}?" if suggestion else known
         )
-    access = {namespace: tenants[name].rules(namespace).access for namespace in tenants[name].namespaces}
+    return tenants[name]
+
+
+def membership(cluster: Cluster, name: str, groups: Collection[str] = ()) -> Membership:
+    """Return the tenant's `groups` and the namespaces they can access, for a member's kubeconfig.
+
+    The default is the first `edit` group, else the first `admin` group. Raises InvalidInput if there is no such group.
+    """
+    tenant = find_tenant(cluster, name)
+    access = {namespace: tenant.rules(namespace).access for namespace in tenant.namespaces}
     known_groups = dict.fromkeys(group for roles in access.values() for _, granted in roles for group in granted)
     editors = [group for roles in access.values() for group in roles.edit]
     admins = [group for roles in access.values() for group in roles.admin]

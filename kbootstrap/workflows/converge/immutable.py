@@ -12,6 +12,7 @@ from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.authentication import ISSUER_PREFIX
 from kbootstrap.workflows.converge.pod_cidrs import pod_cidr_problems
 from kbootstrap.workflows.converge.service_cidr import (
     APISERVER_FLAGS,
@@ -66,7 +67,7 @@ def _conflicts(cluster: Cluster, facts: Facts) -> Iterator[Problem]:
         yield from _compare("network.cni", "none", network.cni, _FLANNEL_HINT)
     issuers = flags.get(kube_apiserver.ISSUER_FLAG)
     if issuers and kube_apiserver.ISSUER_FLAG not in extra_args and issuers[0] not in kube_apiserver.issuers(cluster):
-        domain = issuers[0].removeprefix(kube_apiserver.ISSUER_PREFIX)
+        domain = issuers[0].removeprefix(ISSUER_PREFIX)
         yield from _compare("network.domain", domain, network.domain, _DOMAIN_HINT)
     for cidr in service_cidrs(facts):
         if cidr not in map(str, network.former_services):

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.cluster.inventory_objects import RECORD_LABEL, RECORD_NAMESPACE
-from kbootstrap.components.control_plane import backup
+from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import edge
 from kbootstrap.components.node import containerd
 from kbootstrap.components.node.registries import CERTS, TOML
@@ -21,6 +21,7 @@ from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.resolve import PathResolver
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.sections.flag_files import SECTIONS, files_directory
 from kbootstrap.model.validation.schema_errors import explain
 from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.model.values.section import Section
@@ -43,6 +44,9 @@ _COPIES = {
     "proxy.password.*": f"{containerd.PROXY} on nodes, URL-encoded",
     "applications.*.certificate": f"{edge.DIRECTORY}/{{1}}.crt on load balancers",
     "applications.*.key": f"{edge.DIRECTORY}/{{1}}.key on load balancers",
+    "authentication.issuers.*.ca_file": f"{kube_apiserver.ISSUER_CAS}/{{2}}.crt on control-plane hosts",
+    "kube_apiserver.audit_policy": f"{kube_apiserver.AUDIT_POLICY} on control-plane hosts",
+    **{f"{name}.*files.*": f"{files_directory(name)}/{{2}} on control-plane hosts" for name in SECTIONS},
     "manifests.*": f"its objects: the Secret with the label {RECORD_LABEL}={{1}} in {RECORD_NAMESPACE}",
     "charts.*.chart": "its files, without subcharts: Helm's Secret with the label name={1}",
     "charts.*.values_files.*": "merged with the other values: helm get values {1} -n NAMESPACE",

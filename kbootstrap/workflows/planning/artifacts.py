@@ -24,6 +24,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.proxy_config import ProxyConfig, http_proxy
 from kbootstrap.model.sections.addons import files as files_of_addons
 from kbootstrap.model.sections.addons import images, programs, secrets
+from kbootstrap.model.sections.flag_files import SECTIONS
 from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -76,7 +77,7 @@ def fetch_cluster_artifacts(
         release=release_of(cluster),
         artifacts={ref.name: artifact for ref, artifact in fetch_artifacts(cluster, wanted, emit).items()},
         packages=_fetch_packages(cluster, facts, connections, proxy, emit),
-        files=read_inventory_files(cluster),
+        files=read_inventory_files(cluster) | read_daemon_files(cluster),
         http_proxy=proxy,
         secrets=addon_secrets(cluster),
     )
@@ -146,6 +147,14 @@ def read_inventory_files(cluster: Cluster) -> dict[Path, bytes]:
     paths += [path for application in served for path in (application.certificate, application.key) if path]
     paths += [path for *_, path in files_of_addons(cluster.settings.addons)]
     return {path: _read(path) for path in paths}
+
+
+def read_daemon_files(cluster: Cluster) -> dict[Path, bytes]:
+    """Read the local files of the Kubernetes daemons, which only a plan needs. Raises InvalidInput."""
+    settings = cluster.settings
+    paths = [path for section in SECTIONS for path in getattr(settings, section).all_files.values()]
+    paths += [settings.kube_apiserver.audit_policy, *(one.ca_file for one in settings.authentication.issuers.values())]
+    return {path: _read(path) for path in paths if path}
 
 
 def _read(path: Path) -> bytes:

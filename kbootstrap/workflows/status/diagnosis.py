@@ -24,6 +24,7 @@ from kbootstrap.workflows.status.host_diagnosis import (
     stopped_units,
     unhealthy_units,
 )
+from kbootstrap.workflows.status.issuer_diagnosis import diagnose_issuers
 from kbootstrap.workflows.status.problem import RESTORE_FILES, HealthProblem
 from kbootstrap.workflows.status.status import Status
 from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
@@ -324,6 +325,7 @@ _MAINTENANCE = (
     _out_of_rotation,
     _cordons,
     _certificates,
+    diagnose_issuers,
     diagnose_backups,
     diagnose_volume_backups,
     _continuous_backups,

@@ -4,11 +4,12 @@ Commands that poll the cluster while they work on it, such as drills, skip these
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.components.cluster.core_addons import DNS_PORT, core_objects
 from kbootstrap.components.control_plane import defrag
+from kbootstrap.components.control_plane.kube_apiserver import issuer_checks
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
@@ -52,6 +53,8 @@ class HostRuntime:
     """Managed files that changed since the last `up`, and how."""
     defrag_failed: bool = False
     """Whether the last scheduled defragmentation of its etcd member failed."""
+    issuers: Mapping[str, str] = field(default_factory=dict)
+    """Why its apiserver cannot use an OIDC issuer, by the issuer's name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +78,7 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield _dns(cluster)
     if host.is_control_plane:
         yield MissingObjects(core_objects(cluster))
+        yield from issuer_checks(cluster).values()
     if host in cluster.vip_hosts:
         yield VRRP_STATES
     if host.is_etcd:
@@ -107,6 +111,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
             drifted=facts[_DRIFTED],
             defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",
+            issuers={issuer: why for issuer, fact in issuer_checks(cluster).items() if (why := facts.get(fact, ""))},
         )
     objects = MissingObjects(core_objects(cluster))
     missing = dict.fromkeys(name for facts in seen.values() for name in facts.get(objects, ()))

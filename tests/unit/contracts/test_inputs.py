@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -172,11 +171,3 @@ def test_the_apiserver_exits_on_settings_that_validation_rejects(
 ) -> None:
     ours = rendered_file(workdir.load(BASE), "kube-apiserver", "authentication.yaml")
     assert error in apiserver_error(workdir, ours, closed_port, flag)
-
-
-def test_the_apiserver_accepts_the_oidc_file_of_the_manual(workdir: InventoryLoader, closed_port: int) -> None:
-    manual = (Path(__file__).parents[3] / "docs/how-to/settings.md").read_text()
-    [file] = re.findall(r"```yaml\n(apiVersion: apiserver.*?)```", manual, re.DOTALL)
-    file = file.replace("login.example.com", f"127.0.0.1:{closed_port}")
-    assert "error creating storage factory" in apiserver_error(workdir, file, closed_port)
-    assert "issuer.audiences" in apiserver_error(workdir, file.replace("[kubernetes]", "[]"), closed_port)

@@ -33,8 +33,8 @@ def unit_flags(cluster: Cluster, daemon: str) -> list[str]:
 @pytest.mark.parametrize(
     ("text", "message", "hint"),
     [
-        ("kube_apiserver: {extra_args: {oidc-issuer-url: 'https://a'}}", "--authentication-config", "`jwt`"),
-        ("kube_apiserver: {extra_args: {oidc_client_id: a, authentication-config: /a}}", "does not start", "`jwt`"),
+        ("kube_apiserver: {extra_args: {oidc-issuer-url: 'https://a'}}", "--authentication-config", "NAME.url"),
+        ("kube_apiserver: {extra_args: {oidc_client_id: a, authentication-config: /a}}", "not start", ".client_id"),
         ("kube_apiserver: {extra_args: {anonymous-auth: false}}", "--authentication-config", "/readyz"),
         ("kube_apiserver: {extra_args: {authorization-config: /a}}", "--authorization-mode", "Webhook"),
         ("kube_apiserver: {extra_args: {admission-control: A}}", "--enable-admission-plugins", "use enable"),

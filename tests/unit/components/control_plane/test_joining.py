@@ -28,7 +28,8 @@ def test_a_joining_member_is_added_before_it_starts_and_promoted_afterward() -> 
 
 def test_the_apiserver_of_a_replaced_member_restarts() -> None:
     for names, restarts in (({"cp2"}, True), ({"cp4"}, False)):
-        unit = kube_apiserver.kube_apiserver(replace(ctx(FIVE, "cp2"), joining=frozenset(names)))[-1]
+        steps = kube_apiserver.kube_apiserver(replace(ctx(FIVE, "cp2"), joining=frozenset(names)))
+        [unit] = (step for step in steps if isinstance(step, Unit))
         assert bool(unit.faults) is restarts
 
 
