@@ -52,6 +52,8 @@ nav:
           - how-to/maintenance.md
           - how-to/nodes.md
           - how-to/certificates.md
+          - how-to/certificate-renewal.md
+          - how-to/own-ca.md
       - Recover:
           - how-to/troubleshooting.md
           - how-to/backups.md

@@ -37,6 +37,7 @@ JSON_FIELDS = {
     "facts.installed.backups.LastRun": "at ok id error failed_targets",
     "facts.installed.changes.Recorder": "uptime lag errors waiting gap_age gap",
     "facts.installed.backups.BackupCheck": "ok at error",
+    "facts.installed.renewal.Renewal": "at who error",
     "facts.installed.certificates.Expiry": "path subject not_after not_before",
     "facts.installed.drills.DrillMarker": "run drill who since undone=reverted_at",
     "facts.installed.etcd.MemberStatus": (
@@ -110,7 +111,7 @@ JSON_FIELDS = {
     "workflows.status.status.Status": (
         "cluster version seen_at hosts unreachable endpoint vip vip_holders passed_over=unused_apiservers forwarding "
         "members astray=stale_member_lists disks parts=daemons stopped api missing_nodes certificates backups drills "
-        "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates non_members "
+        "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates renewal non_members "
         "foreign_nodes runtime maintenance"
     ),
     "workflows.status.problem.HealthProblem": "where what next=advice",

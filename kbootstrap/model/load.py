@@ -51,8 +51,12 @@ def load_document(
     known: Collection[str] | None,
     local: bool,
     emit: Sink,
+    files: bool = True,
 ) -> Cluster:
-    """Validate a parsed inventory file and return its cluster. See `load_inventory` for the arguments and errors."""
+    """Validate a parsed inventory file and return its cluster. See `load_inventory` for the arguments and errors.
+
+    Without `files`, the files that the inventory refers to are not checked.
+    """
     path = document.path
     paths = PathResolver(path.absolute().parent, Path(environ.get("HOME", "/")))
     inventory, problems, malformed = _validate_schema(document)
@@ -60,9 +64,10 @@ def load_document(
     if inventory is not None:
         cluster = resolve(inventory, paths)
         issues = [*check_consistency(inventory, cluster, known=known, malformed=malformed)]
-        issues += check_repository_files(cluster.settings, paths.directory, local=local)
-        issues += check_supplied_cas(cluster, local=local)
-        if local:
+        if files:
+            issues += check_repository_files(cluster.settings, paths.directory, local=local)
+            issues += check_supplied_cas(cluster, local=local)
+        if files and local:
             issues += check_local_files(inventory, cluster, paths, environ)
         problems += _errors(issues, document, emit)
         if not problems:

@@ -29,8 +29,10 @@ def create_ca(common_name: str, organization: str, now: datetime, days: int, key
     return CA(builder.sign(private, SHA256()).public_bytes(PEM), private_pem(private))
 
 
-def issue_certificate(ca: CA, spec: CertificateSpec, now: datetime, days: float) -> tuple[bytes, bytes]:
-    """Issue a certificate for `spec`. Return it and its new private key, both PEM.
+def issue_certificate(
+    ca: CA, spec: CertificateSpec, now: datetime, days: float, private: bytes | None = None
+) -> tuple[bytes, bytes]:
+    """Issue a certificate for `spec`. Return it and its private key, both PEM. The key is `private`, or a new one.
 
     The certificate never outlives the CA. Raises InvalidInput for names that are not valid in a certificate, and
     PkiUnusable if the CA has expired or is damaged.
@@ -48,7 +50,7 @@ def issue_certificate(ca: CA, spec: CertificateSpec, now: datetime, days: float)
             f"the CA {signer.subject.rfc4514_string()} expired on {end:%Y-%m-%d} and cannot sign certificates",
             hint="replace the CA manually; docs/how-to/certificates.md lists what depends on it",
         )
-    key = new_key()
+    key = new_key() if private is None else load_private(private)
     try:
         subject = _name(spec.common_name, spec.organizations)
         builder = _builder(subject, signer.subject, key.public_key(), now, end)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 import pytest
 import yaml
 
+from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
 from kbootstrap.model.sections.addons import Addons
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.contracts.cached import program
@@ -53,6 +54,8 @@ VIP = f'node_network_address_info{{address="{TOPOLOGIES["vip"].vips[0]}", device
 SCHEDULED = {'kbootstrap_backup_scheduled{instance="cp1"}': (1, 1)}
 LAST_RUN = 'kbootstrap_backup_last_run_ok{instance="cp1"}'
 FSYNC = 'etcd_disk_wal_fsync_duration_seconds_bucket{{le="{}"}}'.format
+CA = 'kbootstrap_certificate_expires_timestamp_seconds{path="/etc/kubernetes/pki/front-proxy-ca.crt"}'
+RENEWAL = 'kbootstrap_certificate_renewal_timestamp_seconds{{result="{}"}}'.format
 EPOCH = 946_684_800
 """The start time of vmalert-tool's clock."""
 
@@ -79,6 +82,10 @@ CASES = {
     "ServiceFailed": Case(360, {'node_systemd_unit_state{state="failed"}': (0, 1)}),
     "ClockWrong": Case(660, {"node_timex_sync_status": (1, 0), "node_timex_maxerror_seconds": (1, 16)}),
     "CertificateExpires": Case(4200, {"kbootstrap_certificate_expires_timestamp_seconds": (2 * EPOCH, EPOCH + 86400)}),
+    "CaExpires": Case(4200, {CA: (2 * EPOCH, EPOCH + 80 * 86400)}),
+    "CertificateRenewalFailed": Case(
+        1080, {RENEWAL("ok"): (EPOCH - 9, EPOCH - 9), RENEWAL("failed"): (EPOCH - 99, EPOCH)}
+    ),
     "EtcdMemberMissing": Case(
         180, {**one_of_three('etcd_server_has_leader{job="etcd"}'), 'etcd_server_has_leader{job="pods"}': (1, 1)}
     ),
@@ -139,6 +146,7 @@ QUIET = {
     "workers cannot report without the VIP": ("HostSilent", Case(120, {'up{job="probe-endpoint"}': (1, 0), **SILENT})),
     "no host reports": ("VirtualAddressLost", Case(420, {HEARTBEAT: (1, GONE), VIP: (1, GONE)})),
     "one apiserver is restarted": ("ApiDown", Case(60, {READY[0]: (1, 0), ALIVE[0]: (1, 0)})),
+    "`certs renew` does not renew a CA": ("CertificateExpires", Case(4200, {CA: (EPOCH, EPOCH)})),
     "etcd is the cause": ("ApiDown", Case(60, NO_QUORUM)),
     "a pod exports a host's metric": (
         "ServiceFailed",
@@ -182,6 +190,12 @@ def test_an_alert_fires_only_for_its_fault(alert: str, tmp_path: Path) -> None:
     run(tmp_path, alert, case, fires=True)
     healthy = {name: (before, before) for name, (before, _) in case.series.items()}
     run(tmp_path, alert, Case(case.seconds, healthy), fires=False)
+
+
+@pytest.mark.parametrize("margin", [-7200, 7200])
+def test_a_renewal_schedule_that_has_stopped(margin: int, tmp_path: Path) -> None:
+    last = EPOCH - int(LONGEST_INTERVAL.total_seconds()) + margin
+    run(tmp_path, "CertificateRenewalFailed", Case(1080, {RENEWAL("ok"): (last, last)}), fires=margin < 0)
 
 
 @pytest.mark.parametrize("name", QUIET)

@@ -64,18 +64,21 @@ STDIO = Path("-")
 KEEP_HINT = "pass --keep-inventory to leave it unchanged"
 
 
-def load(inventory: Path, *, prompts: bool = False, local: bool = True) -> "Cluster":
+def load(inventory: Path, *, prompts: bool = False, local: bool = True, files: bool = True) -> "Cluster":
     """Load the cluster from the inventory, printing warnings to standard error. See `read_inventory` for `local`.
 
     Raises InvalidInput, also if the command prompts (`prompts`) while the inventory comes from standard input.
     """
     if prompts and inventory == STDIO:
         raise InvalidInput("cannot prompt while reading the inventory from standard input", hint="pass --yes")
-    return read_inventory(inventory, local=local, emit=print_note)
+    return read_inventory(inventory, local=local, emit=print_note, files=files)
 
 
-def read_inventory(inventory: Path, *, local: bool, emit: Sink) -> "Cluster":
-    """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here."""
+def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = True) -> "Cluster":
+    """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here.
+
+    Without `files`, they are not checked at all.
+    """
     from kbootstrap.artifacts.catalogue import load_catalogue  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.model.load import load_document  # noqa: PLC0415
     from kbootstrap.model.yaml.document import parse_document, read_document  # noqa: PLC0415
@@ -84,7 +87,8 @@ def read_inventory(inventory: Path, *, local: bool, emit: Sink) -> "Cluster":
         document = parse_document(read_stdin(), Path(display_name(inventory)))
     else:
         document = read_document(inventory)
-    return load_document(document, environ=os.environ, known=tuple(load_catalogue().releases), local=local, emit=emit)
+    known = tuple(load_catalogue().releases)
+    return load_document(document, environ=os.environ, known=known, local=local, emit=emit, files=files)
 
 
 def display_name(inventory: Path) -> str:

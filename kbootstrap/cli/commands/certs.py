@@ -8,11 +8,21 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
+from kbootstrap.cli.commands.schedule import (
+    Every,
+    Off,
+    OnCalendar,
+    OnFailure,
+    OperationsHost,
+    RemoteInventory,
+    Schedule,
+    calendar_event,
+)
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import CheckFailed, Unreachable
+from kbootstrap.errors import CheckFailed, InvalidInput, Unreachable
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
@@ -24,6 +34,7 @@ def register(app: typer.Typer) -> None:
     group = typer.Typer(name="certs", help="Check and renew certificates.", no_args_is_help=True)
     add_command(group, check, exits=(4, 7))
     add_command(group, renew, exits=(CHANGES_PENDING, *CHANGE_EXITS))
+    add_command(group, schedule, exits=(4, 5))
     app.add_typer(group)
 
 
@@ -55,6 +66,10 @@ def check(
 def renew(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     everything: Annotated[bool, typer.Option("--all", help="Renew all, regardless of expiry.")] = False,
+    scheduled: Annotated[
+        bool,
+        typer.Option("--scheduled", help="Run as the schedule does: change nothing but certificates."),
+    ] = False,
     limit: options.Limit = None,
     dry_run: options.DryRun = False,
     verbose: options.Verbose = False,
@@ -66,12 +81,62 @@ def renew(
     Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
     """
     from kbootstrap.workflows.certificates.renew import renew_certificates  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.certificates.scheduled import renew_scheduled  # noqa: PLC0415
 
-    cluster = options.load(inventory)
-    return Screen(dry_run=dry_run, verbose=verbose, json_=json_).run(
-        f"certs renew {cluster.name}",
+    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    if scheduled and (everything or limit):
+        raise InvalidInput("--scheduled cannot be combined with --all or --limit")
+    # A manifest that has moved, or an application's expired certificate, must not stop scheduled renewal.
+    cluster = options.load(inventory, files=not scheduled)
+    title = f"certs renew {cluster.name}"
+    if scheduled:
+        return screen.run(title, lambda emit: renew_scheduled(cluster, emit, dry_run=dry_run))
+    return screen.run(
+        title,
         lambda emit: renew_certificates(cluster, tuple(limit or ()), emit, everything=everything, dry_run=dry_run),
     )
+
+
+def schedule(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    every: Annotated[
+        Every | None, typer.Option("--every", help="Run at 03:00: daily, on Sundays, or on the 1st of the month.")
+    ] = None,
+    calendar: OnCalendar = None,
+    off: Off = False,
+    host: OperationsHost = None,
+    remote_inventory: RemoteInventory = None,
+    on_failure: OnFailure = None,
+    only_print: Annotated[bool, typer.Option("--print", help="Print the units instead of installing them.")] = False,
+) -> None:
+    """Renew certificates on a schedule.
+
+    Installs a systemd timer that runs `certs renew --scheduled`. If no time is given, shows the current schedule.
+    """
+    from kbootstrap.workflows.certificates import scheduled  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.schedules import host_of  # noqa: PLC0415
+
+    when = calendar_event(every, calendar, 3, off=off)
+    if when is not None:
+        options.require_file(inventory)
+    elif only_print:
+        raise InvalidInput("a schedule is required to print the systemd units", hint="--every day")
+    cluster = options.load(inventory)
+    unit, title = f"kbootstrap-certs-{cluster.name}", f"Certificate renewal of {cluster.name}"
+    timer = Schedule(cluster, unit, title, scheduled.COMMAND, host_of(cluster, host) if host else None, catch_up=True)
+    if when is None:
+        typer.echo(timer.next_time(remove=off) or f"No renewal is scheduled on {host or 'this machine'}.")
+        if off and (missed := scheduled.forget_renewal(cluster)):
+            raise Unreachable(
+                f"{', '.join(missed)} could not be reached, so `status` still expects the schedule",
+                hint="run this command again later",
+            )
+    elif only_print:
+        typer.echo(timer.install(when, inventory, remote_inventory, on_failure, only_print=True))
+    else:
+        scheduled.require_records(cluster)
+        typer.echo(timer.install(when, inventory, remote_inventory, on_failure))
+        scheduled.record_renewal(cluster, who=host)
 
 
 def show_certificates(found: "Certificates", console: Output, *, wide: bool = False) -> None:

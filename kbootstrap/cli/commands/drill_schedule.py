@@ -7,6 +7,16 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kbootstrap.cli.arguments import options
+from kbootstrap.cli.commands.schedule import (
+    Every,
+    Off,
+    OnCalendar,
+    OnFailure,
+    OperationsHost,
+    RemoteInventory,
+    Schedule,
+    calendar_event,
+)
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 
@@ -14,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.timers import Systemd
 
 Without = Annotated[list[str] | None, typer.Option("--without", metavar="DRILL", help="Skip this drill (repeatable).")]
 BreakProduction = Annotated[
@@ -25,15 +34,6 @@ BreakProduction = Annotated[
 ]
 
 
-class Every(StrEnum):
-    """The values of `drill schedule --every`."""
-
-    DAY = "day"
-    WEEK = "week"
-    MONTH = "month"
-
-
-CALENDARS = {Every.DAY: "*-*-* 04:00:00", Every.WEEK: "Sun *-*-* 04:00:00", Every.MONTH: "*-*-01 04:00:00"}
 CRON = {Every.DAY: "0 4 * * *", Every.WEEK: "0 4 * * 0", Every.MONTH: "0 4 1 * *"}
 
 
@@ -49,21 +49,11 @@ def schedule(
     every: Annotated[
         Every | None, typer.Option("--every", help="Run at 04:00: daily, on Sundays, or on the 1st of the month.")
     ] = None,
-    calendar: Annotated[
-        str | None, typer.Option("--on-calendar", metavar="EVENT", help="systemd calendar event, e.g. 'Sat 05:30'.")
-    ] = None,
+    calendar: OnCalendar = None,
     cron: Annotated[str | None, typer.Option("--cron", help="Schedule of the CronJob, e.g. '30 5 * * 6'.")] = None,
-    off: Annotated[bool, typer.Option("--off", help="Remove the schedule.")] = False,
-    host: Annotated[
-        str | None,
-        typer.Option("--host", metavar="[USER@]HOST[:PORT]", help="Host that runs the drills. Default: this machine."),
-    ] = None,
-    inventory_there: Annotated[
-        str | None,
-        typer.Option(
-            "--remote-inventory", "--inventory-there", help="Inventory path on that host. Default: the local path."
-        ),
-    ] = None,
+    off: Off = False,
+    host: OperationsHost = None,
+    inventory_there: RemoteInventory = None,
     without: Without = None,
     allowed: BreakProduction = None,
     identity: Annotated[
@@ -72,9 +62,7 @@ def schedule(
     metrics: Annotated[
         str | None, typer.Option("--metrics", help="Write metrics to this absolute path after each suite.")
     ] = None,
-    on_failure: Annotated[
-        list[str] | None, typer.Option("--on-failure", metavar="UNIT", help="Also start this unit when a suite fails.")
-    ] = None,
+    on_failure: OnFailure = None,
     print_: Annotated[PrintFormat | None, typer.Option("--print", help="Print instead of installing.")] = None,
     image: Annotated[str | None, typer.Option("--image", help="CronJob image that contains kbootstrap.")] = None,
 ) -> None:
@@ -84,7 +72,6 @@ def schedule(
     the current schedule.
     """
     from kbootstrap.drills import schedule as drills  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows import timers  # noqa: PLC0415
 
     if every or calendar or cron or print_:
         options.require_file(inventory)
@@ -92,31 +79,22 @@ def schedule(
     files = {"--identity": identity, "--metrics": metrics}
     if print_ is PrintFormat.CRONJOB:
         arguments = suite_options(cluster, without or [], allowed, files)
-        suite = drills.local_suite(cluster.name, inventory.absolute(), arguments)
-        typer.echo(drills.cronjob(suite, *_cronjob_settings(every, cron, image)).rstrip())
+        typer.echo(drills.cronjob(cluster.name, arguments, *_cronjob_settings(every, cron, image)).rstrip())
         return
-    when = _when(every, calendar, off=off)
+    when, there = calendar_event(every, calendar, 4, off=off), drills.outside_host(cluster, host) if host else None
+    # A missed run is skipped, because it would fall into working hours.
+    timer = Schedule(
+        cluster, drills.unit_name(cluster.name), f"Failover drills of {cluster.name}", drills.COMMAND, there
+    )
     if when is None and print_ is None:
-        with drills.operations_host(cluster, host) as systemd:
-            if off:
-                timers.remove_timer(drills.unit_name(cluster.name), systemd)
-            _show(cluster, systemd)
+        Output().print(timer.next_time(remove=off) or "No drills are scheduled.", markup=False)
         return
     if when is None:
         raise InvalidInput(
             "a schedule is required to print the systemd units", hint="--every week, or --on-calendar 'Sat 05:30'"
         )
     arguments = suite_options(cluster, without or [], allowed, files)
-    if print_ is PrintFormat.UNITS:
-        suite = drills.local_suite(cluster.name, inventory.absolute(), arguments)
-        for name, content in timers.render_units(drills.timer_job(suite, when, tuple(on_failure or ()))).items():
-            typer.echo(f"# {name}\n{content.decode()}")
-        return
-    with drills.operations_host(cluster, host) as systemd:
-        remote_path = PurePosixPath(inventory_there or inventory.absolute())
-        suite = drills.suite_of(cluster.name, remote_path, arguments, systemd)
-        timers.install_timer(drills.timer_job(suite, when, tuple(on_failure or ())), systemd)
-        _show(cluster, systemd)
+    typer.echo(timer.install(when, inventory, inventory_there, on_failure, arguments, only_print=print_ is not None))
 
 
 def suite_options(
@@ -139,12 +117,6 @@ def suite_options(
     return tuple(arguments)
 
 
-def _when(every: Every | None, calendar: str | None, *, off: bool) -> str | None:
-    if sum((every is not None, calendar is not None, off)) > 1:
-        raise InvalidInput("specify only one of --every, --on-calendar, --off")
-    return calendar if every is None else CALENDARS[every]
-
-
 def _cronjob_settings(every: Every | None, cron: str | None, image: str | None) -> tuple[str, str]:
     """Return the CronJob's schedule and image. Raises InvalidInput."""
     if (every is None) == (cron is None):
@@ -152,10 +124,3 @@ def _cronjob_settings(every: Every | None, cron: str | None, image: str | None) 
     if image is None:
         raise InvalidInput("a CronJob needs an image", hint="--image NAME: an image with kbootstrap installed")
     return CRON[every] if every else cron or "", image
-
-
-def _show(cluster: "Cluster", systemd: "Systemd") -> None:
-    from kbootstrap.drills.schedule import unit_name  # noqa: PLC0415
-    from kbootstrap.workflows.timers import next_time  # noqa: PLC0415
-
-    Output().print(next_time(unit_name(cluster.name), systemd) or "No drills are scheduled.", markup=False)

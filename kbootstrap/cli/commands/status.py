@@ -237,6 +237,10 @@ def _certificates(found: "Status") -> Iterator[str]:
         return
     first, host = min(known, key=lambda pair: pair[0].not_after)
     yield escape(f"{first.days_left(found.seen_at)} days left: {first.path} on {host} is the first to expire")
+    if last := found.renewal:
+        yield escape(f"renewed on a schedule ({last.who}, last seen {last.at:%Y-%m-%d %H:%M} UTC)")
+    else:
+        yield "no renewal is scheduled: `kbootstrap certs schedule --every day`"
 
 
 def _backups(found: "Status") -> Iterator[str]:

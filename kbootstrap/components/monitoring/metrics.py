@@ -16,6 +16,7 @@ from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.reporting import CERTIFICATE, KEY, api_url, storage_pod_paths
 from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service, flags, unit_path, unit_word
+from kbootstrap.facts.installed.renewal import LAST_RENEWAL
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.reference import ports
@@ -58,6 +59,7 @@ class HostMetricsScript:
     journal: str | None
     directory: PurePosixPath = paths.KUBERNETES
     backup_timer: PurePosixPath = _BACKUP_TIMER
+    renewal: PurePosixPath = LAST_RENEWAL
 
 
 def metrics(ctx: HostContext) -> list[Step]:

@@ -28,6 +28,11 @@ class Certificates(Section):
     front_proxy_ca: SuppliedCa | None = Field(None, description="the CA for aggregated APIs; default: generated")
 
     @property
+    def ca_warning_days(self) -> int:
+        """How many days before its expiry a CA is reported. Replacing one takes planning."""
+        return max(90, self.renew_before_days)
+
+    @property
     def supplied(self) -> dict[str, SuppliedCa]:
         """The CAs that the user supplies, by inventory key."""
         return {key: value for key, value in self if isinstance(value, SuppliedCa)}

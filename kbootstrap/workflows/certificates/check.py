@@ -26,6 +26,8 @@ from kbootstrap.pki.certificate import (
 from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts
 
 _CAS = (paths.CA_CERTIFICATE, paths.ETCD_CA_CERTIFICATE, paths.FRONT_PROXY_CA_CERTIFICATE)
+_ROTATIONS = {**dict(zip(_CAS, ("ca", "etcd-ca", "front-proxy-ca"), strict=True)), paths.CA_SIGNER: "ca"}
+"""The argument of `kbootstrap rotate` that replaces each CA file."""
 _ISSUERS = {path: issuer(path) for daemon in DAEMONS for path in daemon.credentials if path not in _CAS}
 """The issuing CA of each certificate and kubeconfig that kbootstrap manages."""
 _FILES = CertificateFiles()
@@ -84,7 +86,7 @@ def validate_certificates(
 
     checked = []
     for host, file in ((host, file) for host, held in files.items() for file in held):
-        found = parse_certificates(file.pem)
+        found = parse_certificates(file.pem)[: 1 if file.path in _ISSUERS else None]  # without a server's chain
         if not found and (file.pem or file.path in (*_CAS, *_ISSUERS)):
             checked.append(CheckedCertificate(host, file.path, "", None, "", ("it cannot be read",)))
         for number, details in enumerate(found):
@@ -112,13 +114,14 @@ def renew_before(cluster: Cluster, path: PurePosixPath) -> timedelta:
     """How long before its expiry the certificate at `path` is due for renewal."""
     if path.is_relative_to(APPLICATIONS_DIR):
         return EXPIRY_WARNING
-    return timedelta(days=cluster.settings.certificates.renew_before_days)
+    lifetimes = cluster.settings.certificates
+    return timedelta(days=lifetimes.ca_warning_days if path in _ROTATIONS else lifetimes.renew_before_days)
 
 
 def renewal_advice(path: PurePosixPath) -> str:
     """The advice for a certificate that is expiring or has the wrong issuer."""
-    if path in (*_CAS, paths.CA_SIGNER):
-        return "it must be replaced manually; see docs/how-to/certificates.md for what depends on it"
+    if path in _ROTATIONS:
+        return f"`kbootstrap rotate {_ROTATIONS[path]}` replaces it; `up` installs a renewed CA of your own"
     if path.is_relative_to(APPLICATIONS_DIR):
         return "renew the certificate in the inventory, then run `kbootstrap up`"
     if path in _ISSUERS:

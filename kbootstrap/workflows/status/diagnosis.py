@@ -8,6 +8,7 @@ from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
+from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
 from kbootstrap.facts.network.proxies import RECOVERING
 from kbootstrap.model.sections.addons import PART_OF, is_service
@@ -244,6 +245,15 @@ def _certificates(status: Status, _: Settings) -> Iterator[HealthProblem]:
         left = first.days_left(status.seen_at)
         what = "has expired" if left < 0 else f"expires in {left} days"
         yield HealthProblem(host, f"the certificate {first.path} {what}", renewal_advice(first.path))
+    if (last := status.renewal) is None:
+        return
+    run, log = f"{last.at:%Y-%m-%d %H:%M} UTC, {last.who}", "on that machine: journalctl -u 'kbootstrap-certs-*'"
+    if status.seen_at - last.at > LONGEST_INTERVAL:
+        advice = f"{log}; `kbootstrap certs schedule` with `--every day` reinstalls it, and with `--off` ends it"
+        yield HealthProblem("certificates", f"scheduled renewal has stopped (last: {run})", advice)
+    elif last.error:
+        advice = f"fix the cause, then run `kbootstrap certs renew --scheduled`; {log}"
+        yield HealthProblem("certificates", f"the last scheduled renewal ({run}) failed: {last.error}", advice)
 
 
 def diagnose_backups(status: Status, settings: Settings) -> Iterator[HealthProblem]:

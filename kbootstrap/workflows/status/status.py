@@ -20,6 +20,7 @@ from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
 from kbootstrap.facts.installed.etcd import EtcdMembers, MemberStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, newest_record
+from kbootstrap.facts.installed.renewal import LastRenewal, Renewal
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines, LockOwnerFile
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
@@ -60,6 +61,7 @@ _LOCK = LockOwnerFile(OWNER_FILE)
 _NODES = ApiState()
 _ETCD_LIST = EtcdMembers(LOCAL_BIN / "etcdctl", local_view=True)
 _CERTIFICATES = CertificateFiles()
+_RENEWAL = LastRenewal()
 _DRILL = DrillMarkerFile()
 _REBOOT = RebootDue()
 _ETCD_DISK = DiskSpace(etcd.DATA)
@@ -145,6 +147,8 @@ class Status:
     """The Helm status of each chart in the inventory, such as "deployed"; empty if it has no release."""
     due_certificates: Mapping[str, Expiry] = field(default_factory=dict)
     """For each host, the first certificate to expire among those due for renewal."""
+    renewal: Renewal | None = None
+    """The last run of the schedule that renews certificates; None if there is no schedule."""
     non_members: tuple[str, ...] = ()
     """etcd hosts that the leader does not list as members."""
     foreign_nodes: tuple[str, ...] = ()
@@ -221,7 +225,7 @@ def read_basic_status(
 
 def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_status` needs from a host: all of `status` except the runtime checks."""
-    found: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, _CERTIFICATES]
+    found: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, _CERTIFICATES, _RENEWAL]
     found += [] if is_director(cluster, host) else [_endpoint(cluster, host)]
     found += [UnitState(unit) for unit in expected_units(cluster, host)]
     found += balancing_facts(cluster, host)
@@ -257,6 +261,7 @@ def build_status(
     runs = merge_runs(entry for facts in seen.values() for entry in parse_entries(facts[_JOURNAL]))
     locks = [note[1] for facts in seen.values() if (note := parse_owner_file(facts[_LOCK])) is not None]
     expiries = {name: by_expiry(facts[_CERTIFICATES]) for name, facts in seen.items()}
+    renewals = [renewal for facts in seen.values() if (renewal := facts.get(_RENEWAL, None))]
     etcd_facts = {host.name: seen[host.name] for host in cluster.etcd_members if host.name in seen}
     members = {name: facts[etcd.STATUS] for name, facts in etcd_facts.items()}
     backups = {name: facts[BACKUPS] for name, facts in etcd_facts.items() if cluster.settings.backup.on}
@@ -296,6 +301,7 @@ def build_status(
         else None,
         certificates={name: next(iter(found), None) for name, found in expiries.items()},
         due_certificates={name: due for name, found in expiries.items() if (due := _first_due(cluster, found, now))},
+        renewal=max(renewals, key=lambda one: one.at, default=None),
         drills={name: mark for name, facts in seen.items() if (mark := facts[_DRILL]) is not None},
         last_drills=newest_drills(runs),
         last_run=next(iter(runs[-1:]), None),

@@ -11,9 +11,9 @@ from kbootstrap.cli.commands.drill_reports import ReportFiles, require_writable
 from kbootstrap.cli.main import run
 from kbootstrap.drills.results.directory import drills_dir
 from kbootstrap.drills.results.store import save_result
-from kbootstrap.drills.schedule import host_of, suite_of
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Sudo
+from kbootstrap.workflows.schedules import find_installation, host_of
 from kbootstrap.workflows.timers import RemoteSystemd
 from tests.fakes import FakeConnection
 from tests.unit.drills.reports.examples import suite
@@ -142,9 +142,9 @@ def test_no_timer_is_installed_on_a_host_that_cannot_run_drills() -> None:
     host.expect("command -v kbootstrap", "/usr/local/bin/kbootstrap\n")
     host.expect("/usr/local/bin/kbootstrap validate --inventory '/srv/a b.yml'")
     host.expect("/usr/local/bin/kbootstrap validate --inventory '/srv/a b.yml'", exit_code=3, stderr="no such file")
-    made = suite_of("demo", Path("/srv/a b.yml"), ("--without", "x"), RemoteSystemd(host))
-    assert made.command == (
+    made = find_installation(Path("/srv/a b.yml"), RemoteSystemd(host))
+    assert made.command("drill suite", "--without", "x") == (
         "/usr/local/bin/kbootstrap", "drill", "suite", "--inventory", "/srv/a b.yml", "--without", "x",
     )  # fmt: skip
     with pytest.raises(CommandFailed, match="the inventory cannot be used on the host"):
-        suite_of("demo", Path("/srv/a b.yml"), (), RemoteSystemd(host))
+        find_installation(Path("/srv/a b.yml"), RemoteSystemd(host))

@@ -115,7 +115,7 @@ def test_application_certificates_and_chains_are_not_renewed_by_kbootstrap() -> 
     assert "inventory" in renewal_advice(APPLICATION)
     assert "certs renew" in renewal_advice(SERVING)
     assert "not managed by kbootstrap" in renewal_advice(paths.KUBERNETES / "webhook.pem")
-    assert "docs/how-to/certificates.md" in renewal_advice(paths.CA_CERTIFICATE)
+    assert "`kbootstrap rotate etcd-ca`" in renewal_advice(paths.ETCD_CA_CERTIFICATE)
 
 
 def test_output() -> None:

@@ -14,6 +14,7 @@ from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember, MemberStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.maintenance import MaintenanceFile, MaintenanceRecord
+from kbootstrap.facts.installed.renewal import LastRenewal, Renewal
 from kbootstrap.facts.installed.runs import LastLines, LockOwnerFile
 from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState, ApiView, Lease, NodeState, Replicas
 from kbootstrap.facts.kubernetes.releases import HelmReleases, ReleaseKey, Revision
@@ -95,7 +96,7 @@ def good(host: Host, fact: Fact[Any]) -> object:
             return STARTED + ENDED
         case LockOwnerFile():
             return ""
-        case DrillMarkerFile():
+        case DrillMarkerFile() | LastRenewal():
             return None
         case RebootDue():
             return BootState("", required=False)
@@ -342,6 +343,15 @@ def test_expiring_ca_is_reported_instead_of_its_leaves() -> None:
         CertificateFile(paths.CA_CERTIFICATE, CA.certificate),
     )
     assert status({"w1": {CertificateFiles(): files}}).certificates["w1"].path == paths.CA_CERTIFICATE
+
+
+def test_the_newest_scheduled_renewal_counts() -> None:
+    old, failed = Renewal(NOW - timedelta(days=36), "ada@ops"), Renewal(NOW - timedelta(days=1), "ada@ops", "no key")
+    [stopped] = problems(status({"w1": {LastRenewal(): old}}))
+    assert "scheduled renewal has stopped" in stopped.what
+    [failure] = problems(status({"w1": {LastRenewal(): old}, "cp1": {LastRenewal(): failed}}))
+    assert failure.what.endswith("ada@ops) failed: no key")
+    assert problems(status({"w1": {LastRenewal(): failed}, "cp1": {LastRenewal(): Renewal(NOW, "ada@ops")}})) == []
 
 
 def test_interrupted_run() -> None:

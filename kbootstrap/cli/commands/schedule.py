@@ -1,0 +1,98 @@
+"""What `drill schedule` and `certs schedule` share: their options, and the handling of their systemd timers."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from pathlib import Path, PurePosixPath
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from kbootstrap.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster, Host
+
+
+class Every(StrEnum):
+    """The values of `--every`."""
+
+    DAY = "day"
+    WEEK = "week"
+    MONTH = "month"
+
+
+_DAYS = {Every.DAY: "*-*-*", Every.WEEK: "Sun *-*-*", Every.MONTH: "*-*-01"}
+
+OnCalendar = Annotated[
+    str | None, typer.Option("--on-calendar", metavar="EVENT", help="systemd calendar event, e.g. 'Sat 05:30'.")
+]
+Off = Annotated[bool, typer.Option("--off", help="Remove the schedule.")]
+OperationsHost = Annotated[
+    str | None, typer.Option("--host", metavar="[USER@]HOST[:PORT]", help="Host of the timer. Default: this machine.")
+]
+RemoteInventory = Annotated[
+    str | None,
+    typer.Option(
+        "--remote-inventory", "--inventory-there", help="Inventory path on that host. Default: the local path."
+    ),
+]
+OnFailure = Annotated[
+    list[str] | None, typer.Option("--on-failure", metavar="UNIT", help="Also start this unit when a run fails.")
+]
+
+
+def calendar_event(every: Every | None, calendar: str | None, hour: int, *, off: bool) -> str | None:
+    """Return the calendar event that the options specify, if any; `--every` runs at `hour`. Raises InvalidInput."""
+    if sum((every is not None, calendar is not None, off)) > 1:
+        raise InvalidInput("specify only one of --every, --on-calendar, --off")
+    return calendar if every is None else f"{_DAYS[every]} {hour:02}:00:00"
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """A command that the timer `unit` runs on a cluster, from `host` or this machine."""
+
+    cluster: "Cluster"
+    unit: str
+    title: str
+    command: str
+    host: "Host | None"
+    catch_up: bool = False
+
+    def install(
+        self,
+        when: str,
+        inventory: Path,
+        remote_inventory: str | None,
+        on_failure: list[str] | None,
+        options: tuple[str, ...] = (),
+        *,
+        only_print: bool = False,
+    ) -> str:
+        """Install the timer and return its next run time, or with `only_print` return its units."""
+        from kbootstrap.workflows import schedules, timers  # noqa: PLC0415 - heavy; not for --help
+
+        with schedules.operations_host(self.cluster, None if only_print else self.host) as systemd:
+            there = schedules.find_installation(PurePosixPath(remote_inventory or inventory.absolute()), systemd)
+            job = timers.TimerJob(
+                unit=self.unit,
+                title=self.title,
+                calendar=timers.calendar_expression(when),
+                command=there.command(self.command, *options),
+                environment=there.environment,
+                service=schedules.STOP_LIKE_CTRL_C,
+                catch_up=self.catch_up,
+                on_failure=tuple(on_failure or ()),
+            )
+            if only_print:
+                return "\n".join(f"# {name}\n{unit.decode()}" for name, unit in timers.render_units(job).items())
+            return timers.install_timer(job, systemd)
+
+    def next_time(self, *, remove: bool = False) -> str:
+        """Return the timer's next run time, after removing the timer if `remove`; empty if there is none."""
+        from kbootstrap.workflows import schedules, timers  # noqa: PLC0415
+
+        with schedules.operations_host(self.cluster, self.host) as systemd:
+            if remove:
+                timers.remove_timer(self.unit, systemd)
+            return timers.next_time(self.unit, systemd)

@@ -1,0 +1,99 @@
+"""What scheduled certificate renewal keeps on the hosts: which units use which certificates, and its last result."""
+
+import json
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import PurePosixPath
+from typing import Literal
+
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.facts.system.units import STAMPS
+
+CREDENTIALS = STATE_DIR / "credentials.json"
+LAST_RENEWAL = STATE_DIR / "last-renewal"
+"""One line: the Unix time, `ok` or `failed`, the user and machine, and the error."""
+
+LONGEST_INTERVAL = timedelta(days=35)
+"""The longest time between two runs of a working schedule. It renews this much earlier than `up` does."""
+
+
+@dataclass(frozen=True, slots=True)
+class PhaseCredentials:
+    """The certificates and kubeconfigs that a phase of `up` has installed on a host, and its units that use any."""
+
+    paths: tuple[PurePosixPath, ...]
+    units: tuple[tuple[str, tuple[PurePosixPath, ...], Literal["restart", "reload"], bool], ...]
+    """The `name`, `inputs`, `on_change` and `wait` of each unit's step."""
+
+
+def record_credentials(phases: Mapping[str, PhaseCredentials]) -> str:
+    """Return a script that records a host's credentials, by phase."""
+    text = json.dumps({name: {"paths": one.paths, "units": one.units} for name, one in phases.items()}, default=str)
+    return f"printf '%s\\n' {shlex.quote(text)} >{CREDENTIALS}.new && mv {CREDENTIALS}.new {CREDENTIALS}"
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedCredentials(CommandFact[Mapping[str, PhaseCredentials] | None]):
+    """The credentials that the last successful `up` recorded, by phase; None without a readable record."""
+
+    command = f"cat {CREDENTIALS}"
+
+    def value(self, output: bytes) -> Mapping[str, PhaseCredentials] | None:
+        try:
+            return {
+                phase: PhaseCredentials(
+                    tuple(map(PurePosixPath, one["paths"])),
+                    tuple((name, (*map(PurePosixPath, files),), how, wait) for name, files, how, wait in one["units"]),
+                )
+                for phase, one in json.loads(output).items()
+            }
+        except (ValueError, TypeError, KeyError, AttributeError):
+            return None
+
+
+@dataclass(frozen=True, slots=True)
+class WrittenSinceStart(CommandFact[bool]):
+    """Whether one of `paths` was written after kbootstrap last started the unit."""
+
+    unit: str
+    paths: tuple[PurePosixPath, ...]
+
+    @property
+    def command(self) -> str:
+        return shlex.join(["find", *map(str, self.paths), "-maxdepth", "0", "-newer", str(STAMPS / self.unit)])
+
+    def value(self, output: bytes) -> bool:
+        return bool(output.strip())
+
+
+@dataclass(frozen=True, slots=True)
+class Renewal:
+    """The last run of the renewal schedule, or its installation. `error` is empty unless it failed."""
+
+    at: datetime
+    who: str
+    error: str = ""
+
+    @property
+    def script(self) -> str:
+        """A script that records it on a host that belongs to a cluster."""
+        words = (str(int(self.at.timestamp())), "failed" if self.error else "ok", self.who, *self.error.split())
+        write = f"printf '%s\\n' {shlex.quote(' '.join(words))} >{LAST_RENEWAL}.new"
+        return f"[ ! -d {STATE_DIR} ] || {{ {write} && mv {LAST_RENEWAL}.new {LAST_RENEWAL}; }}"
+
+
+@dataclass(frozen=True, slots=True)
+class LastRenewal(CommandFact[Renewal | None]):
+    """The last run of the renewal schedule; None if there is no schedule."""
+
+    command = f"cat {LAST_RENEWAL}"
+
+    def value(self, output: bytes) -> Renewal | None:
+        try:
+            seconds, _, who, *error = output.decode(errors="replace").split()
+            return Renewal(datetime.fromtimestamp(int(seconds), UTC), who, " ".join(error))
+        except (ValueError, OverflowError, OSError):
+            return None
