@@ -12,6 +12,9 @@ phases:
     checks: [etcd-in-sync, apiserver-ready-or-stopped]
     always: true
 
+  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
+    components: [apiserver-upstreams]
+
   - phase: backup
     hosts: etcd
     components: [snapshot]
@@ -73,9 +76,6 @@ phases:
     guards: [apiserver-stopped]
     checks: [etcd-healthy]
     gates: [etcd-in-sync]
-
-  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
-    components: [apiserver-upstreams]
 
   - phase: cluster              # cluster objects: RBAC, DNS, labels
     hosts: first-control-plane

@@ -13,6 +13,10 @@ phases:
     components: [registrations]
     after_all: []
 
+  - phase: returns              # re-add apiservers that an earlier run left out of the proxies, so that others can leave
+    components: [apiserver-upstreams]
+    after_all: []
+
   - phase: prepare              # kernel modules, sysctls, name resolution, limits
     components: [host]
     after_all: [keys]
@@ -27,7 +31,7 @@ phases:
     hosts: etcd
     components: [etcd]
     after: [prepare]
-    after_all: [etcd-failed]
+    after_all: [returns, etcd-failed]
     rolling: true
     last: etcd-leader
     guards: [apiserver-stopped]
@@ -115,10 +119,6 @@ phases:
     components: [registry-images]
     after_all: [registry, endpoint, load-balancers]
 
-  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
-    components: [apiserver-upstreams]
-    after_all: [apiservers, endpoint, load-balancers]
-
   - phase: release              # remove the VIP if the load balancers no longer forward connections unchanged
     hosts: control-plane
     components: [vip-cleanup]
@@ -139,8 +139,8 @@ phases:
   - phase: controllers          # controller-manager and scheduler: they reach the API as kubelets do
     hosts: control-plane
     components: [kube-controller-manager, kube-scheduler]
-    after: [apiservers, endpoint]
-    after_all: [release]
+    after: [endpoint]
+    after_all: [apiservers, release] # it caches tokens, which no apiserver may sign with an old key
     rolling: true
     last: controllers-leader
     gates: [controllers-healthy, leaders-elected]
@@ -228,7 +228,7 @@ phases:
   - phase: ready
     hosts: first-control-plane
     checks: [endpoint-ready, nodes-ready, dns-ready]
-    after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, returns, pods, own-network]
+    after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, pods, own-network]
     always: true
 
   - phase: addons               # the inventory's add-ons

@@ -14,6 +14,9 @@ phases:
     checks: [etcd-in-sync, apiserver-ready-or-stopped]
     always: true
 
+  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
+    components: [apiserver-upstreams]
+
   - phase: backup
     hosts: etcd
     components: [snapshot]
@@ -53,9 +56,6 @@ phases:
     guards: [out-of-balancers]
     checks: [apiserver-ready]
     gates: [etcd-in-sync]
-
-  - phase: returns              # re-add apiservers that an earlier run left out of the proxies
-    components: [apiserver-upstreams]
 
   - phase: controllers          # controller-manager and scheduler
     hosts: control-plane

@@ -31,6 +31,9 @@ PAUSE_SECONDS = 1.0
 READY_SECONDS = 5
 """The timeout for a response from a busy apiserver."""
 
+START_ON_RELEASE = f"trap '' HUP; echo; cat >/dev/null; systemctl start --no-block {APISERVER}"
+"""Starts the apiserver when its SSH session ends, also after `kill -9`. systemd retries until etcd is back."""
+
 
 @contextmanager
 def out_of_balancers(ctx: GuardContext) -> Iterator[None]:
@@ -74,13 +77,10 @@ def apiserver_stopped(ctx: GuardContext) -> Iterator[None]:
         return
     with out_of_balancers(ctx):
         delay = ctx.cluster.settings.kube_apiserver.shutdown_delay_seconds + STOP_MARGIN_SECONDS
-        ctx.connection.run(f"systemctl stop {APISERVER}", timeout=delay + 30).require("could not stop the apiserver")
-        try:
+        with ctx.connection.hold(START_ON_RELEASE):
+            stop = ctx.connection.run(f"systemctl stop {APISERVER}", timeout=delay + 30)
+            stop.require("could not stop the apiserver")
             yield
-        except KbootstrapError:
-            with suppress(KbootstrapError):  # systemd retries until its etcd member is back
-                ctx.connection.run(f"systemctl start --no-block {APISERVER}")
-            raise
         start = ctx.connection.run(f"systemctl start {APISERVER}", timeout=RESTORE_SECONDS * ctx.scale)
         start.require("could not start the apiserver again")
 

@@ -1,5 +1,7 @@
 """Removing an apiserver from all proxies and restoring it, and stopping it during work on its etcd member."""
 
+import re
+import subprocess
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -9,7 +11,7 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.workflows.guards import balancers
-from kbootstrap.workflows.guards.balancers import apiserver_stopped, out_of_balancers
+from kbootstrap.workflows.guards.balancers import START_ON_RELEASE, apiserver_stopped, out_of_balancers
 from tests.golden.contexts import TOPOLOGIES
 from tests.local_host import shell
 from tests.unit.workflows.guards.stage import BROKEN, Stage
@@ -34,7 +36,8 @@ def serving(cluster: Cluster = VIP, names: Sequence[str] = ()) -> Stage:
     stage = Stage(cluster, names)
     stage.expect(READY)
     stage.expect(".*kube-endpoint (out|in) .*")
-    stage.expect("systemctl (is-active --quiet|stop|start|start --no-block) kube-apiserver.service")
+    stage.expect("systemctl (is-active --quiet|stop|start) kube-apiserver.service")
+    stage.expect(re.escape(START_ON_RELEASE))
     return stage
 
 
@@ -144,9 +147,10 @@ def test_an_apiserver_is_stopped_while_its_etcd_is_worked_on() -> None:
     stage = serving()
     with apiserver_stopped(stage.ctx("cp1")):
         assert stage.hosts["cp1"].commands[-1] == STOP
+        assert stage.hosts["cp1"].held == [START_ON_RELEASE]
         assert proxy_commands(stage) == {name: [OUT] for name in CONTROL_PLANE}
     commands = [line for line in stage.hosts["cp1"].commands if not line.startswith("curl")]
-    assert commands == [ACTIVE, OUT, STOP, START, IN]
+    assert commands == [ACTIVE, OUT, START_ON_RELEASE, STOP, START, IN]
     assert [line for name in ("cp2", "cp3") for line in stage.hosts[name].commands] == [OUT, IN] * 2
 
 
@@ -154,8 +158,18 @@ def test_failed_work_restarts_and_restores_the_apiserver() -> None:
     stage = serving()
     with pytest.raises(CommandFailed, match="could not restart it"), apiserver_stopped(stage.ctx("cp1")):
         raise BROKEN
-    assert stage.hosts["cp1"].commands[-2] == "systemctl start --no-block kube-apiserver.service"
+    assert START_ON_RELEASE in stage.hosts["cp1"].commands
+    assert not stage.hosts["cp1"].held
     assert proxy_commands(stage) == {name: [OUT, RELEASED] for name in CONTROL_PLANE}
+
+
+def test_the_apiserver_starts_when_the_session_ends() -> None:
+    script = f'systemctl() {{ echo "$@"; }}; {START_ON_RELEASE}'
+    with subprocess.Popen(["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as session:
+        assert session.stdout.readline() == "\n"
+        with pytest.raises(subprocess.TimeoutExpired):
+            session.wait(0.1)
+        assert session.communicate()[0] == "start --no-block kube-apiserver.service\n"
 
 
 def test_an_inactive_apiserver_is_not_started() -> None:
