@@ -79,7 +79,7 @@ JSON_FIELDS = {
     "verify.reports.report.Reason": "message expected found command output hint",
     "verify.reports.report.Outcome": "subject suite test title verdict seconds finding",
     "workflows.access.issued.IssuedKubeconfig": (
-        "id user groups admin revocable issued issued_by expires ca ca_key revoked"
+        "id user groups admin revocable issued issued_by expires ca_key revoked deferred"
     ),
     "workflows.access.operations.Revocation": "revoked irrevocable unrecorded",
     "workflows.backups.operations.CopyCheck": "place=location id ok reason",

@@ -1,11 +1,12 @@
 """Digests that distinguish versions of a PKI file without revealing secrets."""
 
+import base64
 import hashlib
 import re
 from pathlib import PurePosixPath
 
 from cryptography.exceptions import UnsupportedAlgorithm
-from cryptography.hazmat.primitives.serialization import Encoding, load_pem_public_key
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_pem_public_key
 
 from kbootstrap.pki.keys import public_key_of, public_pem
 from kbootstrap.pki.pem import certificates
@@ -45,3 +46,10 @@ def public_keys(content: bytes) -> list[bytes]:
     except UnsupportedAlgorithm as error:
         raise ValueError(str(error)) from error
     return [public_pem(key) for key in (*keys, *(certificate.public_key() for certificate in certificates(content)))]
+
+
+def key_ids(content: bytes) -> list[str]:
+    """Return the ID of each of `public_keys(content)`, computed like the `kid` of a service account token."""
+    keys = (load_pem_public_key(pem) for pem in public_keys(content))
+    digests = (hashlib.sha256(key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)) for key in keys)
+    return [base64.urlsafe_b64encode(digest.digest()).decode().rstrip("=") for digest in digests]

@@ -122,13 +122,13 @@ def test_while_the_api_is_down_only_break_glass_works_and_up_completes_a_revocat
     user = issue(bed, "--admin")
     bed.on_all("systemctl stop kube-apiserver", bed.control_planes, timeout=120)
     try:
-        bed.run("kubeconfig", "--output=-").expect(5, "--break-glass")
+        deferred = issue(bed, "--admin")
         emergency = issue(bed, "--break-glass", "--ttl=10m")
         bed.run("access", "revoke", user.name).expect(7, "not revoked yet")
         bed.run("access", "list").expect(7, "unconfirmed", emergency.name)
     finally:
         bed.run("up").expect(0, "still had permissions")
-    assert (user.responses(), emergency.responses()) == ({"forbidden"}, {"ok"})
+    assert (user.responses(), emergency.responses(), deferred.responses()) == ({"forbidden"}, {"ok"}, {"ok"})
     assert "system:masters" in emergency.kubectl("auth whoami")
     commands = [run["command"] for run in json.loads(bed.run("history", "--json").out)["runs"]]
     assert any(command.startswith(f"kubeconfig --break-glass --user {emergency.name}") for command in commands)

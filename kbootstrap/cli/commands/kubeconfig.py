@@ -104,7 +104,7 @@ def kubeconfig(
         typer.Option(
             "--break-glass",
             help="For emergencies: bypass RBAC as system:masters, for 8h by default and 24h at most. Irrevocable,"
-            " shown in `history`, and can be issued while the API is down.",
+            " and shown in `history`.",
         ),
     ] = False,
     irrevocable: Annotated[

@@ -5,7 +5,6 @@ else uses, and one ClusterRoleBinding gives that identity all its permissions: c
 the user and groups that the kubeconfig is for. Revocation removes the identity from the binding.
 """
 
-import hashlib
 import json
 import re
 from dataclasses import dataclass
@@ -38,11 +37,11 @@ class IssuedKubeconfig:
     issued: str
     issued_by: str
     expires: str
-    ca: str
-    """The SHA-256 fingerprint of the CA certificate that signed it, in hex."""
     ca_key: str
-    """The `key_digest` of that CA, which stays the same when the CA's certificate is reissued."""
+    """The key ID of the CA that signed it, which stays the same when the CA's certificate is reissued."""
     revoked: str = ""
+    deferred: bool = False
+    """Whether it was issued while the API was down, so that `up` must create its binding."""
 
     @classmethod
     def parse(cls, text: str | bytes) -> Self | None:
@@ -79,11 +78,6 @@ class IssuedKubeconfig:
 def identity_of(user: str, kubeconfig_id: str) -> str:
     """Return the unique user name in the certificate of a revocable kubeconfig."""
     return f"kbootstrap:{user.encode()[:_USER_BYTES].decode(errors='ignore')}:{kubeconfig_id}"
-
-
-def key_digest(public_key: bytes) -> str:
-    """Return the SHA-256 digest of a public key (PEM), in hex."""
-    return hashlib.sha256(public_key).hexdigest()
 
 
 def rbac_objects(record: IssuedKubeconfig) -> list[Object]:

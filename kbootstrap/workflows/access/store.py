@@ -20,12 +20,12 @@ from kbootstrap.facts.fact import CommandFact, scale_assignment
 from kbootstrap.facts.kubernetes.api import items, list_path, parse_responses, request_script
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.pki.digests import public_keys
+from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
-from kbootstrap.workflows.access.issued import RBAC, RECORD, IssuedKubeconfig, key_digest, rbac_objects
+from kbootstrap.workflows.access.issued import RBAC, RECORD, IssuedKubeconfig, rbac_objects
 from kbootstrap.workflows.hosts.gather import gather_facts_over
 from kbootstrap.workflows.hosts.parallel import on_all
 
@@ -85,7 +85,7 @@ class Records:
     api_hosts: tuple[str, ...]
     """The hosts that can reach the API."""
     ca_keys: frozenset[str]
-    """The digests of the keys of all CAs that a host trusts."""
+    """The IDs of the keys of all CAs that a host trusts."""
 
     def is_bound(self, record: IssuedKubeconfig) -> bool:
         """Whether the API is known to give permissions to the kubeconfig's identity."""
@@ -93,7 +93,7 @@ class Records:
         return binding is not None and binding.is_bound
 
     def state(self, record: IssuedKubeconfig) -> str:
-        """Return `valid`, `revoked`, `revoking` (but still bound), `ended` (by a new CA) or `unbound` (by hand)."""
+        """Return `valid`, `revoked`, `revoking` (but still bound), `ended` (by a new CA) or `unbound`."""
         if record.revoked and not self.is_bound(record):
             return "revoked"
         if record.ca_key not in self.ca_keys:
@@ -115,7 +115,7 @@ def read_records(cluster: Cluster, connections: Mapping[str, Connection]) -> Rec
     ca_keys: set[str] = set()
     for facts in seen.values():
         with suppress(ValueError):  # damaged on this host
-            ca_keys.update(map(key_digest, public_keys(facts[bundle].content)))
+            ca_keys.update(key_ids(facts[bundle].content))
     installed = (name for name, facts in seen.items() if facts[bundle].exists or facts[HostRecords()])
     on_hosts = {name: seen[name][HostRecords()] for name in installed}
     api_hosts = tuple(name for name, facts in seen.items() if facts[Bindings()] is not None)
@@ -178,13 +178,15 @@ def sync_records(
 ) -> None:
     """Revoke the kubeconfigs that are still bound, and bring all copies of the records up to date. Only warns.
 
-    Missing bindings are recreated only if etcd was just `restored`: otherwise somebody deleted them on purpose.
+    A missing binding is created only if it was deferred or etcd was just `restored`: otherwise somebody deleted it.
     """
     found = read_records(cluster, connections)
     records = found.unexpired()
     write_to_hosts(connections, found, records)
     revived = [record for record in records if record.revoked and found.is_bound(record)]
-    missing = [record for record in records if restored and record.id not in (found.bindings or {})]
+    missing = [
+        record for record in records if (restored or record.deferred) and record.id not in (found.bindings or {})
+    ]
     if found.bindings is None:
         if any(record.revoked for record in records):
             emit(Note("revoked kubeconfigs could not be checked: run `kbootstrap access list`", level="warning"))

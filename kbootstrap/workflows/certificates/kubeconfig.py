@@ -6,25 +6,24 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 
-from cryptography.hazmat.primitives.hashes import SHA256
-
 from kbootstrap.components.cluster.admin import ADMIN_GROUP
 from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.lock import new_owner
-from kbootstrap.errors import CheckFailed, KbootstrapError, PreflightFailed
+from kbootstrap.errors import CheckFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import CA
+from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.keys import public_key_of
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.access.issued import ID_BYTES, IssuedKubeconfig, identity_of, key_digest
+from kbootstrap.workflows.access.issued import ID_BYTES, IssuedKubeconfig, identity_of
 from kbootstrap.workflows.access.operations import connect_control_planes, record_in_history
 from kbootstrap.workflows.access.store import read_records, write_bindings, write_to_hosts
 
@@ -52,7 +51,7 @@ def issue_kubeconfig(
 ) -> Iterator[tuple[str, IssuedKubeconfig]]:
     """Yield a new kubeconfig and its record. It is revoked if the `with` block, which delivers it, fails.
 
-    Raises PreflightFailed if it is revocable and the API is down. An irrevocable one needs only SSH to one host.
+    It needs only SSH to one host. If the API is down, a revocable one gets its permissions from the next `up`.
     """
     with connect_control_planes(cluster) as connections:
         text, record = make_kubeconfig(cluster, find_ca(connections), options)
@@ -61,10 +60,9 @@ def issue_kubeconfig(
             try:
                 write_bindings(connections, found, [record])
             except KbootstrapError as error:
-                raise PreflightFailed(
-                    f"a revocable kubeconfig needs the API: {(error.output or error.message).splitlines()[-1]}",
-                    hint="see `kbootstrap status`; `kbootstrap kubeconfig --break-glass` works without the API",
-                ) from error
+                record, reason = replace(record, deferred=True), (error.output or error.message).splitlines()[-1]
+                warning = "this kubeconfig works only after the next `kbootstrap up`; --break-glass does not need that"
+                emit(Note(f"{reason}: {warning}", level="warning"))
         try:
             yield text, record
         except KbootstrapError:
@@ -100,8 +98,7 @@ def make_kubeconfig(cluster: Cluster, ca: CA, options: KubeconfigOptions) -> tup
         issued=current_time(),
         issued_by=new_owner("kubeconfig").who,
         expires=first_certificate(certificate).not_valid_after_utc.isoformat(),
-        ca=ca.signer.fingerprint(SHA256()).hex(),
-        ca_key=key_digest(public_key_of(ca.key)),
+        ca_key=key_ids(public_key_of(ca.key))[0],
     )
     text = kubeconfig_text(
         server_url=f"https://{cluster.endpoint_host}:{cluster.settings.endpoint.port}",

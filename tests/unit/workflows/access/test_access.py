@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError, PreflightFailed, Unreachable
+from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError, Unreachable
 from kbootstrap.events import ignore
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.workflows.access import store
@@ -79,18 +79,17 @@ def test_a_binding_that_was_deleted_by_hand_is_not_recreated(world: World) -> No
     assert world.states() == {record.id: "unbound"}
 
 
-def test_without_the_api_only_an_irrevocable_kubeconfig_is_issued_and_revocation_is_deferred(world: World) -> None:
+def test_without_the_api_permissions_and_revocations_are_deferred(world: World) -> None:
     record = world.issue()
     world.has_api = False
-    with pytest.raises(PreflightFailed, match="needs the API"):
-        world.issue()
+    deferred = world.issue("bob")
     emergency = world.issue("ada", ("system:masters",), revocable=False)
     assert "kubeconfig --break-glass --user ada" in (world.directory / "cp2" / "access.jsonl").read_text()
     with pytest.raises(CheckFailed, match="not revoked yet"):
         revoke(CLUSTER, "ada")
     world.has_api = True
     world.sync()
-    assert world.states() == {record.id: "revoked", emergency.id: "valid"}
+    assert world.states() == {record.id: "revoked", deferred.id: "valid", emergency.id: "valid"}
     assert revoke(CLUSTER, "ada").irrevocable == (emergency,)
 
 

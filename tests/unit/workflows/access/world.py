@@ -34,7 +34,6 @@ EXAMPLE = IssuedKubeconfig(
     issued="2026-11-21T03:46:41+00:00",
     issued_by="root@operations",
     expires="2126-12-21T03:46:41+00:00",
-    ca="0" * 64,
     ca_key="1" * 64,
 )
 
