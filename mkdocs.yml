@@ -54,6 +54,7 @@ nav:
           - how-to/certificates.md
           - how-to/certificate-renewal.md
           - how-to/own-ca.md
+          - how-to/rotation.md
       - Recover:
           - how-to/troubleshooting.md
           - how-to/backups.md

@@ -29,6 +29,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "status": ("status",),
     "pages": ("open",),
     "certs": ("certs",),
+    "rotate": ("rotate",),
     "verify": ("verify",),
     "backup": ("backup",),
     "etcd": ("etcd",),

@@ -83,6 +83,7 @@ _APISERVER_FILES = (
     paths.ETCD_CA_KEY,
     paths.FRONT_PROXY_CA_KEY,
     paths.SERVICE_ACCOUNT_PRIVATE,
+    paths.ROTATION,
     paths.ENCRYPTION_CONFIG,
     *(directory / REPLACED for directory in (paths.KUBERNETES, paths.PKI, paths.ETCD_CA_KEY.parent)),
 )

@@ -8,6 +8,7 @@ from cryptography import x509
 from kbootstrap.pki.encryption import Encryption
 from kbootstrap.pki.keys import public_key_of, public_pem
 from kbootstrap.pki.pem import certificates
+from kbootstrap.pki.rotation_record import RotationRecord
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,3 +53,4 @@ class Pki:
     encryption: Encryption
     loaded_encryption: Mapping[str, Encryption | None] = field(default_factory=dict, compare=False)
     """The EncryptionConfiguration that each host's apiserver runs or would start with; None for an unreachable host."""
+    rotation: RotationRecord = field(default_factory=RotationRecord, compare=False)

@@ -98,8 +98,12 @@ def ensure_key(config: Encryption | None = None) -> Encryption:
     config = config or Encryption({})
     if any(provider != IDENTITY for provider in config.providers(SECRETS)):
         return config
-    key = secretbox(base64.b64encode(secrets.token_bytes(_KEY_BYTES["secretbox"][0])).decode())
-    return config.with_rules({SECRETS: (key, IDENTITY)})
+    return config.with_rules({SECRETS: (secretbox(new_secret()), IDENTITY)})
+
+
+def new_secret() -> str:
+    """Generate a secretbox key, in base64."""
+    return base64.b64encode(secrets.token_bytes(_KEY_BYTES["secretbox"][0])).decode()
 
 
 def parse_encryption(content: bytes) -> Encryption:

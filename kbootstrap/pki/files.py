@@ -22,6 +22,7 @@ def pki_files(pki: Pki) -> tuple[PkiFile, ...]:
     An interrupted run then never leaves a public file without its private key, and `recover_pki` can add the rest.
     """
     return (
+        *([PkiFile(paths.ROTATION, pki.rotation.content, secret=True)] if pki.rotation.revision else []),
         PkiFile(paths.CA_KEY, pki.kubernetes.key, secret=True),
         PkiFile(paths.CA_CERTIFICATE, pki.kubernetes.certificate, secret=False),
         PkiFile(paths.ETCD_CA_KEY, pki.etcd.key, secret=True),

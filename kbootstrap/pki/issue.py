@@ -15,6 +15,7 @@ from kbootstrap.pki.spec import CertificateSpec
 
 CLOCK_SKEW = timedelta(minutes=5)
 """How far certificates are backdated, so that hosts whose clocks are behind accept them immediately."""
+_FOREVER = timedelta(days=36500)
 
 
 def create_ca(common_name: str, organization: str, now: datetime, days: int, key: bytes | None = None) -> CA:
@@ -29,10 +30,20 @@ def create_ca(common_name: str, organization: str, now: datetime, days: int, key
     return CA(builder.sign(private, SHA256()).public_bytes(PEM), private_pem(private))
 
 
-def issue_certificate(
-    ca: CA, spec: CertificateSpec, now: datetime, days: float, private: bytes | None = None
-) -> tuple[bytes, bytes]:
-    """Issue a certificate for `spec`. Return it and its private key, both PEM. The key is `private`, or a new one.
+def cross_sign(ca: CA, successor: x509.Certificate, now: datetime) -> bytes:
+    """Certify a generated CA with its predecessor `ca`, so that clients that trust only `ca` accept what it signs.
+
+    The cross-certificate does not expire: it is useful only while `ca` is valid, and must never need attention.
+    """
+    builder = _builder(successor.subject, ca.signer.subject, successor.public_key(), now, now + _FOREVER)
+    builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+    builder = builder.add_extension(_key_usage(signs_certificates=True), critical=True)
+    builder = builder.add_extension(x509.AuthorityKeyIdentifier(key_identifier(ca.signer), None, None), critical=False)
+    return builder.sign(load_private(ca.key), SHA256()).public_bytes(PEM)
+
+
+def issue_certificate(ca: CA, spec: CertificateSpec, now: datetime, days: float) -> tuple[bytes, bytes]:
+    """Issue a certificate for `spec`. Return it and its new private key, both PEM.
 
     The certificate never outlives the CA. Raises InvalidInput for names that are not valid in a certificate, and
     PkiUnusable if the CA has expired or is damaged.
@@ -48,7 +59,7 @@ def issue_certificate(
     if end <= now:
         raise PkiUnusable(
             f"the CA {signer.subject.rfc4514_string()} expired on {end:%Y-%m-%d} and cannot sign certificates",
-            hint="replace the CA manually; docs/how-to/certificates.md lists what depends on it",
+            hint="`kbootstrap rotate all --no-backup` replaces the CAs",
         )
     key = new_key() if private is None else load_private(private)
     try:

@@ -15,6 +15,8 @@ FRONT_PROXY_CA_CERTIFICATE = PKI / "front-proxy-ca.crt"
 FRONT_PROXY_CA_KEY = PKI / "front-proxy-ca.key"
 SERVICE_ACCOUNT_PUBLIC = PKI / "sa.pub"
 SERVICE_ACCOUNT_PRIVATE = PKI / "sa.key"
+ROTATION = PKI / "rotation.json"
+"""The record of key rotations. Exists only after the first one has begun."""
 ENCRYPTION_CONFIG = KUBERNETES / "encryption.yaml"
 RUNNING_ENCRYPTION_CONFIG = PurePosixPath("/run/kube-apiserver/encryption.yaml")
 """A copy of the encryption keys that the apiserver has in memory, created when it starts and removed when it stops."""

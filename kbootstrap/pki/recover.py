@@ -22,17 +22,12 @@ from kbootstrap.pki.issue import create_ca
 from kbootstrap.pki.keys import public_key_of
 from kbootstrap.pki.pem import certificates, is_signed_by
 from kbootstrap.pki.rotation import add_readers, merge_configs, parse_valid
+from kbootstrap.pki.rotation_record import PAIRS, RotationRecord, newest_record
 
-PAIRS = (
-    (paths.CA_CERTIFICATE, paths.CA_KEY),
-    (paths.ETCD_CA_CERTIFICATE, paths.ETCD_CA_KEY),
-    (paths.FRONT_PROXY_CA_CERTIFICATE, paths.FRONT_PROXY_CA_KEY),
-    (paths.SERVICE_ACCOUNT_PUBLIC, paths.SERVICE_ACCOUNT_PRIVATE),
-)
-"""Pairs of a public file and its private key."""
-
-PKI_PATHS = (*(path for pair in PAIRS for path in pair), paths.ENCRYPTION_CONFIG)
-"""All PKI files on a control-plane host."""
+PKI_PATHS = (*(path for pair in PAIRS.values() for path in pair), paths.ENCRYPTION_CONFIG)
+"""The PKI files that every control-plane host must have."""
+KEY_FILES = (*PKI_PATHS, paths.ROTATION)
+"""The files without which etcd's data is useless, and the record of their rotations, if there is one."""
 
 Files = dict[PurePosixPath, bytes]
 Versions = dict[str, dict[str, bytes]]
@@ -44,7 +39,7 @@ class PkiScan:
     """The PKI files and cluster remnants found on the hosts."""
 
     files: Mapping[str, Mapping[PurePosixPath, bytes]] = field(repr=False)
-    """The content of the existing PKI_PATHS and RUNNING_ENCRYPTION_CONFIG files, by control-plane host."""
+    """The content of the existing KEY_FILES and RUNNING_ENCRYPTION_CONFIG files, by control-plane host."""
     remnants: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Paths that show that a host was part of a cluster, such as etcd data, by host."""
     unreachable: tuple[str, ...] = ()
@@ -61,7 +56,8 @@ def recover_pki(scan: PkiScan, cluster_name: str, now: datetime, days: int) -> P
     Raises PkiUnusable, with all reasons, if the hosts conflict or a cluster may exist that needs a missing file.
     A CA that an interrupted first run did not create is generated, valid for `days` days.
     """
-    found, problems = _consistent_files(scan.files)
+    rotation = newest_record(scan.files.values())
+    found, problems = _consistent_files(_current_files(scan.files, rotation))
     problems += _check_pairs(found, {problem.file for problem in problems})
     encryption, loaded = _merge_encryption(scan)
     if encryption is None:
@@ -75,7 +71,22 @@ def recover_pki(scan: PkiScan, cluster_name: str, now: datetime, days: int) -> P
     derivable = [paths.SERVICE_ACCOUNT_PUBLIC] if paths.SERVICE_ACCOUNT_PRIVATE in found else []
     if missing := [path for path in PKI_PATHS if path not in found and path not in derivable]:
         _require_no_cluster(scan, missing)
-    return replace(_complete_pki(found, cluster_name, now, days), loaded_encryption=loaded) if found else None
+    if not found:
+        return None
+    pki = _complete_pki(found, cluster_name, now, days)
+    kubernetes = replace(pki.kubernetes, chain=rotation.cross_chain(pki.kubernetes.key))
+    return replace(pki, kubernetes=kubernetes, loaded_encryption=loaded, rotation=rotation)
+
+
+def _current_files(files: Mapping[str, Mapping[PurePosixPath, bytes]], rotation: RotationRecord) -> dict[str, Files]:
+    """Return the hosts' files at the rotation's stage, without copies that have a retired key while others do not."""
+    staged = {host: rotation.staged(found) for host, found in files.items()}
+    for path in (path for pair in PAIRS.values() for path in pair) if rotation.retired else ():
+        copies = [found for found in staged.values() if found.get(path, b"").strip()]
+        retired = [found for found in copies if rotation.is_retired(found[path])]
+        for found in retired if len(retired) < len(copies) else ():
+            del found[path]
+    return staged
 
 
 def _merge_encryption(scan: PkiScan) -> tuple[Encryption | None, dict[str, Encryption | None]]:
@@ -97,7 +108,7 @@ def _consistent_files(files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> tup
     """Return the certificates and keys whose valid copies agree across hosts, and the problems with the others."""
     found: Files = {}
     problems: list[Problem] = []
-    for public, private in PAIRS:
+    for public, private in PAIRS.values():
         publics, damaged_public = _versions(files, public, partial(content_digest, public))
         privates, damaged_private = _versions(files, private, partial(content_digest, private))
         problems += (*damaged_public, *damaged_private)
@@ -184,7 +195,7 @@ def _check_pairs(found: Files, known: set[str | None]) -> list[Problem]:
     `known` lists the files that already have a problem; these private keys are skipped.
     """
     problems = []
-    for public, private in PAIRS:
+    for public, private in PAIRS.values():
         if public not in found or str(private) in known:
             continue
         if private not in found:

@@ -1,6 +1,6 @@
 """Merging of the hosts' EncryptionConfigurations, and the safe order in which apiservers adopt a new key.
 
-No key is dropped, and no apiserver starts to encrypt with a key before all others can decrypt with it.
+Only `with_new_key` drops a key, and no apiserver starts to encrypt with a key before all others can decrypt with it.
 """
 
 from collections import Counter
@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers, parse_encryption
+from kbootstrap.pki.rotation_record import Stage
 
 
 def parse_valid(files: Mapping[str, bytes]) -> dict[str, Encryption]:
@@ -62,6 +63,21 @@ def first_stage(wanted: Encryption, host: str, loaded: Mapping[str, Encryption |
         writer = providers[0] if known else current.providers(resource)[0]
         rules[resource] = tuple(dict.fromkeys((writer, *providers)))
     return wanted if rules == wanted.rules else Encryption(rules)
+
+
+def with_new_key(config: Encryption, key: Provider, stage: Stage) -> Encryption:
+    """Return `config` at a stage of the rotation to `key`, which replaces all keys in the file.
+
+    A resource that a KMS plugin encrypts, or that is not encrypted, stays so.
+    """
+    rules = {}
+    for resource, providers in config.rules.items():
+        if not any(provider.secret for provider in providers):
+            continue
+        writer = key if providers[0].secret and stage != Stage.TRUST else providers[0]
+        kept = (provider for provider in providers if not (provider.secret and stage == Stage.DROP))
+        rules[resource] = tuple(dict.fromkeys((writer, key, *kept)))
+    return config.with_rules(rules)
 
 
 def exclusive_keys(config: Encryption, others: Sequence[Encryption]) -> list[Provider]:

@@ -20,7 +20,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change, fingerprint, quote
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
 from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
-from kbootstrap.workflows.converge.apply import journaled_run, locked_run
+from kbootstrap.workflows.converge.apply import Run, journaled_run, locked_run
 from kbootstrap.workflows.converge.dry_run import Preview, require_unlocked
 from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.guards.balancers import out_of_balancers
@@ -75,24 +75,29 @@ def maintain(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Plan:
     Raises Unreachable, Locked and PreflightFailed before any change; later CommandFailed and CheckFailed.
     """
     with _connect(cluster) as connections, locked_run(cluster, connections, new_owner(wanted.command), emit) as run:
-        plan, quota = _checked_plan(cluster, connections, wanted, run.emit), etcd.quota_bytes(cluster)
+        return run_maintenance(cluster, connections, wanted, run)
 
-        def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
-            host = cluster.host(task.host)
-            stops_apiserver = kube_apiserver.UNIT in defrag.units_to_stop(cluster, host) and not plan.tasks_of("disarm")
-            ctx = GuardContext(cluster, host, connections, run.owner.run, run.emit)
-            return [out_of_balancers(ctx)] if stops_apiserver else []
 
-        with journaled_run(connections, plan, run):
-            Runner(
-                plan=plan,
-                connections=connections,
-                deliver=lambda _connection, _digests: "",
-                checks=lambda task: [below_quota(quota, wanted)] if task.phase == "quota" and quota else [],
-                guards=guards,
-                emit=run.emit,
-                scale=cluster.settings.timeouts.scale,
-            ).run()
+def run_maintenance(cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, run: Run) -> Plan:
+    """Do the work of `maintain` on hosts that are already locked."""
+    plan, quota = _checked_plan(cluster, connections, wanted, run.emit), etcd.quota_bytes(cluster)
+
+    def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
+        host = cluster.host(task.host)
+        stops_apiserver = kube_apiserver.UNIT in defrag.units_to_stop(cluster, host) and not plan.tasks_of("disarm")
+        ctx = GuardContext(cluster, host, connections, run.owner.run, run.emit)
+        return [out_of_balancers(ctx)] if stops_apiserver else []
+
+    with journaled_run(connections, plan, run):
+        Runner(
+            plan=plan,
+            connections=connections,
+            deliver=lambda _connection, _digests: "",
+            checks=lambda task: [below_quota(quota, wanted)] if task.phase == "quota" and quota else [],
+            guards=guards,
+            emit=run.emit,
+            scale=cluster.settings.timeouts.scale,
+        ).run()
     return plan
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import yaml
 
 from kbootstrap.components.cluster.manifests import Manifests
+from kbootstrap.components.cluster.retired_cas import RetiredCas
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_USER
 from kbootstrap.components.node import network_policies
@@ -57,7 +58,10 @@ def rbac(ctx: HostContext) -> list[Step]:
 
     Healthy when `kubectl logs` works and flanneld's journal has no "forbidden".
     """
-    return [Manifests.from_yaml("rbac", _rbac_yaml(ctx.cluster))] if is_first_control_plane(ctx) else []
+    if not is_first_control_plane(ctx):
+        return []
+    permissions = Manifests.from_yaml("rbac", _rbac_yaml(ctx.cluster))
+    return [permissions, RetiredCas(ctx.pki)] if ctx.pki.rotation.retired else [permissions]
 
 
 def coredns(ctx: HostContext) -> list[Step]:

@@ -20,6 +20,7 @@ from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.backup import Backup, Target
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
+from kbootstrap.pki.recover import KEY_FILES
 from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File
@@ -64,19 +65,6 @@ _DEFAULTS: Mapping[str, Mapping[str, str]] = MappingProxyType(
 
 _READ_METRICS = f"eval \"$(sed -n 's/^readonly METRICS=/METRICS=/p' {SCRIPT})\""
 """Shell code that sets METRICS to the directory that the installed script writes to."""
-
-KEYS = (
-    paths.CA_CERTIFICATE,
-    paths.CA_KEY,
-    paths.ETCD_CA_CERTIFICATE,
-    paths.ETCD_CA_KEY,
-    paths.FRONT_PROXY_CA_CERTIFICATE,
-    paths.FRONT_PROXY_CA_KEY,
-    paths.SERVICE_ACCOUNT_PUBLIC,
-    paths.SERVICE_ACCOUNT_PRIVATE,
-    paths.ENCRYPTION_CONFIG,
-)
-"""The files without which etcd's data is useless. Everything else under /etc/kubernetes is derived from them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +170,7 @@ def _key_digests(ctx: HostContext) -> Step:
     """Write checksums of the PKI files, so that a backup detects a damaged certificate or key without parsing it."""
     if not ctx.host.is_control_plane:
         return Absent(KEY_DIGESTS)
-    files = (file for file in pki_files(ctx.pki) if file.path != paths.ENCRYPTION_CONFIG)
+    files = (file for file in pki_files(ctx.pki) if file.path not in (paths.ENCRYPTION_CONFIG, paths.ROTATION))
     lines = "".join(f"{hashlib.sha256(file.content).hexdigest()}  {file.path}\n" for file in files)
     return File(KEY_DIGESTS, lines.encode(), 0o600, secret=True)  # masked: each plan for a new cluster has other keys
 
@@ -197,7 +185,7 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         kubernetes=str(cluster.kubernetes),
         keep=tuple(f"{period}={count}" for period, count in keep if period != "changes_hours"),
         changes_hours=keep.changes_hours,
-        keys=tuple(str(path.relative_to("/")) for path in KEYS),
+        keys=tuple(str(path.relative_to("/")) for path in KEY_FILES),
         metrics=shlex.quote(str(wanted.metrics)),
         upload=wanted.upload,
         bandwidth=wanted.bandwidth,

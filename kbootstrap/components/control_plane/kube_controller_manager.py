@@ -7,6 +7,7 @@ from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.controllers import client_flags
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER_UNIT
+from kbootstrap.components.control_plane.pki import has_bundle
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.service import (
     CRITICAL_POD_OOM_SCORE,
@@ -20,7 +21,6 @@ from kbootstrap.components.service import (
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.pki import paths
-from kbootstrap.pki.pem import PEM, certificates
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Step
@@ -68,20 +68,13 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
         paths.SERVICE_ACCOUNT_PRIVATE,
     )
     files = flag_files(ctx, "kube_controller_manager")
-    bundled = _has_bundle(ctx)
     return [
         CONTROLLER_MANAGER.activate(ctx),
-        *([File(paths.CA_SIGNER, ctx.pki.kubernetes.signer.public_bytes(PEM))] if bundled else []),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         File(RELEASE_SCRIPT, release_script(KUBECTL.path(), KUBECONFIG), 0o755),
         *files.around(service.steps(UNIT, *inputs, *files.paths)),
-        *([] if bundled else [Absent(paths.CA_SIGNER)]),
+        *([] if has_bundle(ctx) else [Absent(paths.CA_SIGNER)]),
     ]
-
-
-def _has_bundle(ctx: HostContext) -> bool:
-    """Whether ca.crt has several certificates. The controller-manager exits unless its signing file has exactly one."""
-    return len(list(certificates(ctx.pki.kubernetes.certificate))) > 1
 
 
 def release_script(kubectl: PurePosixPath, config: PurePosixPath) -> bytes:
@@ -104,7 +97,7 @@ def _arguments(ctx: HostContext) -> tuple[str, ...]:
             "client-ca-file": paths.CA_CERTIFICATE,
             "root-ca-file": paths.CA_CERTIFICATE,
             "requestheader-client-ca-file": paths.FRONT_PROXY_CA_CERTIFICATE,
-            "cluster-signing-cert-file": paths.CA_SIGNER if _has_bundle(ctx) else paths.CA_CERTIFICATE,
+            "cluster-signing-cert-file": paths.CA_SIGNER if has_bundle(ctx) else paths.CA_CERTIFICATE,
             "cluster-signing-key-file": paths.CA_KEY,
             "service-account-private-key-file": paths.SERVICE_ACCOUNT_PRIVATE,
             **TLS_FLAGS,

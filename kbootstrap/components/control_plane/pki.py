@@ -5,6 +5,7 @@ from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import Encryption
 from kbootstrap.pki.files import pki_files
+from kbootstrap.pki.pem import PEM, certificates
 from kbootstrap.pki.rotation import first_stage
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
@@ -28,6 +29,8 @@ def key_files(ctx: HostContext) -> list[Step]:
             for file in pki_files(ctx.pki)
             if file.path != paths.ENCRYPTION_CONFIG
         ]
+        if has_bundle(ctx):
+            files.append(File(paths.CA_SIGNER, ctx.pki.kubernetes.signer.public_bytes(PEM)))
         files.append(_encryption_file(_first_stage(ctx)))
     else:
         files = [
@@ -35,6 +38,11 @@ def key_files(ctx: HostContext) -> list[Step]:
             File(paths.ETCD_CA_CERTIFICATE, ctx.pki.etcd.certificate, secret=True),
         ]
     return [*directories, *files]
+
+
+def has_bundle(ctx: HostContext) -> bool:
+    """Whether ca.crt has several certificates. The controller-manager exits unless its signing file has exactly one."""
+    return len(list(certificates(ctx.pki.kubernetes.certificate))) > 1
 
 
 def final_encryption(ctx: HostContext) -> list[Step]:

@@ -41,8 +41,13 @@ def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
     return [
         Command(
             f"snapshot etcd and the cluster's keys to {DIRECTORY}",
-            render("etcd/snapshot.sh.j2", _Snapshot(name)).decode(),
+            snapshot_script(name),
             unless=f"{f'{skip_if} || ' if skip_if else ''}! systemctl is-active --quiet etcd ||"
             f" find -H {DIRECTORY} -name '{name}-*.sha256' -mmin -{FRESH_MINUTES} 2>/dev/null | grep -q .",
         )
     ]
+
+
+def snapshot_script(name: str) -> str:
+    """Render the script that takes a snapshot. `name` begins with `before-` or `after-`."""
+    return render("etcd/snapshot.sh.j2", _Snapshot(name)).decode()

@@ -11,20 +11,24 @@ from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
 from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
 from kbootstrap.components.node.flannel import before_kubelet
 from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_servers
+from kbootstrap.components.node.tokens import refreshing_tokens
 from kbootstrap.components.objects import deep_merge, yaml_file
-from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, PRIVATE, Service, flags
+from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, PRIVATE, Service, flags, unit_path
 from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
+from kbootstrap.facts.installed.tokens import PodTokens
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.model.reference import ports
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
+from kbootstrap.steps.unit import Unit
 
 UNIT = "kubelet.service"
 PORT = ports.KUBELET
 """The port of the kubelet API."""
 DIRECTORY = PurePosixPath("/var/lib/kubelet")
+POD_TOKENS = PodTokens(DIRECTORY / "pods")
 CONFIG = DIRECTORY / "config.yaml"
 SERVING = DIRECTORY / "pki/kubelet"
 KUBECONFIG = paths.KUBERNETES / "kubelet.conf"
@@ -85,7 +89,8 @@ def _service(ctx: HostContext) -> list[Step]:
     )
     inputs = (*KUBELET.inputs(ctx), CONFIG, KUBECONFIG, paths.CA_CERTIFICATE, *key_pair(SERVING))
     files = flag_files(ctx, "kubelet")
-    return files.around(service.steps(UNIT, *inputs, *files.paths))
+    unit = Unit(UNIT, (unit_path(UNIT), *inputs, *files.paths))
+    return files.around([service.file(UNIT), refreshing_tokens(unit, POD_TOKENS, ctx.pki.rotation)])
 
 
 def _config(ctx: HostContext) -> dict[str, Any]:

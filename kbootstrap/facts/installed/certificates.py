@@ -15,14 +15,14 @@ APPLICATIONS_DIR = "/etc/kbootstrap/edge"
 """The directory of application certificates, which kbootstrap does not issue."""
 CERTIFICATE_DIRS = ("/etc/kubernetes", "/etc/etcd", "/var/lib/kubelet/pki", APPLICATIONS_DIR)
 
-_PRINT_CERTIFICATES = r"""
-FNR == 1 { print "file " FILENAME; inside = 0 }
+PRINT_CERTIFICATES = r"""
 /-----BEGIN / { inside = /-----BEGIN CERTIFICATE-----/ }
 inside { print }
 /-----END / { inside = 0 }
 /^ *client-certificate-data: / { gsub(/"/, "", $2); print "data " $2 }
 """
-"""An awk script that prints only certificates and file names, so that private keys stay on the host."""
+"""awk rules that print only certificates, so that private keys stay on the host."""
+_PRINT_FILES = f'FNR == 1 {{ print "file " FILENAME; inside = 0 }}{PRINT_CERTIFICATES}'
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,17 +46,22 @@ class CertificateFiles(CommandFact[tuple[CertificateFile, ...]]):
             f"find -L {' '.join(map(shlex.quote, self.directories))} -type f"
             r" \( -name '*.crt' -o -name '*.pem' -o -name '*.conf' -o -name '*kubeconfig' \)"
             " ! -name 'kubelet-*-20[0-9][0-9]-*'"
-            f" -exec awk {shlex.quote(_PRINT_CERTIFICATES)} {{}} +"
+            f" -exec awk {shlex.quote(_PRINT_FILES)} {{}} +"
         )
 
     def value(self, output: bytes) -> tuple[CertificateFile, ...]:
-        files = []
-        for part in re.split(rb"^file ", output, flags=re.MULTILINE)[1:]:
-            name, *lines = part.splitlines()
-            plain = [line for line in lines if line and not line.startswith(b"data ")]
-            embedded = [_decode_base64(line.removeprefix(b"data ")) for line in lines if line.startswith(b"data ")]
-            files.append(CertificateFile(PurePosixPath(name.decode(errors="replace")), b"\n".join([*plain, *embedded])))
-        return tuple(sorted(files, key=lambda file: file.path))
+        return parse_printed_certificates(output)
+
+
+def parse_printed_certificates(output: bytes) -> tuple[CertificateFile, ...]:
+    """Parse the output of PRINT_CERTIFICATES, in which a line `file NAME` precedes each source."""
+    files = []
+    for part in re.split(rb"^file ", output, flags=re.MULTILINE)[1:]:
+        name, *lines = part.splitlines()
+        plain = [line for line in lines if line and not line.startswith(b"data ")]
+        embedded = [_decode_base64(line.removeprefix(b"data ")) for line in lines if line.startswith(b"data ")]
+        files.append(CertificateFile(PurePosixPath(name.decode(errors="replace")), b"\n".join([*plain, *embedded])))
+    return tuple(sorted(files, key=lambda file: file.path))
 
 
 def _decode_base64(text: bytes) -> bytes:

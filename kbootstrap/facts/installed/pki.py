@@ -11,7 +11,7 @@ from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
-from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
+from kbootstrap.pki.recover import KEY_FILES, PkiScan, recover_pki
 
 REMNANTS = (
     "/var/lib/etcd/member",
@@ -29,7 +29,7 @@ REMNANTS = (
 RELOAD_FLAG = "encryption-provider-config-automatic-reload"
 """With this flag an apiserver reloads the file, so the copy made at startup is outdated."""
 
-_CONTROL_PLANE_FILES = (*PKI_PATHS, paths.RUNNING_ENCRYPTION_CONFIG)
+_CONTROL_PLANE_FILES = (*KEY_FILES, paths.RUNNING_ENCRYPTION_CONFIG)
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ from types import MappingProxyType
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import CommandFailed
-from kbootstrap.pki.recover import PKI_PATHS
+from kbootstrap.pki.recover import KEY_FILES
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.archives.age import decrypt
 from kbootstrap.workflows.archives.errors import (
@@ -160,4 +160,4 @@ def read_members(tar: Path) -> dict[str, bytes]:
 def select_keys(members: Mapping[str, bytes]) -> dict[PurePosixPath, bytes]:
     """Select the cluster's keys among an archive's members, by path on a control-plane host."""
     by_path = {PurePosixPath("/") / name: content for name, content in members.items()}
-    return {path: by_path[path] for path in PKI_PATHS if path in by_path}
+    return {path: by_path[path] for path in KEY_FILES if path in by_path}

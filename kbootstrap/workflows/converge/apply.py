@@ -49,6 +49,8 @@ class Run:
     """The data that drains may delete permanently."""
     confirm: Confirm = decline
     """The callback that confirms changes that lose data."""
+    is_journaled: bool = False
+    """Whether the journal already has this run's start, so that its further plans are part of that entry."""
 
 
 @contextmanager
@@ -126,6 +128,9 @@ def journaled_run(connections: Mapping[str, Connection], plan: Planned, run: Run
 
     A run without changes is recorded only after an unsuccessful run, to mark the recovery.
     """
+    if run.is_journaled:
+        yield
+        return
     began = time.monotonic()
     entry = JournalEntry(run.owner.run, current_time(), run.owner.who, run.owner.command, "started", plan.changes)
     if not plan.changes:

@@ -1,6 +1,6 @@
 """The cluster's keys for a restore: the hosts' keys, plus those from the backup that are needed to read its data."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime
 from pathlib import PurePosixPath
@@ -8,13 +8,17 @@ from pathlib import PurePosixPath
 from kbootstrap.errors import PkiUnusable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.pki import key_files
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
-from kbootstrap.pki.rotation import add_readers, parse_valid
+from kbootstrap.pki.rotation import add_readers, exclusive_keys, parse_valid
+from kbootstrap.pki.rotation_record import PAIRS, Key
 from kbootstrap.workflows.archives.backup_keys import BACKUP, backup_pki, require_complete
 from kbootstrap.workflows.archives.errors import BackupIncomplete
+
+_ENCRYPTION = PathState(paths.ENCRYPTION_CONFIG)
 
 
 def restored_keys(
@@ -51,6 +55,21 @@ def restored_keys(
     for older in parse_valid({BACKUP: backup_keys.get(paths.ENCRYPTION_CONFIG, b"")}).values():
         encryption = add_readers(encryption, older)
     return replace(found, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again
+
+
+def describe_keys(pki: Pki, seen: Mapping[str, Facts], backup_keys: Mapping[PurePosixPath, bytes]) -> Iterator[str]:
+    """Say which of the backup's keys come back, if the keys that `restored_keys` chose are not just the hosts' own."""
+    on_hosts = {path for path in PKI_PATHS for facts in seen.values() if facts.get(PathState(path), ABSENT).content}
+    retired = [key for key, (_, private) in PAIRS.items() if pki.rotation.is_retired(backup_keys.get(private, b""))]
+    if retired:
+        yield f"the backup is from before a rotation of {', '.join(retired)}: the hosts' newer keys stay in use"
+    if Key.SERVICE_ACCOUNT in retired:
+        yield "its service account token Secrets have invalid tokens: `kbootstrap rotate service-account` renews them"
+    if not on_hosts:
+        yield "the backup's CAs and keys come back: if they were rotated after a leak, run `kbootstrap rotate all`"
+    elif configs := parse_valid({host: facts.get(_ENCRYPTION, ABSENT).content for host, facts in seen.items()}):
+        for key in exclusive_keys(pki.encryption, [*configs.values()]):
+            yield f"the encryption key {key} comes back, to read Secrets: `kbootstrap rotate encryption` drops it again"
 
 
 def _recover_keys(

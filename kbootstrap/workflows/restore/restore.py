@@ -45,7 +45,7 @@ from kbootstrap.workflows.nodes.remaining import cluster_without
 from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gather_initial_facts
 from kbootstrap.workflows.restore.database import backup_volumes, check_snapshot, with_changes
-from kbootstrap.workflows.restore.keys import restored_keys
+from kbootstrap.workflows.restore.keys import describe_keys, restored_keys
 from kbootstrap.workflows.restore.planner import plan_restore
 from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.steps import FINISHED, SNAPSHOT, STAGE
@@ -217,6 +217,8 @@ def _validate(
     )
     require_no_other_restore(records, record.arguments)
     pki = restored_keys(cluster, seen, backup.archive.keys, datetime.now(UTC))
+    for message in describe_keys(pki, seen, backup.archive.keys):
+        run.emit(Note(message, level="warning"))
     archive = with_changes(cluster, backup, pki, run.emit, dry_run=dry_run)
     require_free_space(archive.manifest.db_bytes, seen, cluster)
     data = [host.name for host in cluster.etcd_members if _has_data(connections[host.name])]

@@ -300,6 +300,15 @@ def _continuous_backups(status: Status, _: Settings) -> Iterator[HealthProblem]:
             )
 
 
+def _rotation(status: Status, _: Settings) -> Iterator[HealthProblem]:
+    if status.runtime and status.lock is None and (record := status.runtime.rotation).in_progress:
+        yield HealthProblem(
+            "keys",
+            f"the rotation of {record.started:%Y-%m-%d %H:%M} UTC has not finished: the old keys are still accepted",
+            f"`kbootstrap rotate {record.name}` finishes it",
+        )
+
+
 def _runs(status: Status, _: Settings) -> Iterator[HealthProblem]:
     run = status.last_run
     if run is None or status.lock is not None or run.outcome == "ok":
@@ -336,6 +345,7 @@ _MAINTENANCE = (
     _cordons,
     _certificates,
     diagnose_issuers,
+    _rotation,
     diagnose_backups,
     diagnose_volume_backups,
     _continuous_backups,

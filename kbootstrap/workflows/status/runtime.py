@@ -4,6 +4,7 @@ Commands that poll the cluster while they work on it, such as drills, skip these
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -15,6 +16,7 @@ from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
+from kbootstrap.errors import PkiUnusable
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFiles
@@ -24,14 +26,18 @@ from kbootstrap.facts.kubernetes.nodes import ApiView
 from kbootstrap.facts.kubernetes.objects import MissingObjects
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.network.vrrp import VrrpStatus
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.pki import paths
+from kbootstrap.pki.rotation_record import RotationRecord, newest_record
 from kbootstrap.steps.unit import STARTS_AT_BOOT
 from kbootstrap.workflows.certificates.check import unusable_credentials
 from kbootstrap.workflows.hosts.etcd import HASH, STATUS
 
 _DRIFTED = DriftedFiles()
+_ROTATION = PathState(paths.ROTATION)
 _DEFRAG = UnitState(defrag.SERVICE)
 
 
@@ -66,6 +72,7 @@ class Runtime:
     """Core objects that every cluster should have and this one lacks."""
     diverged: tuple[str, ...] | None
     """The hosts that an etcd CORRUPT alarm applies to; None if no quorum of members has the same data."""
+    rotation: RotationRecord = field(default_factory=RotationRecord)
 
 
 def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -79,6 +86,7 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     if host.is_control_plane:
         yield MissingObjects(core_objects(cluster))
         yield from issuer_checks(cluster).values()
+        yield _ROTATION
     if host in cluster.vip_hosts:
         yield VRRP_STATES
     if host.is_etcd:
@@ -115,7 +123,13 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
         )
     objects = MissingObjects(core_objects(cluster))
     missing = dict.fromkeys(name for facts in seen.values() for name in facts.get(objects, ()))
-    return Runtime(hosts, tuple(missing), _diverged(cluster.etcd_members, seen))
+    return Runtime(hosts, tuple(missing), _diverged(cluster.etcd_members, seen), _rotation(seen))
+
+
+def _rotation(seen: Mapping[str, Facts]) -> RotationRecord:
+    with suppress(PkiUnusable):  # damaged files are reported as drift
+        return newest_record({paths.ROTATION: facts.get(_ROTATION, ABSENT).content} for facts in seen.values())
+    return RotationRecord()
 
 
 def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:

@@ -15,7 +15,8 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.digests import public_keys
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.keys import public_key_of
-from kbootstrap.pki.recover import PAIRS, PKI_PATHS, PkiScan, recover_pki
+from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
+from kbootstrap.pki.rotation_record import PAIRS
 
 NOW = datetime(2026, 8, 1, tzinfo=UTC)
 PKI, OTHER = (create_pki("demo", NOW, 3650) for _ in range(2))
@@ -42,7 +43,7 @@ def agrees(pki: Pki, files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> bool
 
 def is_complete(pki: Pki) -> bool:
     own = {file.path: file.content for file in pki_files(pki)}
-    return all(public_key_of(own[private]) in public_keys(own[public]) for public, private in PAIRS)
+    return all(public_key_of(own[private]) in public_keys(own[public]) for public, private in PAIRS.values())
 
 
 def test_the_paths_are_the_same() -> None:
@@ -76,7 +77,7 @@ def test_any_subset_converges_or_lacks_a_key(written: dict[str, set[PurePosixPat
     files: Hosts = {name: {path: WRITTEN[path] for path in has} for name, has in written.items()}
     everywhere = set().union(*written.values())
     assume(everywhere)
-    if any(public in everywhere and private not in everywhere for public, private in PAIRS):
+    if any(public in everywhere and private not in everywhere for public, private in PAIRS.values()):
         with pytest.raises(PkiUnusable):
             recover(files)
         return
@@ -103,7 +104,7 @@ def test_nothing_is_generated_for_a_cluster_that_may_exist(written: dict[str, se
         assert raised.value.hint or all(problem.hint for problem in raised.value.problems)
 
 
-@pytest.mark.parametrize(("public", "private"), PAIRS)
+@pytest.mark.parametrize(("public", "private"), PAIRS.values())
 def test_a_foreign_pair_is_refused_and_half_of_one_is_repaired(public: PurePosixPath, private: PurePosixPath) -> None:
     for path in (public, private):
         assert recover({"cp1": {**WRITTEN, path: FOREIGN[path]}, "cp2": WRITTEN}) == PKI
@@ -130,7 +131,7 @@ def test_one_changed_byte_on_one_host_is_repaired(path: PurePosixPath) -> None:
         assert replace(found, encryption=PKI.encryption) == PKI
 
 
-@pytest.mark.parametrize(("public", "private"), PAIRS)
+@pytest.mark.parametrize(("public", "private"), PAIRS.values())
 def test_a_key_of_another_certificate_is_refused(public: PurePosixPath, private: PurePosixPath) -> None:
     with pytest.raises(PkiUnusable) as raised:
         recover({"cp1": {**WRITTEN, private: FOREIGN[private]}})
@@ -140,7 +141,9 @@ def test_a_key_of_another_certificate_is_refused(public: PurePosixPath, private:
 def test_all_problems_are_reported_at_once() -> None:
     with pytest.raises(PkiUnusable) as raised:
         recover({"cp1": WRITTEN, "cp2": FOREIGN})
-    assert {problem.file for problem in raised.value.problems} == {str(path) for pair in PAIRS for path in pair}
+    assert {problem.file for problem in raised.value.problems} == {
+        str(path) for pair in PAIRS.values() for path in pair
+    }
 
 
 @pytest.mark.parametrize("path", ORDER)
@@ -170,7 +173,7 @@ def test_a_key_of_a_host_that_leaves_the_control_plane_stays() -> None:
     assert found.encryption.providers("secrets")[:2] == (own, other)
 
 
-@pytest.mark.parametrize(("public", "private"), PAIRS)
+@pytest.mark.parametrize(("public", "private"), PAIRS.values())
 def test_a_bundle_is_accepted_in_any_order(public: PurePosixPath, private: PurePosixPath) -> None:
     for key in (WRITTEN[private], FOREIGN[private]):
         files = {**WRITTEN, public: WRITTEN[public] + FOREIGN[public], private: key}
@@ -185,5 +188,5 @@ def test_no_host_and_no_file() -> None:
 
 
 def test_writing_order_puts_keys_first() -> None:
-    for public, private in PAIRS:
+    for public, private in PAIRS.values():
         assert ORDER.index(private) < ORDER.index(public)

@@ -16,7 +16,8 @@ from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.workflows.archives.backup_keys import backup_pki
 from kbootstrap.workflows.archives.errors import BackupDamaged, BackupIncomplete
-from kbootstrap.workflows.restore.keys import restored_keys
+from kbootstrap.workflows.restore.keys import describe_keys, restored_keys
+from tests.unit.pki.test_rotation_record import stages
 from tests.unit.workflows.looks import cluster
 from tests.unit.workflows.restore.backups import MADE
 
@@ -125,3 +126,21 @@ def test_missing_keys_are_never_regenerated(kept: dict[PurePosixPath, bytes]) ->
         restored_keys(cluster(), on_hosts(None, None, None), kept, MADE)
     with pytest.raises(BackupIncomplete, match=r"lacks .*ca\.key"):
         backup_pki(kept, "demo")
+
+
+def test_a_backup_from_before_a_rotation_of_all_keys() -> None:
+    done = replace(stages(OLD)[-1], encryption=OTHER.encryption)
+    record = {PathState(paths.ROTATION): replace(ABSENT, content=done.rotation.content)}
+    hosts = {name: facts.merged(Facts(record)) for name, facts in on_hosts(done, done, done).items()}
+    pki = restored_keys(cluster(), hosts, files(OLD), MADE)
+    assert replace(pki, encryption=done.encryption) == done
+    stay, tokens, encryption = describe_keys(pki, hosts, files(OLD))
+    assert "ca, etcd-ca, front-proxy-ca, service-account: the hosts' newer keys stay" in stay
+    assert "rotate service-account" in tokens
+    assert f"{OLD_KEY} comes back" in encryption
+
+
+def test_only_keys_that_come_back_are_mentioned() -> None:
+    assert not list(describe_keys(OLD, on_hosts(OLD, OLD, None), files(OLD)))
+    [message] = describe_keys(OLD, on_hosts(None, None, None), files(OLD))
+    assert "rotate all" in message

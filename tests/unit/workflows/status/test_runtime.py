@@ -20,9 +20,12 @@ from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState
 from kbootstrap.facts.network.vrrp import VrrpStates, VrrpStatus
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
 from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.facts.system.units import UnitState
+from kbootstrap.pki import paths
+from kbootstrap.pki.rotation_record import RotationRecord, Stage
 from kbootstrap.steps.fault import with_repairs
 from kbootstrap.steps.unit import Unit
 from kbootstrap.workflows.status.diagnosis import degraded, diagnose
@@ -48,6 +51,8 @@ def good(host, fact):
             return "1"
         case Flannel():
             return FlannelState(CIDRS[host.name], frozenset(str(c) for n, c in CIDRS.items() if n != host.name))
+        case PathState(paths.ROTATION):
+            return ABSENT
         case DetachedPods() | MissingObjects():
             return ()
         case ClusterDns():
@@ -307,3 +312,10 @@ def test_a_full_database_is_reported_once():
     assert f"set `etcd: {{quota_bytes: {2 * CLUSTER.settings.etcd.quota_bytes}}}`" in advice
     [(_, _, advice)] = reported(**alarmed("NOSPACE"))
     assert advice.startswith(UP)
+
+
+def test_an_unfinished_rotation_is_reported() -> None:
+    paused = RotationRecord(revision=3, stage=Stage.SWITCH, name="ca", started=NOW)
+    [(_, what, advice)] = reported(cp2={PathState(paths.ROTATION): replace(ABSENT, content=paused.content)})
+    assert "old keys are still accepted" in what
+    assert advice == "`kbootstrap rotate ca` finishes it"

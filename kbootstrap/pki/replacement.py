@@ -1,0 +1,91 @@
+"""The new keys of a rotation, and its record from one stage to the next."""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from cryptography import x509
+
+from kbootstrap.pki.ca import CA, Pki
+from kbootstrap.pki.create import ETCD_CA, FRONT_PROXY_CA, KUBERNETES_CA, create_key_pair
+from kbootstrap.pki.digests import key_ids
+from kbootstrap.pki.encryption import new_secret
+from kbootstrap.pki.issue import create_ca, cross_sign
+from kbootstrap.pki.rotation_record import Key, Replacement, RotationRecord, Stage
+
+ALL = "all"
+
+MAX_CROSS_CERTIFICATES = 3
+"""Over how many rotations a client can go on trusting only the CA that it started with."""
+
+_COMMON_NAMES = {Key.CA: KUBERNETES_CA, Key.ETCD_CA: ETCD_CA, Key.FRONT_PROXY_CA: FRONT_PROXY_CA}
+
+
+def keys_named(name: str) -> tuple[Key, ...]:
+    """The keys that `kbootstrap rotate NAME` replaces."""
+    return tuple(Key) if name == ALL else (Key(name),)
+
+
+def cas(pki: Pki) -> dict[Key, CA]:
+    """The cluster's CAs."""
+    return {Key.CA: pki.kubernetes, Key.ETCD_CA: pki.etcd, Key.FRONT_PROXY_CA: pki.front_proxy}
+
+
+def begin_rotation(
+    pki: Pki, name: str, supplied: Mapping[Key, CA], cluster_name: str, now: datetime, days: int
+) -> RotationRecord:
+    """Return the record of a new rotation. CAs that are not `supplied` are generated, valid for `days` days."""
+    keys, pairs = keys_named(name), {}
+    crosses = pki.rotation.cross_certificates
+    for key, old in cas(pki).items():
+        if key not in keys:
+            continue
+        # With the same name, OpenSSL would take the cross-certificate for a self-signed one.
+        new = supplied.get(key) or create_ca(f"{_COMMON_NAMES[key]}-{now:%Y%m%d%H%M%S}", cluster_name, now, days)
+        expired = old.signer.not_valid_after_utc <= now
+        pairs[key] = Replacement(old=_terminated(old.certificate), new=new.certificate, key=new.key, expired=expired)
+        # OpenSSL tries only the first issuer that a server sends, which must be a supplied CA's real one.
+        if key == Key.CA and key not in supplied and not expired and _may_sign_cas(old.signer):
+            crosses = (cross_sign(old, new.signer, now), *crosses)[:MAX_CROSS_CERTIFICATES]
+    if Key.SERVICE_ACCOUNT in keys:
+        pair, public = create_key_pair(), _terminated(pki.service_account.public)
+        pairs[Key.SERVICE_ACCOUNT] = Replacement(old=public, new=pair.public, key=pair.private)
+    return pki.rotation.changed(
+        stage=Stage.TRUST,
+        name=name,
+        started=now,
+        trusted=None,
+        pairs=pairs,
+        encryption_secret=new_secret() if Key.ENCRYPTION in keys else "",
+        cross_certificates=crosses,
+    )
+
+
+def next_stage(record: RotationRecord) -> RotationRecord:
+    """Return the record of the stage after the current one."""
+    if record.stage == Stage.TRUST:
+        return record.changed(stage=Stage.SWITCH)
+    if record.stage == Stage.SWITCH:
+        retired = (key for pair in record.pairs.values() for key in replaced_ids(pair))
+        return record.changed(stage=Stage.DROP, retired=(*record.retired, *retired))
+    return record.changed(stage=Stage.DONE, pairs={}, encryption_secret="")
+
+
+def replaced_ids(pair: Replacement) -> list[str]:
+    """The IDs of the public keys that a replacement retires."""
+    return [key for key in key_ids(pair.old) if key not in key_ids(pair.new)]
+
+
+def strands_old_clients(record: RotationRecord) -> bool:
+    """Whether the switch disconnects clients that trust only the old Kubernetes CA, for want of a cross-certificate."""
+    pair = record.pairs.get(Key.CA)
+    crossed = key_ids(b"".join(record.cross_certificates))
+    return pair is not None and not pair.expired and set(crossed).isdisjoint(key_ids(pair.new))
+
+
+def _may_sign_cas(certificate: x509.Certificate) -> bool:
+    constraints = (entry.value for entry in certificate.extensions if isinstance(entry.value, x509.BasicConstraints))
+    return all(constraint.path_length != 0 for constraint in constraints)
+
+
+def _terminated(pem: bytes) -> bytes:
+    return pem if pem.endswith(b"\n") else pem + b"\n"

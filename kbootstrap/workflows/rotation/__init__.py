@@ -1,0 +1,1 @@
+"""`rotate`: replace the cluster's CAs and keys while it serves."""

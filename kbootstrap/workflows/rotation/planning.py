@@ -1,0 +1,117 @@
+"""The checks before a rotation, and the description of what it will do."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from kbootstrap.engine.playbook import Playbook
+from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.events import Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.pki import gather_pki, pki_facts
+from kbootstrap.grouping import grouped, named
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.pki.ca import CA, Pki
+from kbootstrap.pki.certificate import parse_certificates
+from kbootstrap.pki.replacement import begin_rotation, cas, keys_named
+from kbootstrap.pki.rotation_record import Key, RotationRecord
+from kbootstrap.pki.supplied import has_supplied_key, supplied_ca
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
+from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.rotation.api import Hosts
+from kbootstrap.workflows.rotation.dependents import clients
+
+_SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network")
+"""The phases of `up` that use no key. An unhealthy application or a blocked drain must not hold up a rotation."""
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedRotation:
+    """A rotation that may begin or resume. `clients` lose access; `pending` changes of `up` are applied too."""
+
+    record: RotationRecord
+    resumed: bool
+    replaced: tuple[str, ...]
+    clients: tuple[str, ...]
+    pending: tuple[str, ...]
+
+    @property
+    def changes(self) -> int:
+        """The number of keys that are replaced."""
+        return len(keys_named(self.record.name))
+
+
+def rotation_playbook() -> Playbook:
+    """The phases of `up` that bring the hosts to a stage of a rotation."""
+    playbook = builtin_playbook("up")
+    empty = {"components": (), "checks": (), "always": False}
+    phases = (phase.model_copy(update=empty) if phase.phase in _SKIPPED_PHASES else phase for phase in playbook.phases)
+    return playbook.model_copy(update={"phases": tuple(phases)})
+
+
+def read_pki(hosts: Hosts) -> Pki:
+    """Read the cluster's keys. Raises PreflightFailed if it has none."""
+    seen = on_all(hosts.connections, lambda name, host: read_facts(host, pki_facts(hosts.cluster.host(name))))
+    pki = gather_pki(hosts.cluster, seen, datetime.now(UTC))
+    if pki is None:
+        raise PreflightFailed("the control-plane hosts have no keys: there is no cluster yet", hint="kbootstrap up")
+    return pki
+
+
+def plan_rotation(hosts: Hosts, name: str, emit: Sink) -> PlannedRotation:
+    """Plan the rotation `name`, or the rest of it. Changes nothing. Raises PreflightFailed and InvalidInput."""
+    cluster, pki, now = hosts.cluster, read_pki(hosts), datetime.now(UTC)
+    record, pending = pki.rotation, tuple[str, ...]()
+    if record.in_progress and record.name != name:
+        raise PreflightFailed(
+            f"`rotate {record.name}` has not finished; nothing was changed",
+            hint=f"`kbootstrap rotate {record.name}` finishes it",
+        )
+    if not record.in_progress:
+        days = cluster.settings.certificates.authority_days
+        record = begin_rotation(pki, name, _supplied_cas(cluster, pki, name), cluster.name, now, days)
+        pending = _pending_changes(hosts, record, emit)
+    try:
+        affected = clients(hosts, record)
+    except KbootstrapError as error:
+        affected = [f"unknown clients: {error.message}"]
+    return PlannedRotation(record, pki.rotation.in_progress, tuple(_replaced(record)), tuple(affected), pending)
+
+
+def _pending_changes(hosts: Hosts, record: RotationRecord, emit: Sink) -> tuple[str, ...]:
+    """Run the checks of `up`, and describe its changes. There is no such plan with an expired CA."""
+    if any(pair.expired for pair in record.pairs.values()):
+        return ()
+    plan = check_and_plan(hosts.cluster, hosts.connections, PlaybookRequest(rotation_playbook()), emit).plan
+    due = ((change.title, task.host) for task in plan.tasks for change in task.changes if not change.losses)
+    by_title = grouped(due, lambda pair: pair[0])
+    return tuple(f"{title}, on {named(host for _, host in pairs)}" for title, pairs in by_title.items())
+
+
+def _supplied_cas(cluster: Cluster, pki: Pki, name: str) -> dict[Key, CA]:
+    """Return the new CAs that the inventory supplies. Raises InvalidInput for all that cannot be used."""
+    supplied, problems = {}, []
+    for key in (key for key in keys_named(name) if key in cas(pki)):
+        setting = f"certificates.{key.replace('-', '_')}"
+        hint = f"set {setting} to a CA with a new key, or remove it to have one generated"
+        try:
+            if has_supplied_key(cluster, key, cas(pki)[key]):
+                problems.append(Problem(f"{setting} is the CA that the cluster already uses", hint=hint))
+            elif (ca := supplied_ca(cluster, key)) and pki.rotation.is_retired(ca.certificate):
+                problems.append(Problem(f"{setting} is a CA that an earlier rotation retired", hint=hint))
+            elif ca:
+                supplied[key] = ca
+        except InvalidInput as error:
+            problems.append(Problem(error.message, hint=error.hint))
+    if problems:
+        raise InvalidInput("the inventory's CAs cannot be rotated to; nothing was changed", problems)
+    return supplied
+
+
+def _replaced(record: RotationRecord) -> Iterator[str]:
+    for key in keys_named(record.name):
+        old = parse_certificates(record.pairs[key].old) if key in record.pairs else ()
+        yield from (f"{key}: {one.subject}, valid until {one.not_after:%Y-%m-%d}" for one in old)
+        if not old:
+            yield f"{key} key"

@@ -1,0 +1,189 @@
+"""Clients that run throughout a key rotation, and the credentials that a thief has from before it."""
+
+import base64
+import http.client
+import json
+import ssl
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from kbootstrap.events import ignore
+from kbootstrap.model.load import load_inventory
+from kbootstrap.pki.encryption import parse_encryption
+from kbootstrap.pki.kubeconfig import parse_credentials
+from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.probing.image import serve_image
+from tests.e2e.bed import Bed
+from tests.e2e.probe import InTurn, Probe, probing
+
+PKI = "/etc/kubernetes/pki"
+NAMESPACE = "/api/v1/namespaces/kube-system"
+NODE_PORT = 31840
+REFUSED = (401, "no connection")
+APPLICATION = "--namespace=rotating"
+
+
+class ApplicationProbe(InTurn):
+    def ask_host(self, host: str) -> str:
+        connection = http.client.HTTPConnection(host, self.port, timeout=self.timeout)
+        try:
+            connection.request("GET", "/hostname")
+            status = connection.getresponse().status
+        finally:
+            connection.close()
+        return "" if status == 200 else f"status {status}"
+
+
+def address(bed: Bed, host: str) -> str:
+    return str(load_inventory(bed.inventory).host(host).address)
+
+
+def admin_credentials(bed: Bed, file: Path, name: str = "admin", host: str = "cp1") -> Path:
+    """Save the client certificate and key of a host's kubeconfig."""
+    found = parse_credentials(bed.ssh(host, f"cat /etc/kubernetes/{name}.conf").encode())
+    file.with_suffix(".new").write_bytes(found.certificate + found.key)
+    return file.with_suffix(".new").replace(file)
+
+
+def deploy(bed: Bed) -> None:
+    """Create a web server, a pod that polls the API with its token, and Secrets."""
+    cluster = load_inventory(bed.inventory)
+    with serve_image(cluster, ignore) as image, connect_reachable(cluster) as (connections, _):
+        for connection in connections.values():
+            image.import_on(connection)
+    run = f"--image={image.reference} -- /agnhost"
+    token = {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "type": "kubernetes.io/service-account-token",
+        "metadata": {"name": "legacy", "annotations": {"kubernetes.io/service-account.name": "default"}},
+    }
+    script = f"""\
+k() {{ kubectl {APPLICATION} "$@"; }}
+kubectl delete namespace rotating --ignore-not-found
+kubectl create namespace rotating
+k create deployment web --replicas=2 {run} netexec
+k create service nodeport web --tcp=8080 --node-port={NODE_PORT}
+k create deployment client {run} inclusterclient --poll-interval=1
+k create secret generic password --from-literal=value=swordfish
+k create secret generic scraper --from-file={PKI}/etcd/healthcheck-client.crt
+k rollout status deployment --timeout=100s
+echo '{json.dumps(token)}' | k create -f -
+"""
+    bed.ssh("cp1", "sh -eu", stdin=script, timeout=240)
+
+
+@contextmanager
+def without_failed_requests(bed: Bed) -> Iterator[None]:
+    """Fail unless the API, the application and the pod's own requests all succeed throughout.
+
+    The API's client takes each new certificate from admin.conf, but goes on trusting only the CA that it began with.
+    """
+    file, stop = admin_credentials(bed, bed.directory / "current.pem"), threading.Event()
+
+    def follow() -> None:
+        while not stop.wait(5):
+            admin_credentials(bed, file)
+
+    timing = {"interval": 0.1, "timeout": 5.0}
+    api = Probe(
+        str(bed.spec.vip), 6443, bed.ssh("cp1", f"cat {PKI}/ca.crt"), path=NAMESPACE, credentials=file, **timing
+    )
+    application = ApplicationProbe("", NODE_PORT, "", hosts=tuple(address(bed, node) for node in bed.nodes), **timing)
+    pods = f"get pods {APPLICATION} --output=jsonpath={{..containerID}}"
+    containers, earlier = bed.kubectl(pods), len(_client_log(bed))
+    follower = threading.Thread(target=follow)
+    follower.start()
+    try:
+        with probing(api), probing(application):
+            yield
+    finally:
+        stop.set()
+        follower.join()
+    log = _client_log(bed)[earlier:]
+    calls, tokens = sum("calling" in line for line in log), {line.partition("header=")[2] for line in log} - {""}
+    summaries = [probe.summary(probe.requests[0].began) for probe in (api, application)]
+    errors = [line for line in log if line.startswith("E")]
+    report = "\n".join((*summaries, f"the pod sent {calls} requests with {len(tokens)} tokens", *errors))
+    bed.note(report)
+    assert not api.failures() and not application.failures() and not errors and calls > 30, report
+    assert bed.kubectl(pods) == containers
+
+
+def _client_log(bed: Bed) -> list[str]:
+    return bed.kubectl(f"logs {APPLICATION} deployment/client").splitlines()
+
+
+@dataclass(frozen=True, slots=True)
+class Stolen:
+    """Copies of credentials of every kind: requests that use them, by name, and the encryption key's name."""
+
+    requests: dict[str, tuple[str, int, str, Path | None, dict[str, str]]]
+    encryption_key: str
+    cas: tuple[str, ...]
+
+    def responses(self) -> dict[str, int | str]:
+        """The status of each request."""
+        return {name: _status(*request) for name, request in self.requests.items()}
+
+
+def steal(bed: Bed) -> Stolen:
+    def pair(stem: str) -> Path:
+        file = bed.directory / f"stolen-{stem}.pem"
+        file.write_text(bed.ssh("cp1", f"cat {PKI}/{stem}.crt {PKI}/{stem}.key"))
+        return file
+
+    def bearer(token: str) -> dict[str, str]:
+        return {"Authorization": f"Bearer {token}"}
+
+    vip, cp1 = str(bed.spec.vip), address(bed, "cp1")
+    admin = admin_credentials(bed, bed.directory / "stolen-admin.pem")
+    kubelet = admin_credentials(bed, bed.directory / "stolen-kubelet.pem", "kubelet", "w1")
+    legacy = base64.b64decode(bed.kubectl(f"get secret legacy {APPLICATION} -o jsonpath={{.data.token}}")).decode()
+    proxied = {"X-Remote-User": "thief", "X-Remote-Group": "system:masters"}
+    requests = {
+        "admin.conf": (vip, 6443, NAMESPACE, admin, {}),
+        "kubelet.conf": (vip, 6443, "/api/v1/nodes/w1", kubelet, {}),
+        "admin.conf at a kubelet": (cp1, 10250, "/pods", admin, {}),
+        "etcd client": (cp1, 2379, "/version", pair("apiserver-etcd-client"), {}),
+        "front proxy": (vip, 6443, NAMESPACE, pair("front-proxy-client"), proxied),
+        "token": (vip, 6443, "/api", None, bearer(bed.kubectl("create token default --duration=24h"))),
+        "token Secret": (vip, 6443, "/api", None, bearer(legacy)),
+    }
+    config = parse_encryption(bed.ssh("cp1", "cat /etc/kubernetes/encryption.yaml").encode())
+    cas = tuple(bed.ssh("cp1", f"sed -n 2p {PKI}/{name}.crt") for name in ("ca", "front-proxy-ca"))
+    stolen = Stolen(requests, config.providers("secrets")[0].name, cas)
+    assert set(stolen.responses().values()) == {200}, stolen.responses()
+    return stolen
+
+
+def require_worthless(bed: Bed, stolen: Stolen) -> None:
+    """Fail unless all stolen credentials are refused, and etcd's databases have nothing for the stolen key."""
+    responses = stolen.responses()
+    assert all(status in REFUSED for status in responses.values()), responses
+    trusted = bed.kubectl("get configmap extension-apiserver-authentication --namespace=kube-system -o yaml")
+    assert not [ca for ca in stolen.cas if ca in trusted]
+    files = "/var/lib/etcd/member/snap/db /etc/kubernetes/encryption.yaml"
+    counts = bed.on_all(f"cat {files} | grep -ac {stolen.encryption_key} || true", bed.control_planes)
+    assert set(counts.values()) == {"0"}, counts
+    assert bed.kubectl(f"get secret password {APPLICATION} -o go-template='{{{{base64decode .data.value}}}}'") == (
+        "swordfish"
+    )
+
+
+def _status(host: str, port: int, path: str, credentials: Path | None, headers: dict[str, str]) -> int | str:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    if credentials:
+        context.load_cert_chain(credentials)
+    connection = http.client.HTTPSConnection(host, port, timeout=10, context=context)
+    try:
+        connection.request("GET", path, headers=headers)
+        return connection.getresponse().status
+    except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+        return "no connection"
+    finally:
+        connection.close()

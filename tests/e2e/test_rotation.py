@@ -1,0 +1,95 @@
+"""`rotate` on real hosts: no request fails, and stolen credentials stop working, also if it is killed repeatedly."""
+
+import json
+import os
+import random
+import time
+
+import pyrage  # type: ignore[import-untyped]
+import pytest
+
+from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.rotating import PKI, deploy, require_worthless, steal, without_failed_requests
+
+SECONDS = 1800
+SEED = int(os.environ.get("E2E_SEED") or (443796 if os.environ.get("CI") else random.randrange(10**6)))
+KEY = pyrage.x25519.Identity.generate()
+UNHEALTHY, REFUSED = 7, 5
+
+
+@pytest.fixture(scope="module")
+def bed(plain: Bed) -> Bed:
+    deploy(plain)
+    return plain
+
+
+def test_all_keys_are_replaced_and_an_older_backup_is_restored(bed: Bed) -> None:
+    identity = bed.directory / "key.txt"
+    identity.write_text(f"{KEY}\n")
+    bed.change({"backup": {"recipients": [str(KEY.to_public())]}})
+    stolen = steal(bed)
+    bed.run("rotate", "all", "--plan").expect(CHANGES, "Secret rotating/scraper", "pending changes", "CN=etcd-ca")
+    bed.run("rotate", "all").expect(130, "Type the cluster's name")
+    bed.run("up").expect()
+
+    with without_failed_requests(bed):
+        done = bed.run("rotate", "all", "--yes", timeout=SECONDS).expect(0, "no longer accepted", "are in backup")
+    bed.note(done.timing)
+    require_worthless(bed, stolen)
+    bed.require_converged()
+    bed.run("status").expect()
+    bed.run("certs", "check").expect()
+    bed.run("verify", "--hosts-only").expect()
+    runs = json.loads(bed.run("history", "--json").out)["runs"]
+    assert [run["outcome"] for run in runs if run["command"] == "rotate all"][-1:] == ["ok"]
+
+    before = done.text.partition("before the rotation is in backup ")[2].split()[0]
+    restored = bed.run("restore", before, "--identity", str(identity), "--yes", timeout=SECONDS)
+    restored.expect(0, "stay in use", "rotate encryption")
+    assert set(stolen.responses().values()) <= {401, "no connection"}
+    bed.run("rotate", "encryption", "--yes", timeout=SECONDS).expect()
+    require_worthless(bed, stolen)
+
+
+def kill_rotation(bed: Bed, stage: int, restarts: int, seconds: float) -> None:
+    """Run `rotate all`, and kill it some restarts and seconds after it has reached a stage."""
+    with bed.start("rotate", "all", "--yes", "--json") as process:
+        assert process.stdout
+        assert process.stderr
+        reached, lines = False, []
+        for line in process.stdout:
+            lines.append(line)
+            reached = reached or any(f"stage {number} of 3" in line for number in range(stage, 4))
+            restarts -= reached and '"title": "restart ' in line
+            if reached and restarts <= 0:
+                time.sleep(seconds)
+                process.kill()
+                bed.note(f"killed {seconds:.1f} s after {line.strip()}")
+                return
+        raise AssertionError(f"ended before it was killed:\n{''.join(lines[-8:])}{process.stderr.read()}")
+
+
+def test_a_rotation_is_killed_at_ten_moments(bed: Bed) -> None:
+    chance, stolen = random.Random(SEED), steal(bed)
+    bed.note(f"seed {SEED}")
+
+    def kill(stage: int, times: int) -> None:
+        for _ in range(times):
+            kill_rotation(bed, stage, chance.randrange(7), chance.uniform(0, 8))
+
+    with without_failed_requests(bed):
+        kill(1, 3)
+        bed.run("status").expect(UNHEALTHY, "`kbootstrap rotate all`")
+        bed.run("rotate", "ca", "--yes").expect(REFUSED, "`kbootstrap rotate all` finishes it")
+        kill(2, 4)
+        bed.run("up", timeout=SECONDS).expect()
+        paused = bed.run("rotate", "all", "--pause", "--yes", timeout=SECONDS)
+        paused.expect(0, "Paused", "Secret rotating/legacy", "kubeconfigs")
+        assert set(stolen.responses().values()) == {200}
+        bed.run("status").expect(UNHEALTHY, "still accepted")
+        kill(3, 3)
+        bed.run("rotate", "all", "--yes", timeout=SECONDS).expect(0, "Resumes the rotation", "no longer accepted")
+    require_worthless(bed, stolen)
+    bed.require_converged()
+    bed.run("status").expect()
+    assert "PRIVATE" not in bed.ssh("cp1", f"cat {PKI}/rotation.json")
