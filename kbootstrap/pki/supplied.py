@@ -3,7 +3,8 @@
 The cluster never trusts an intermediate's issuers: they would let in the clients of every other intermediate. Nor can
 it trust the intermediate's own certificate alone, because OpenSSL (so Python, Node.js and Nginx) by default accepts
 only self-signed trust anchors. The anchor is therefore a self-signed certificate with the intermediate's subject and
-key. All that the key signs is valid under both, and servers send the real chain for clients that trust only the root.
+key. All that the key signs is valid under both, and servers send the intermediate for clients that trust its issuers.
+They send no more of its chain: GnuTLS 3.7 would then not find the anchor.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -52,7 +53,7 @@ def supplied_ca(cluster: Cluster, name: str) -> CA | None:
         )
     key = _read(files.key, parse_key).private_bytes(PEM, PrivateFormat.PKCS8, NoEncryption())
     try:
-        return _with_chain(CA(b"", key), _read(files.certificate, parse_chain))
+        return _with_certificate(CA(b"", key), _certificate(files))
     except ValueError as error:
         raise InvalidInput(f"{files.key} is damaged: {error}", hint="check it: openssl pkey -check -in FILE") from error
 
@@ -60,7 +61,7 @@ def supplied_ca(cluster: Cluster, name: str) -> CA | None:
 def has_supplied_key(cluster: Cluster, name: str, ca: CA) -> bool:
     """Whether the inventory supplies the CA `name` with the key that `ca` signs with. The key file is not needed."""
     files = _files(cluster, name)
-    return files is not None and _read(files.certificate, parse_chain)[0].public_key() == ca.signer.public_key()
+    return files is not None and _certificate(files).public_key() == ca.signer.public_key()
 
 
 def with_supplied_cas(pki: Pki, cluster: Cluster, new: Collection[PurePosixPath] = ()) -> Pki:
@@ -70,11 +71,11 @@ def with_supplied_cas(pki: Pki, cluster: Cluster, new: Collection[PurePosixPath]
     """
     for name, (attribute, path) in _CAS.items():
         if files := _files(cluster, name):
-            ca, chain = getattr(pki, attribute), _read(files.certificate, parse_chain)
+            ca, certificate = getattr(pki, attribute), _certificate(files)
             if path in new:
                 ca = supplied_ca(cluster, name)
-            elif _is_renewal(chain[0], ca.signer):
-                ca = _with_chain(ca, chain)
+            elif _is_renewal(certificate, ca.signer):
+                ca = _with_certificate(ca, certificate)
             pki = replace(pki, **{attribute: ca})
     return pki
 
@@ -83,7 +84,7 @@ def unused_cas(pki: Pki, cluster: Cluster) -> Iterator[str]:
     """Yield a message, with the next step, for each supplied CA that cannot take the place of the one in `pki`."""
     for name, (attribute, _) in _CAS.items():
         files, ca = _files(cluster, name), getattr(pki, attribute)
-        if files is None or _is_renewal(_read(files.certificate, parse_chain)[0], ca.signer):
+        if files is None or _is_renewal(_certificate(files), ca.signer):
             continue
         if has_supplied_key(cluster, name, ca):
             yield (
@@ -101,14 +102,15 @@ def _is_renewal(new: x509.Certificate, old: x509.Certificate) -> bool:
     return first == second
 
 
-def _with_chain(ca: CA, chain: tuple[x509.Certificate, ...]) -> CA:
-    """Return `ca` with a trust anchor for `chain[0]` as its signer. Other CAs in its bundle stay where they are."""
-    anchor = chain[0] if is_issuer(chain[0], chain[0]) else _self_signed(chain[0], ca.key)
+def _with_certificate(ca: CA, certificate: x509.Certificate) -> CA:
+    """Return `ca` with a trust anchor for `certificate` as its signer. Other CAs in its bundle stay where they are."""
+    is_root = is_issuer(certificate, certificate)
+    anchor = certificate if is_root else _self_signed(certificate, ca.key)
     bundle = [anchor if one.public_key() == anchor.public_key() else one for one in certificates(ca.certificate)]
     return replace(
         ca,
         certificate=b"".join(one.public_bytes(PEM) for one in dict.fromkeys(bundle or [anchor])),
-        chain=b"".join(one.public_bytes(PEM) for one in chain if not is_issuer(one, one)),
+        chain=b"" if is_root else certificate.public_bytes(PEM),
     )
 
 
@@ -134,6 +136,10 @@ def _self_signed(intermediate: x509.Certificate, key: bytes) -> x509.Certificate
 
 def _files(cluster: Cluster, name: str) -> SuppliedCa | None:
     return cluster.settings.certificates.supplied.get(name.replace("-", "_"))
+
+
+def _certificate(files: SuppliedCa) -> x509.Certificate:
+    return _read(files.certificate, parse_chain)[0]
 
 
 def _setting(name: str) -> str:

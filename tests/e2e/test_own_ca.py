@@ -68,17 +68,17 @@ def test_the_cluster_needs_no_key_file(bed: Bed) -> None:
     bed.run("status").expect()
 
 
-def test_the_api_is_trusted_by_pods_and_by_clients_that_know_only_the_root(bed: Bed, company: Company) -> None:
+def test_the_api_is_trusted_by_pods_and_by_clients_of_the_company(bed: Bed, company: Company) -> None:
     of_pods = json.loads(bed.kubectl("get configmap kube-root-ca.crt --output=json"))["data"]["ca.crt"]
     assert get(bed, "/readyz", of_pods) == 200
-    assert get(bed, "/readyz", company.read("root.crt").decode()) == 200
+    assert get(bed, "/readyz", company.read("root.crt", "issuing.crt").decode()) == 200
     assert bed.kubectl("get --raw /api/v1/nodes/w1/proxy/healthz") == "ok"
 
 
 def test_a_sibling_intermediate_gives_no_access(bed: Bed, company: Company) -> None:
     company.issue("admin", "sibling", "extendedKeyUsage=clientAuth", subject="/O=system:masters/CN=admin")
     company.write("admin.pem", company.read("admin.crt", "sibling.crt", "issuing.crt", "root.crt", "admin.key"))
-    root, client = company.read("root.crt").decode(), str(company.directory / "admin.pem")
+    root, client = company.read("root.crt", "issuing.crt").decode(), str(company.directory / "admin.pem")
     assert get(bed, "/api/v1/secrets", root, client) == 401
     script = f"""\
 echo {base64.b64encode(company.read("admin.pem")).decode()} | base64 -d >/tmp/admin.pem
@@ -104,5 +104,5 @@ def test_up_installs_renewed_certificates_without_a_failed_request(bed: Bed, com
     bed.note(probe.summary(probe.requests[0].began))
     assert probe.failures() == []
     assert {one["days_left"] for one in certificates(bed) if one["path"].endswith("ca.crt")} == {1399}
-    assert get(bed, "/readyz", company.read("root.crt").decode()) == 200
+    assert get(bed, "/readyz", company.read("root.crt", "issuing.crt").decode()) == 200
     bed.require_converged()

@@ -82,9 +82,9 @@ def handshake(company: Company, ca: CA, *, server_ca: bytes, client: bytes = b""
 def test_servers_are_trusted_through_the_cluster_ca_and_through_the_root(company: Company) -> None:
     company.write("k8s.crt", company.read("root.crt", "k8s.crt", "issuing.crt"))
     ca = new_pki(company).kubernetes
-    assert ca.chain.count(b"BEGIN") == 2
+    assert ca.chain.count(b"BEGIN") == 1
     handshake(company, ca, server_ca=ca.certificate)
-    handshake(company, ca, server_ca=company.read("root.crt"))
+    handshake(company, ca, server_ca=company.read("root.crt", "issuing.crt"))
 
 
 def test_the_clients_of_a_sibling_intermediate_are_refused(company: Company) -> None:
