@@ -42,8 +42,10 @@ def cross_sign(ca: CA, successor: x509.Certificate, now: datetime) -> bytes:
     return builder.sign(load_private(ca.key), SHA256()).public_bytes(PEM)
 
 
-def issue_certificate(ca: CA, spec: CertificateSpec, now: datetime, days: float) -> tuple[bytes, bytes]:
-    """Issue a certificate for `spec`. Return it and its new private key, both PEM.
+def issue_certificate(
+    ca: CA, spec: CertificateSpec, now: datetime, days: float, private: bytes | None = None
+) -> tuple[bytes, bytes]:
+    """Issue a certificate for `spec`. Return it and its private key, both PEM. The key is `private`, or a new one.
 
     The certificate never outlives the CA. Raises InvalidInput for names that are not valid in a certificate, and
     PkiUnusable if the CA has expired or is damaged.
