@@ -49,6 +49,7 @@ nav:
       - Maintain:
           - how-to/upgrades.md
           - how-to/upgrade-kbootstrap.md
+          - how-to/patching.md
           - how-to/maintenance.md
           - how-to/nodes.md
           - how-to/certificates.md

@@ -61,6 +61,8 @@ JSON_FIELDS = {
     "facts.network.vrrp.VrrpStatus": "states failing_scripts",
     "facts.system.disks.FileSystem": "mount size_bytes free_bytes free_inodes read_only occupied no_exec",
     "facts.system.restarts.Restarts": "ages error",
+    "facts.system.updates.Update": "name installed version security",
+    "facts.system.updates.Updates": "packages held interrupted list_age error",
     "lab.lab.HostStatus": "name address ssh_port roles vm on ssh",
     "probes.ledger.ReadBack": "where acknowledged failed unknown lost unexpected unknown_present problem",
     "probes.pace.Jitter": "probe median p99 longest",
@@ -112,7 +114,7 @@ JSON_FIELDS = {
         "cluster version seen_at hosts unreachable endpoint vip vip_holders passed_over=unused_apiservers forwarding "
         "members astray=stale_member_lists disks parts=daemons stopped api missing_nodes certificates backups drills "
         "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates renewal non_members "
-        "foreign_nodes runtime maintenance"
+        "foreign_nodes runtime maintenance updates reboot_reasons"
     ),
     "workflows.status.problem.HealthProblem": "where what next=advice",
 }

@@ -24,6 +24,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "preflight": ("preflight",),
     "up": ("plan", "up"),
     "upgrade": ("upgrade",),
+    "patch": ("patch",),
     "reboot": ("reboot",),
     "node": ("node",),
     "status": ("status",),

@@ -19,6 +19,7 @@ from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.script import parse_message, parse_progress, task_script
 from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed, KbootstrapError
 from kbootstrap.events import ChangeMade, Note, PhaseFinished, PhaseStarted, Sink
+from kbootstrap.steps.reboot import NO_REBOOT
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import LOG, log_as
 
@@ -135,8 +136,8 @@ class Runner:
                     held.enter_context(guard)
                 if any(change.reboots for change in task.changes):
                     before = read_boot_id(self.connections[task.host])
-                    self._apply_changes(task)
-                    wait_for_reboot(self.connections[task.host], before, BOOT_TIMEOUT * self.scale)
+                    if NO_REBOOT not in self._apply_changes(task):
+                        wait_for_reboot(self.connections[task.host], before, BOOT_TIMEOUT * self.scale)
                 elif task.changes:
                     self._apply_changes(task)
                 self._wait_for_checks(task)
@@ -159,13 +160,15 @@ class Runner:
         is_due = phase.always or not self._changing.isdisjoint(phase.when_changed)
         return (is_due and bool(self.checks(task))) or (phase.rolling and task.serving and task.phase in self._changing)
 
-    def _apply_changes(self, task: Task) -> None:
+    def _apply_changes(self, task: Task) -> list[str]:
+        """Apply a task's changes, and return the messages that they sent to the user."""
         connection = self.connections[task.host]
         digests = [sha256 for change in task.changes for sha256 in change.artifact_digests]
         fetch = self.deliver(connection, digests) if digests else ""
         low_priority = self.plan.phase(task.phase).low_priority
         script = task_script(task.changes, fetch, secrets.token_hex(8), low_priority=low_priority, scale=self.scale)
         applied: list[int] = []
+        notes: list[str] = []
 
         def on_line(line: str) -> None:
             if (number := parse_progress(line, script.marker)) is not None:
@@ -174,6 +177,7 @@ class Runner:
                 for loss in task.changes[number].losses:
                     self.emit(Note(f"applied, as confirmed: {loss}", task.host, "warning"))
             elif note := parse_message(line, script.marker):
+                notes.append(note)
                 self.emit(Note(note, task.host))
 
         try:
@@ -193,6 +197,7 @@ class Runner:
                 output=_without_markers(result.text, script.marker) + "\n" + result.errors,
                 hint="fix the cause, then run the same command again to resume",
             )
+        return notes
 
 
 def wait_for_check(check: Check, host: str, connections: Mapping[str, Connection], scale: float) -> None:

@@ -1,4 +1,4 @@
-"""A step that installs OS packages, from the host's repositories or from the artifact server."""
+"""Steps that install OS packages, from the host's repositories or from the artifact server, and their updates."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -7,15 +7,18 @@ from typing import Any
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.packages import InstalledPackages
-from kbootstrap.steps.apt import install_script
-from kbootstrap.steps.step import Change, Paths, fingerprint, quote
+from kbootstrap.facts.system.updates import Update, Updates
+from kbootstrap.steps.apt import LOCK_WAIT, NO_SOURCES, export_script, install_script, install_updates_script
+from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint, quote
 
 DIRECTORY = "/var/cache/kbootstrap/packages"
 INSTALLED = "/var/log/kbootstrap/packages"
 """File on the host that lists the packages this step installed, one per line. It is next to the journal, which
 survives a reset."""
 
-_NO_SOURCES = ("-o Dir::Etc::SourceList=/dev/null", "-o Dir::Etc::SourceParts=/dev/null")
+UPDATE_SECONDS = 5
+"""Extra time for the installation of each update."""
+
 _UNSAFE = "-o DPkg::Options::=--force-unsafe-io"
 """Sync once at the end instead of after every file."""
 
@@ -45,13 +48,12 @@ class Packages:
             return None
         dependencies = (deb.ref.name for deb in self.debs or () if deb.ref.name not in installed)
         names = " ".join(map(quote, dict.fromkeys((*missing, *dependencies))))
-        exports = "".join(f"export {name}={quote(value)}\n" for name, value in self.environment.items())
         # Record the packages first, so that an interrupted run does not lose them.
         record = f"mkdir -p {INSTALLED.rpartition('/')[0]}\nprintf '%s\\n' {names} >>{INSTALLED}\n"
         installation = install_script(missing) if self.debs is None else self._from_artifact_server(missing, self.debs)
         return Change(
             title=f"install {' '.join(missing)}",
-            script=exports + record + self._without_services(missing, installation),
+            script=export_script(self.environment) + record + self._without_services(missing, installation),
             fingerprint=fingerprint("packages", *missing),
             artifact_digests=tuple(deb.sha256 for deb in self.debs or ()),
         )
@@ -70,9 +72,40 @@ class Packages:
         lines = [f"rm -rf {DIRECTORY}; mkdir -p {DIRECTORY}; cd {DIRECTORY}"]
         if debs:
             lines.append(f"fetch {' '.join(f'{deb.sha256} {quote(deb.path.name)}.deb' for deb in debs)}")
-        lines.append(install_script(missing, "./*.deb", (*_NO_SOURCES, _UNSAFE)))
+        lines.append(install_script(missing, "./*.deb", (*NO_SOURCES, _UNSAFE)))
         lines.append(f"cd /; rm -rf {DIRECTORY}; sync --file-system /usr")
         return "\n".join(lines)
+
+
+@dataclass(frozen=True, slots=True)
+class InstallUpdates(ServingStep):
+    """Installs updates whose files are on the host already."""
+
+    updates: Updates
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return ()
+
+    def serves(self, seen: Facts) -> bool:
+        """Return True: any package may restart a service, or the network."""
+        return True
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        if not self.updates.is_due:
+            return None
+        packages = self.updates.packages
+        return Change(
+            title="install updates" if packages else "complete the interrupted installation of packages",
+            script=install_updates_script(),
+            fingerprint=fingerprint("updates", *packages),
+            diff="\n".join(map(_describe, packages)),
+            disrupts=True,
+            extra_seconds=2 * LOCK_WAIT + UPDATE_SECONDS * len(packages),
+        )
+
+
+def _describe(update: Update) -> str:
+    return f"{update.name} {update.installed or '(new)'} -> {update.version}{' (security)' if update.security else ''}"
 
 
 def disable_units(units: str) -> str:

@@ -1,11 +1,11 @@
-"""A step that reboots a host when a reboot is due."""
+"""Steps that reboot a host when a reboot is due."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.system.boot import RebootDue
+from kbootstrap.facts.system.boot import RebootDue, reboot_reasons_script
 from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint
 
 DELAY_SECONDS = 1
@@ -13,6 +13,11 @@ DELAY_SECONDS = 1
 
 _ACCURACY = "AccuracySec=100ms"
 """By default a timer may be a minute late (man systemd.timer)."""
+
+_REBOOT = f"systemd-run --quiet --on-active={DELAY_SECONDS} --timer-property={_ACCURACY} systemctl reboot"
+
+NO_REBOOT = "needs no reboot"
+"""The message with which a change that may reboot its host says that it does not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,13 +33,40 @@ class Reboot(ServingStep):
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         due = seen[RebootDue()]
-        if not (due.run or due.required):
+        if not (due.run or due.reasons):
             return None
         return Change(
             title="reboot the host",
-            script=f"systemd-run --quiet --on-active={DELAY_SECONDS} --timer-property={_ACCURACY} systemctl reboot",
+            script=_REBOOT,
             fingerprint=fingerprint("reboot"),
-            diff=f"requested by run {due.run}" if due.run else "required by its packages",
+            diff=f"requested by run {due.run}" if due.run else "\n".join(due.reasons),
+            disrupts=True,
+            reboots=True,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class RebootIfNeeded(Reboot):
+    """Reboots the host if its updates require it. That is known only after they are installed, so the script decides.
+
+    `updating` is whether an earlier step installs updates.
+    """
+
+    updating: bool
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        reasons = seen[RebootDue()].reasons
+        if not (self.updating or reasons):
+            return None
+        return Change(
+            title="reboot the host" if reasons else "reboot the host if the updates require it",
+            script=f"""\
+reasons=$({reboot_reasons_script()})
+[ -n "$reasons" ] || {{ tell {NO_REBOOT}; exit 0; }}
+printf '%s\\n' "$reasons" | while read -r reason; do tell "rebooting: $reason"; done
+{_REBOOT}""",
+            fingerprint=fingerprint("reboot if needed"),
+            diff="\n".join(reasons),
             disrupts=True,
             reboots=True,
         )

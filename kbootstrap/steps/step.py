@@ -49,7 +49,7 @@ class Change:
     ends_outage: bool = False
     """Whether clients are refused until the change is applied, even if the service is running."""
     reboots: bool = False
-    """Whether the host reboots shortly after the script ends."""
+    """Whether the host reboots shortly after the script ends, unless the script tells NO_REBOOT."""
     extra_seconds: int = 0
     """Extra time, beyond the usual timeout, that the script may spend waiting."""
     losses: tuple[str, ...] = ()

@@ -62,14 +62,18 @@ class Apt:
 
         `installed` maps the host's packages to their versions; `status`, its dpkg status, takes precedence.
         """
+        self.refresh()
+        self.status.write_text(self.dpkg_status(installed) if status is None else status, encoding="utf-8")
+        output = self._run("apt-get", "install", "--simulate", "--yes", "--no-install-recommends", *names)
+        return [Deb(found["name"], found["version"], found["arch"]) for found in _INSTALL.finditer(output)]
+
+    def refresh(self, *options: str) -> None:
+        """Update the package lists."""
         self.status.touch()
         for directory in ("lists/partial", "archives/partial"):
             (self.home / directory).mkdir(parents=True, exist_ok=True)
         self._write_sources()
-        self._run("apt-get", "update", "-qq")
-        self.status.write_text(self.dpkg_status(installed) if status is None else status, encoding="utf-8")
-        output = self._run("apt-get", "install", "--simulate", "--yes", "--no-install-recommends", *names)
-        return [Deb(found["name"], found["version"], found["arch"]) for found in _INSTALL.finditer(output)]
+        self._run("apt-get", "update", "-qq", *options)
 
     def download(self, debs: Sequence[Deb], target: Path) -> None:
         """Download the packages into `target`; apt verifies them against its signed lists."""
@@ -106,7 +110,9 @@ class Apt:
                 changed = re.sub(rf"\b{re.escape(own)}\b", self.suite, text) if own else text
                 (parts / file.name).write_text(changed, encoding="utf-8")
 
-    def _run(self, program: str, *argv: str, directory: Path | None = None) -> str:
+    @property
+    def options(self) -> list[str]:
+        """The arguments that give apt-get and apt-cache this private state."""
         overrides = {
             "Dir::State": self.home,
             "Dir::State::lists": self.home / "lists",
@@ -122,7 +128,9 @@ class Apt:
             "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled": "false",
             "Debug::NoLocking": "true",
         }
-        options = [word for key, value in overrides.items() for word in ("-o", f"{key}={value}")]
+        return [word for key, value in overrides.items() for word in ("-o", f"{key}={value}")]
+
+    def _run(self, program: str, *argv: str, directory: Path | None = None) -> str:
         if shutil.which(program) is None:
             raise ArtifactError(
                 f"this machine has no {program}, which downloads packages for hosts that cannot reach a repository",
@@ -130,7 +138,7 @@ class Apt:
             )
         environment = {**os.environ, **self.environment, "LC_ALL": "C", "DEBIAN_FRONTEND": "noninteractive"}
         return run_tool(
-            [program, *options, *argv],
+            [program, *self.options, *argv],
             directory or self.home,
             environment,
             _DEADLINE,

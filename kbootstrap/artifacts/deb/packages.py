@@ -3,8 +3,8 @@
 import hashlib
 import json
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -59,19 +59,12 @@ def fetch_packages(
     found = _cached_result(result_file, cache, release)
     if found is not None and time.time() - result_file.stat().st_mtime < _MAX_AGE:
         return found
-    subject = f"packages-{release}-{arch}"
-    with cache.work_directory(subject, _LOCK_DEADLINE, lambda: emit(Progress(subject, 0, None, "steps"))) as work:
-        home = cache.root / "apt" / f"{release}-{arch}"
-        own = Apt(home, release, arch, work / "status", environment or {})
-        candidates = [own]
-        if repositories := loaded_repositories(cache.root, release):
-            bundled = replace(own, home=home.with_name(f"{home.name}-loaded"), repositories=repositories)
-            candidates = [bundled, own] if offline else [own, bundled]
+    with private_apts(release, arch, cache, emit, environment or {}, offline=offline) as (candidates, work):
         failures: list[ArtifactError] = []
         for apt in candidates:  # use the first one that has all packages
             try:
                 debs = apt.resolve(names, installed, status)
-                resolved = _collect(apt, debs, cache, work)
+                resolved = collect_debs(apt, debs, cache, work)
                 break
             except ArtifactError as error:
                 failures.append(error)
@@ -83,9 +76,28 @@ def fetch_packages(
         result_file.parent.mkdir(exist_ok=True)
         (work / "result").write_text(json.dumps(to_value(debs)))
         (work / "result").replace(result_file)
-    emit(Progress(subject, 1, 1, "steps"))
     emit(Note(f"packages for {release}: {len(resolved.debs)} files, {resolved.size / 1e6:.1f} MB"))
     return resolved
+
+
+@contextmanager
+def private_apts(
+    release: str, arch: str, cache: Cache, emit: Sink, environment: Mapping[str, str], *, offline: bool
+) -> Iterator[tuple[list[Apt], Path]]:
+    """Yield the apts to try for hosts of a release, and an empty directory. One process at a time gets them.
+
+    They are that of this machine's sources and, if bundles are loaded, theirs, which comes first if `offline`.
+    """
+    subject = f"packages-{release}-{arch}"
+    with cache.work_directory(subject, _LOCK_DEADLINE, lambda: emit(Progress(subject, 0, None, "steps"))) as work:
+        home = cache.root / "apt" / f"{release}-{arch}"
+        own = Apt(home, release, arch, work / "status", environment)
+        candidates = [own]
+        if repositories := loaded_repositories(cache.root, release):
+            bundled = replace(own, home=home.with_name(f"{home.name}-loaded"), repositories=repositories)
+            candidates = [bundled, own] if offline else [own, bundled]
+        yield candidates, work
+    emit(Progress(subject, 1, 1, "steps"))
 
 
 def _cached_result(result_file: Path, cache: Cache, release: str) -> PackageSet | None:
@@ -98,7 +110,7 @@ def _cached_result(result_file: Path, cache: Cache, release: str) -> PackageSet 
     return None
 
 
-def _collect(apt: Apt, debs: Sequence[Deb], cache: Cache, work: Path) -> PackageSet:
+def collect_debs(apt: Apt, debs: Sequence[Deb], cache: Cache, work: Path) -> PackageSet:
     """Get the packages' files from the cache, downloading the missing ones."""
     found = cache.find({_ref(deb): [_key(deb, apt.suite)] for deb in debs})
     missing = [deb for deb in debs if _ref(deb) not in found]

@@ -17,7 +17,7 @@ def reboot(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     limit: options.Limit = None,
     only_needed: Annotated[
-        bool, typer.Option("--only-needed", help="Reboot only hosts with a new kernel or /run/reboot-required.")
+        bool, typer.Option("--only-needed", help="Reboot only hosts whose updates require it.")
     ] = False,
     batch: options.Batch = None,
     force: options.Force = False,

@@ -3,7 +3,7 @@
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
@@ -76,21 +76,29 @@ class Screen:
         with display as (emit, _):
             yield emit
 
-    def run(self, title: str, workflow: "Callable[[Sink], Plan | Preview]") -> int:
-        """Run a workflow, print its progress and result, and return the exit code."""
+    def run(
+        self,
+        title: str,
+        workflow: "Callable[[Sink], Plan | Preview]",
+        details: Callable[[], Mapping[str, object]] = dict,
+    ) -> int:
+        """Run a workflow, print its progress and result, and return the exit code.
+
+        `details` returns more keys for the JSON of a dry run.
+        """
         started = time.monotonic()
         with self.progress(title) as emit:
             result = workflow(emit)
         if not isinstance(result, Plan):
-            return self.show_preview(result.plan, result.evictions)
+            return self.show_preview(result.plan, result.evictions, **details())
         show_outcome(result, self.timings, time.monotonic() - started, self.console, json_=self.json_)
         return 0
 
-    def show_preview(self, plan: Plan | None, evictions: "Evictions") -> int:
+    def show_preview(self, plan: Plan | None, evictions: "Evictions", **details: object) -> int:
         """Print a dry run's result and return its exit code. `plan` is None if the caller has printed the steps."""
         if self.json_:
             planned = {**plan_value(plan), "withheld": plan.skipped_losses} if plan else {}
-            typer.echo(json.dumps({**planned, "summary": self._summary, "drains": evictions}))
+            typer.echo(json.dumps({**planned, "summary": self._summary, "drains": evictions, **details}))
         else:
             show_evictions(evictions, self.console)
             if plan:

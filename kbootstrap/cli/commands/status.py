@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import chain, repeat
+from operator import itemgetter
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -20,16 +21,17 @@ from kbootstrap.cli.terminal.formatting import BAD, GOOD, UNKNOWN, format_durati
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed
 from kbootstrap.formats import to_value
-from kbootstrap.grouping import named
+from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.addons import is_service
 
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
+    from kbootstrap.facts.system.updates import Updates
     from kbootstrap.workflows.status.problem import HealthProblem
     from kbootstrap.workflows.status.status import DaemonStatus, Status
 
 INDENT = 15
-_WORD = re.compile(r"([✓✗?] )?\S+")
+_WORD = re.compile(r"([✓✗?!] )?\S+")
 
 
 def register(app: typer.Typer) -> None:
@@ -97,6 +99,7 @@ def show_status(found: "Status", console: Output, drilled: "Sequence[DrillResult
         ("add-ons", _addons(found)),
         ("charts", _charts(found)),
         ("certificates", _certificates(found)),
+        ("OS updates", _updates(found)),
         ("backups", _backups(found)),
         ("drills", _drills(found, drilled)),
         ("last run", _last_run(found)),
@@ -241,6 +244,31 @@ def _certificates(found: "Status") -> Iterator[str]:
         yield escape(f"renewed on a schedule ({last.who}, last seen {last.at:%Y-%m-%d %H:%M} UTC)")
     else:
         yield "no renewal is scheduled: `kbootstrap certs schedule --every day`"
+
+
+def _updates(found: "Status") -> Iterator[str]:
+    """Yield a line for each finding about OS updates, with its hosts. None of them makes the cluster unhealthy."""
+    findings = [finding for host, updates in found.updates.items() for finding in _update_findings(host, updates)]
+    findings += [("! reboot needed (`kbootstrap reboot --only-needed`)", host) for host in found.reboot_reasons]
+    for what, same in grouped(findings, itemgetter(0)).items():
+        yield escape(f"{what}: {named(host for _, host in same)}")
+
+
+def _update_findings(host: str, updates: "Updates") -> Iterator[tuple[str, str]]:
+    """Yield the findings about a host's updates, each with the host's name and its figure."""
+    fixes = sum(update.security for update in updates.packages)
+    if updates.interrupted:
+        yield "! unfinished installation (`kbootstrap patch`)", host
+    if updates.error:
+        yield f"? {updates.error.splitlines()[-1]} (`kbootstrap patch --plan`)", host
+    elif updates.has_old_lists:
+        yield "? old package lists (`kbootstrap patch --plan`)", f"{host} ({format_duration(updates.list_age or 0)})"
+    elif not (fixes or updates.held):
+        yield "no security updates", host
+    if fixes:
+        yield "! security updates (`kbootstrap patch`)", f"{host} ({fixes})"
+    if updates.held:
+        yield "! held back (`kbootstrap patch --plan`)", f"{host} ({len(updates.held)})"
 
 
 def _backups(found: "Status") -> Iterator[str]:

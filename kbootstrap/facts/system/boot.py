@@ -18,14 +18,35 @@ KERNELS = "/boot"
 """The kernel directory. A kernel installed since the last boot requires a reboot, with or without a marker file."""
 _STATISTICS = "/proc/stat"
 """The file that contains the boot time (man 5 proc)."""
+_PROCESSES = "/proc"
+
+_REPLACED_CODE = r" ..x. .* /(usr|lib|lib64|bin|sbin)/.* \(deleted\)$"
+"""A line of /proc/PID/maps for a binary or library that an update has replaced."""
+
+
+def reboot_reasons_script() -> str:
+    """Return shell code that prints a line for each reason why the host's updates need a reboot to take effect.
+
+    Only system services count: containers have their own libraries, and SSH sessions end by themselves.
+    """
+    return f"""\
+[ ! -e {REQUIRED} ] || echo "{REQUIRED} exists"
+booted=$(sed -n 's/^btime //p' {_STATISTICS})
+find {KERNELS} -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "@$booted" -printf 'new kernel %f\\n' 2>/dev/null || :
+root=$(sed -n '/^0::\\|:name=systemd:/ s|/init.scope$||p' {_PROCESSES}/1/cgroup 2>/dev/null | head -n 1)
+service="^$root/system[.]slice/\\([^/]*[.]slice/\\)*[^/]*[.]service\\$"
+maps=$(grep -sl "$service" {_PROCESSES}/[0-9]*/cgroup | sed 's/cgroup$/maps/')
+groups=$(grep -slE '{_REPLACED_CODE}' $maps /dev/null | sed 's/maps$/cgroup/')
+grep -sh "$service" $groups /dev/null | sed 's|.*/||; s/[.]service$//' | grep -vE '^sshd?(@|$)' | sort -u |
+  awk '{{ units = units (NR > 1 ? ", " : "") $0 }} END {{ if (NR) print "old libraries or binaries in " units }}'"""
 
 
 @dataclass(frozen=True, slots=True)
 class BootState:
-    """Why a host needs a reboot: the kbootstrap `run` that requested one, if any, or its packages (`required`)."""
+    """Why a host needs a reboot: the kbootstrap `run` that requested one, if any, and the `reasons` of its updates."""
 
     run: str
-    required: bool
+    reasons: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,12 +55,8 @@ class RebootDue(CommandFact[BootState]):
 
     @property
     def command(self) -> str:
-        return f"""\
-echo "run=$(cat {REBOOT_MARKER} 2>/dev/null)"
-booted=$(sed -n 's/^btime //p' {_STATISTICS})
-kernels=$(find {KERNELS} -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "@$booted" 2>/dev/null)
-[ ! -e {REQUIRED} ] && [ -z "$kernels" ] || echo required"""
+        return f'echo "run=$(cat {REBOOT_MARKER} 2>/dev/null)"\n{reboot_reasons_script()}'
 
     def value(self, output: bytes) -> BootState:
-        lines = output.decode(errors="replace").splitlines()
-        return BootState(next((line[4:] for line in lines if line.startswith("run=")), ""), "required" in lines)
+        run, *reasons = output.decode(errors="replace").splitlines() or [""]
+        return BootState(run.removeprefix("run="), tuple(reasons))

@@ -31,6 +31,8 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 ssh ssh.user ssh.port ssh.identity_file ssh.agent ssh.config_file ssh.known_hosts ssh.host_keys
                 ssh.jump ssh.sudo ssh.sudo_password groups.ssh hosts.ssh hosts.ssh_address artifacts artifacts.source
                 artifacts.mirror artifacts.delivery artifacts.servers artifacts.packages artifacts.images
+                hooks hooks.before_host hooks.before_host.run hooks.before_host.where hooks.before_host.timeout_seconds
+                hooks.after_host hooks.after_host.run hooks.after_host.where hooks.after_host.timeout_seconds
             """,
             "takes effect without a restart": """
                 host host.manage_hosts_file host.journal_max_use host.sysctls host.swap etcd.defrag

@@ -30,6 +30,7 @@ from kbootstrap.model.sections.charts import Chart, ReleaseName
 from kbootstrap.model.sections.daemon_configs import KUBE_PROXY, KUBELET, typed_as
 from kbootstrap.model.sections.drills import Drills, Power
 from kbootstrap.model.sections.flag_files import Component
+from kbootstrap.model.sections.hooks import Hooks
 from kbootstrap.model.sections.host import HostPreparation
 from kbootstrap.model.sections.image_registry import ImageRegistry
 from kbootstrap.model.sections.load_balancer import LoadBalancer
@@ -396,6 +397,7 @@ class Tuning(Section):
     host: HostPreparation = HostPreparation()
     timeouts: Timeouts = Timeouts()
     upgrades: Upgrades = Upgrades()
+    hooks: Hooks = Hooks()
     backup: Backup = Backup()
     power: Power = Power()
     drills: Drills = Drills()

@@ -32,6 +32,7 @@ from kbootstrap.workflows.converge.losses import ALLOW_DATA_LOSS, Confirm, confi
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.context import GuardContext
+from kbootstrap.workflows.guards.turns import is_turn, takes_turns, turn, with_unfinished_turns
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning.planner import PlanContext
 
@@ -66,6 +67,9 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
     Changes that lose data are skipped unless confirmed. Raises PreflightFailed if other changes depend on them.
     """
     plan_ctx = replace(plan_ctx, plan=confirm_losses(plan_ctx.plan, run.confirm))
+    command = run.owner.command.partition(" ")[0]
+    if has_turns := takes_turns(cluster, command):
+        plan_ctx = replace(plan_ctx, plan=with_unfinished_turns(plan_ctx.plan, connections))
     addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
     settings = cluster.settings.artifacts
     hosts = tuple(host for host in cluster.hosts if host.name in plan_ctx.contexts)
@@ -76,7 +80,8 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
 
     def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
         ctx = GuardContext(cluster, cluster.host(task.host), connections, run.owner.run, run.emit, run.allowed)
-        return [GUARDS[name](ctx) for name in plan_ctx.plan.phase(task.phase).guards if name not in run.skipped_guards]
+        held = [GUARDS[name](ctx) for name in plan_ctx.plan.phase(task.phase).guards if name not in run.skipped_guards]
+        return [turn(ctx, command, run.stop), *held] if has_turns and is_turn(plan_ctx.plan, task) else held
 
     with (
         serve_artifacts(plan_ctx.artifacts.all, addresses, settings.delivery, settings.servers) as deliver,

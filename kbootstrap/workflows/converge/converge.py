@@ -50,7 +50,14 @@ from kbootstrap.workflows.converge.versions import (
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import Drains, drained_nodes, require_drains, warn_of_drain_blockers
 from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan, gather_initial_facts
+from kbootstrap.workflows.planning.planner import (
+    ExtraSteps,
+    InitialFacts,
+    PlanContext,
+    build_plan,
+    gather_initial_facts,
+    no_extra_steps,
+)
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
 
 PLAN_KIND = "kbootstrap-plan/v1"
@@ -99,6 +106,7 @@ class PlaybookRequest:
     limit: tuple[str, ...] = ()
     including: tuple[str, ...] = ()
     """The hosts to change even if they are in maintenance, whatever version they have."""
+    extra_steps: ExtraSteps = no_extra_steps
 
 
 def plan(cluster: Cluster, goal: PlaybookRequest, emit: Sink) -> Plan:
@@ -230,7 +238,16 @@ def check_and_plan(
     api = next(filter(None, (facts.get(NODES, None) for facts in seen.values())), None)
     faults = data_path_faults(cluster, seen, api.nodes if api else None)
     plan_ctx = build_plan(
-        cluster, changing, looks, goal.playbook, goal.directory, emit, faults=faults, joining=joining, leaving=leaving
+        cluster,
+        changing,
+        looks,
+        goal.playbook,
+        goal.directory,
+        emit,
+        faults=faults,
+        extra_steps=goal.extra_steps,
+        joining=joining,
+        leaving=leaving,
     )
     require_quorum_on_restart(cluster, seen, plan_ctx.plan)
     require_quorum_without_away(cluster, plan_ctx.plan)

@@ -177,11 +177,8 @@ def _fetch_packages(
         name: [package for package in wanted_packages(cluster, cluster.host(name)) if package not in installed]
         for name, installed in ((name, seen[InstalledPackages()]) for name, seen in facts.items())
     }
-    from_here = set(facts) if settings.packages == "depot" else set()
-    if settings.packages == "auto":
-        with_sources = {name for name, seen in facts.items() if seen[Identity()].has_package_sources}
-        probed = {name: host for name, host in connections.items() if name in with_sources and missing[name]}
-        from_here = (set(facts) - with_sources) | _hosts_without_sources(probed, http_proxy, emit)
+    probed = {name: host for name, host in connections.items() if missing.get(name)}
+    from_here = hosts_supplied_from_here(cluster, facts, probed, http_proxy, emit)
 
     def resolve(name: str) -> tuple[Artifact, ...]:
         identity = facts[name][Identity()]
@@ -197,6 +194,21 @@ def _fetch_packages(
         ).debs
 
     return {name: resolve(name) if missing[name] else () for name in facts if name in from_here}
+
+
+def hosts_supplied_from_here(
+    cluster: Cluster,
+    facts: Mapping[str, Facts],
+    probed: Mapping[str, Connection],
+    http_proxy: ProxyConfig | None,
+    emit: Sink,
+) -> set[str]:
+    """Return the hosts that get their packages from this machine. The sources of the `probed` hosts are tested."""
+    if (source := cluster.settings.artifacts.packages) != "auto":
+        return set(facts) if source == "depot" else set()
+    with_sources = {name for name, seen in facts.items() if seen[Identity()].has_package_sources}
+    probed = {name: host for name, host in probed.items() if name in with_sources}
+    return (set(facts) - with_sources) | _hosts_without_sources(probed, http_proxy, emit)
 
 
 def _hosts_without_sources(

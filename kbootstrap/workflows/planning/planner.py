@@ -85,6 +85,11 @@ ExtraSteps = Callable[[Phase, HostContext], Sequence[Step]]
 """A callback that returns a phase's extra steps for a host, beyond its components and the playbook."""
 
 
+def no_extra_steps(_phase: Phase, _ctx: HostContext) -> Sequence[Step]:
+    """The default for ExtraSteps."""
+    return ()
+
+
 def gather_initial_facts(
     cluster: Cluster, connections: Mapping[str, Connection], more: Mapping[str, Sequence[Fact[Any]]] | None = None
 ) -> dict[str, InitialFacts]:
@@ -113,7 +118,7 @@ def build_plan(
     *,
     pki: Pki | None = None,
     faults: Mapping[str, Sequence[RuntimeFault]] = MappingProxyType({}),
-    extra_steps: ExtraSteps = lambda _phase, _ctx: (),
+    extra_steps: ExtraSteps = no_extra_steps,
     joining: frozenset[str] = frozenset(),
     leaving: Leaving = NOBODY_LEAVING,
 ) -> PlanContext:

@@ -30,6 +30,7 @@ from kbootstrap.facts.system.boot import RebootDue
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.units import UnitState
+from kbootstrap.facts.system.updates import PendingUpdates, Updates
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.policy.membership import divergent_hosts
 from kbootstrap.model.sections.addons import enabled_addons
@@ -64,6 +65,7 @@ _CERTIFICATES = CertificateFiles()
 _RENEWAL = LastRenewal()
 _DRILL = DrillMarkerFile()
 _REBOOT = RebootDue()
+_UPDATES = PendingUpdates()
 _ETCD_DISK = DiskSpace(etcd.DATA)
 
 _LEASES = {"kube-controller-manager.service": "kube-controller-manager", "kube-scheduler.service": "kube-scheduler"}
@@ -157,6 +159,10 @@ class Status:
     """The results of the runtime checks; None if they were skipped."""
     maintenance: Mapping[str, Maintenance] = field(default_factory=dict)
     """The hosts that `node drain` has taken out of service."""
+    updates: Mapping[str, Updates] = field(default_factory=dict)
+    """The pending OS updates of each host; empty if they were not read."""
+    reboot_reasons: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Why installed updates need a reboot, for each host that needs one."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
@@ -195,7 +201,7 @@ class Status:
 
 def read_status(cluster: Cluster) -> Status:
     """Read the status in one round trip per reachable host. Never raises because of the cluster's state."""
-    responses = gather_facts(cluster, lambda host: all_facts(cluster, host))
+    responses = gather_facts(cluster, lambda host: (*all_facts(cluster, host), _UPDATES))
     return build_full_status(cluster, responses.seen, responses.unread, datetime.now(UTC))
 
 
@@ -310,6 +316,8 @@ def build_status(
         addons=_addons(cluster, seen),
         charts=_charts(cluster, seen),
         maintenance={host.name: drained[host.name] for host in cluster.hosts if host.name in drained},
+        updates={name: facts[_UPDATES] for name, facts in seen.items() if _UPDATES in facts},
+        reboot_reasons={name: reasons for name, facts in seen.items() if (reasons := facts[_REBOOT].reasons)},
     )
 
 

@@ -1,1 +1,1 @@
-"""`upgrade` and `reboot`: rolling operations that share the same guards."""
+"""`upgrade`, `patch` and `reboot`: rolling operations that share the same guards."""

@@ -58,7 +58,7 @@ def preview_reboot(cluster: Cluster, options: RebootOptions, emit: Sink) -> Prev
     """Return what `reboot` would do, without writing the marker files that request the reboots."""
 
     def add_reboots(plan: Plan, connections: Mapping[str, Connection]) -> Plan:
-        change = Reboot().diff(Facts({RebootDue(): BootState("(dry run)", required=False)}), set())
+        change = Reboot().diff(Facts({RebootDue(): BootState("(dry run)")}), set())
         if change is None or not _reboots_all(options, connections, emit):
             return plan
         phases = {phase.phase for phase in plan.playbook.phases if "reboot" in phase.components}

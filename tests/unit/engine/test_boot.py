@@ -1,7 +1,7 @@
 """Reboots: requested, waited for, and complete once the boot ID changes."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import pytest
 
@@ -13,9 +13,11 @@ from kbootstrap.engine.runner import Runner
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.boot import BootState, RebootDue
-from kbootstrap.steps.reboot import Reboot
+from kbootstrap.steps import reboot as steps
+from kbootstrap.steps.reboot import NO_REBOOT, Reboot, RebootIfNeeded
 from kbootstrap.steps.step import Change, ServingStep
 from tests.fakes import FakeConnection
+from tests.local_host import LocalConnection, shell
 
 BEFORE, AFTER = "7d1f5b3c-old", "c02a91ee-new"
 LOST = Unreachable("the connection was lost", host="cp1")
@@ -129,10 +131,10 @@ def test_a_host_without_a_boot_id_is_not_rebooted() -> None:
 @pytest.mark.parametrize(
     ("state", "why"),
     [
-        (BootState("", required=False), None),
-        (BootState("20261121-1", required=False), "requested by run 20261121-1"),
-        (BootState("", required=True), "required by its packages"),
-        (BootState("20261121-1", required=True), "requested by run 20261121-1"),
+        (BootState(""), None),
+        (BootState("20261121-1"), "requested by run 20261121-1"),
+        (BootState("", ("new kernel",)), "new kernel"),
+        (BootState("20261121-1", ("new kernel",)), "requested by run 20261121-1"),
     ],
 )
 def test_when_a_reboot_is_due(state: BootState, why: str | None) -> None:
@@ -144,9 +146,29 @@ def test_when_a_reboot_is_due(state: BootState, why: str | None) -> None:
 
 
 def test_a_reboot_is_disruptive_and_prompt() -> None:
-    change = Reboot().diff(Facts({RebootDue(): BootState("run", required=False)}), frozenset())
+    change = Reboot().diff(Facts({RebootDue(): BootState("run")}), frozenset())
     assert change is not None
     assert change.disrupts
     assert change.reboots
     assert "--on-active=1 " in change.script
     assert "AccuracySec=" in change.script  # otherwise a systemd timer may be a minute late
+
+
+@pytest.mark.parametrize(("reasons", "output"), [(":", NO_REBOOT), ("echo new kernel", "rebooting: new kernel\ntimer")])
+def test_the_script_decides_on_a_reboot_after_updates(
+    reasons: str, output: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(steps, "reboot_reasons_script", lambda: reasons)
+    monkeypatch.setattr(steps, "_REBOOT", "echo timer")
+    seen = Facts({RebootDue(): BootState("")})
+    assert RebootIfNeeded(updating=False).diff(seen, frozenset()) is None
+    change = RebootIfNeeded(updating=True).diff(seen, frozenset())
+    assert change is not None
+    assert shell(f'tell() {{ echo "$*"; }}\n{change.script}', "-eu").text == output
+
+
+def test_a_reboot_that_is_not_needed_is_not_waited_for() -> None:
+    host = LocalConnection("cp1")
+    host.expect(READ_BOOT_ID, BEFORE)
+    run(host, Task("one", "cp1", (replace(REBOOT, script=f"tell {NO_REBOOT}"),), serving=True), timeouts=0.001)
+    assert host.commands == [READ_BOOT_ID]

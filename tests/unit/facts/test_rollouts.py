@@ -85,19 +85,21 @@ def test_a_host_without_managed_binaries(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("mark", "required", "state"),
     [
-        (None, False, BootState("", required=False)),
-        ("20261121-064233-ab12\n", False, BootState("20261121-064233-ab12", required=False)),
-        (None, True, BootState("", required=True)),
-        ("20261121-064233-ab12\n", True, BootState("20261121-064233-ab12", required=True)),
-        ("required\n", False, BootState("required", required=False)),
+        (None, False, BootState("")),
+        ("20261121-064233-ab12\n", False, BootState("20261121-064233-ab12")),
+        (None, True, BootState("", ("required exists",))),
+        ("20261121-064233-ab12\n", True, BootState("20261121-064233-ab12", ("required exists",))),
+        ("required\n", False, BootState("required")),
     ],
 )
 def test_whether_a_reboot_is_due(
     mark: str | None, required: bool, state: BootState, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(boot, "REBOOT_MARKER", tmp_path / "mark")
-    monkeypatch.setattr(boot, "REQUIRED", tmp_path / "required")
+    monkeypatch.setattr(boot, "REQUIRED", "required")
     monkeypatch.setattr(boot, "KERNELS", tmp_path)
+    monkeypatch.setattr(boot, "_PROCESSES", tmp_path)
+    monkeypatch.chdir(tmp_path)
     if mark is not None:
         (tmp_path / "mark").write_text(mark)
     if required:
@@ -114,7 +116,34 @@ def test_a_kernel_installed_since_boot_requires_a_reboot(
     kernel.touch()
     os.utime(kernel, (0, 0))  # a package keeps the time at which its files were built
     (tmp_path / "stat").write_text(f"cpu 1 2 3\nbtime {int(time.time()) + seconds}\n")
-    monkeypatch.setattr(boot, "REQUIRED", tmp_path / "required")
+    monkeypatch.setattr(boot, "REQUIRED", "required")
     monkeypatch.setattr(boot, "KERNELS", tmp_path)
+    monkeypatch.setattr(boot, "_PROCESSES", tmp_path)
+    monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(boot, "_STATISTICS", tmp_path / "stat")
-    assert read_here(RebootDue())[RebootDue()].required == required
+    assert read_here(RebootDue())[RebootDue()].reasons == ((f"new kernel {kernel.name}",) if required else ())
+
+
+def test_services_that_run_replaced_code_require_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    libc = "r-xp 00026000 fe:01 1234   /usr/lib/x86_64-linux-gnu/libc.so.6"
+    processes = [
+        ("system.slice/kube-endpoint-nginx.service", "r-xp 00022000 fe:01 99   /usr/sbin/nginx (deleted)"),
+        ("init.scope", libc),
+        ("system.slice/kube-endpoint-nginx.service", f"{libc} (deleted)"),
+        ("kubepods.slice/cri-containerd-2.scope/system.slice/inner.service", f"{libc} (deleted)"),
+        ("system.slice/dbus.service", f"{libc} (deleted)"),
+        ("system.slice/current.service", libc),
+        ("system.slice/data.service", "r--p 00000000 fe:01 5   /usr/lib/locale/locale-archive (deleted)"),
+        ("system.slice/java.service", "r-xp 00000000 fe:01 6   /tmp/usr/lib/native.so (deleted)"),
+        ("system.slice/containerd.service", "r-xp 00000000 fe:01 7   /opt/kbootstrap/containerd/1/shim (deleted)"),
+        ("system.slice/ssh.service", f"{libc} (deleted)"),
+        ("kubepods.slice/cri-containerd-1.scope", f"{libc} (deleted)"),
+    ]
+    for pid, (group, mapping) in enumerate(processes):
+        (tmp_path / str(pid)).mkdir()
+        (tmp_path / f"{pid}/cgroup").write_text(f"0::/{group}\n")
+        (tmp_path / f"{pid}/maps").write_text(f"7f00-7f10 {mapping}\n")
+    for name in ("KERNELS", "_PROCESSES"):
+        monkeypatch.setattr(boot, name, tmp_path)
+    monkeypatch.setattr(boot, "REQUIRED", tmp_path / "required")
+    assert read_here(RebootDue())[RebootDue()].reasons == ("old libraries or binaries in dbus, kube-endpoint-nginx",)

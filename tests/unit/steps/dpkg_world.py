@@ -5,6 +5,7 @@ import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 
 _APT = """\
@@ -47,15 +48,27 @@ class PackageWorld:
             "DPKG_FORCE": "not-root,script-chrootless,bad-path",
         }
 
-    def package(self, name: str, *, depends: str = "", script: str = "", unpacking: str = "") -> Path:
+    def package(
+        self,
+        name: str,
+        *,
+        depends: str = "",
+        script: str = "",
+        unpacking: str = "",
+        version: int = 1,
+        conffile: str = "",
+    ) -> Path:
         """Build a package. `script` runs on configuration; `unpacking` runs before, and again if that failed."""
         directory = self.root / "tmp" / name
         (directory / "DEBIAN").mkdir(parents=True, exist_ok=True)
         (directory / "usr/share").mkdir(parents=True, exist_ok=True)
         (directory / "usr/share" / name).write_text("content\n")
-        control = (
-            f"Package: {name}\nVersion: 1\nArchitecture: all\nMaintainer: a test <t@example.org>\nDescription: none\n"
-        )
+        control = f"Package: {name}\nVersion: {version}\nArchitecture: all\nInstalled-Size: 1\n"
+        control += "Maintainer: a test <t@example.org>\nDescription: none\n"
+        if conffile:
+            (directory / "etc").mkdir(exist_ok=True)
+            (directory / "etc" / name).write_text(conffile)
+            (directory / "DEBIAN/conffiles").write_text(f"/etc/{name}\n")
         (directory / "DEBIAN/control").write_text(control + (f"Depends: {depends}\n" if depends else ""))
         for kind, text in {"postinst": script, "preinst": unpacking, "postrm": unpacking}.items():
             (directory / "DEBIAN" / kind).write_text(f"#!/bin/sh\n{text}\n")
@@ -63,6 +76,22 @@ class PackageWorld:
         file = self.root / "tmp" / f"{name}.deb"
         subprocess.run(["dpkg-deb", "--build", "--root-owner-group", directory, file], check=True, capture_output=True)
         return file
+
+    def publish(self, suite: str, *files: Path) -> None:
+        """Make a suite of a local repository with these packages, and add it to the sources."""
+        repository = self.root / "repository"
+        index = repository / "dists" / suite / "main/binary-amd64/Packages"
+        index.parent.mkdir(parents=True)
+        stanzas = []
+        for file in files:
+            content, name = file.read_bytes(), f"{suite}-{file.name}"
+            (repository / name).write_bytes(content)
+            fields = subprocess.run(["dpkg-deb", "--field", file], check=True, capture_output=True, text=True).stdout
+            stanzas.append(f"{fields}Filename: {name}\nSize: {len(content)}\nSHA256: {sha256(content).hexdigest()}\n")
+        index.write_text("\n".join(stanzas))
+        (self.root / f"etc/apt/sources.list.d/{suite}.list").write_text(
+            f"deb [trusted=yes] copy:{repository} {suite} main\n"
+        )
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         """Run a script the way the engine runs a change."""

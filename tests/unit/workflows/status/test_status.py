@@ -99,7 +99,7 @@ def good(host: Host, fact: Fact[Any]) -> object:
         case DrillMarkerFile() | LastRenewal():
             return None
         case RebootDue():
-            return BootState("", required=False)
+            return BootState("")
         case MaintenanceFile():
             return MaintenanceRecord()
         case DiskSpace():
@@ -489,7 +489,7 @@ def test_advice_for_a_failed_run(command: str, due: tuple[str, ...], next_step: 
     ended = STARTED.replace('"up"', f'"{command}"').replace('"started"', '"failed"')
     found = everywhere(LastLines, ended)
     for name in due:
-        found[name][RebootDue()] = BootState("r1", required=False)
+        found[name][RebootDue()] = BootState("r1")
     [problem] = problems(status(found))
     assert problem.advice == next_step
 

@@ -1,0 +1,52 @@
+"""The `patch` command: a rolling installation of the operating system's updates."""
+
+from typing import Annotated
+
+import typer
+
+from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
+from kbootstrap.cli.commands.screen import Screen
+from kbootstrap.formats import to_value
+
+
+def register(app: typer.Typer) -> None:
+    add_command(app, patch, exits=(CHANGES_PENDING, *CHANGE_EXITS))
+
+
+def patch(
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    limit: options.Limit = None,
+    security_only: Annotated[
+        bool, typer.Option("--security-only", help="Install only security updates, and what they depend on.")
+    ] = False,
+    reboot: Annotated[
+        bool, typer.Option("--reboot/--no-reboot", help="Reboot a host if its updates require it.")
+    ] = True,
+    batch: options.Batch = None,
+    force: options.Force = False,
+    delete_emptydir_data: options.DeleteEmptydirData = False,
+    dry_run: options.DryRun = False,
+    verbose: options.Verbose = False,
+    yes: options.IgnoredYes = False,
+    json_: options.Json = False,
+) -> int:
+    """Install operating system updates, one host at a time.
+
+    Each host is drained first. After a failure, run it again to resume.
+    """
+    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.upgrade.patch import Patch, PatchOptions  # noqa: PLC0415
+
+    cluster = options.with_batch_sizes(options.load(inventory), batch)
+    wanted = PatchOptions(tuple(limit or ()), security_only, reboot, AllowedLosses(force, delete_emptydir_data))
+    work = Patch(cluster, wanted)
+    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    code = screen.run(
+        f"patch {cluster.name}",
+        lambda emit: work.run(emit, dry_run=dry_run),
+        details=lambda: {"updates": to_value(work.updates)},
+    )
+    if not (reboot or dry_run or json_):
+        screen.print("Reboots were deferred: `kbootstrap reboot --only-needed` reboots the hosts that need one.")
+    return code

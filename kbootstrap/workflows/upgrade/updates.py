@@ -1,0 +1,150 @@
+"""Find the OS updates of hosts, and put their files there before the first host is taken out of service.
+
+A host that cannot use its own package sources gets its updates from this machine's, or from loaded bundles.
+"""
+
+import os
+import secrets
+import shlex
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact
+from kbootstrap.artifacts.deb.apt import Apt, Deb
+from kbootstrap.artifacts.deb.packages import collect_debs, private_apts
+from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.engine.script import parse_message, task_script
+from kbootstrap.errors import ArtifactError, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.updates import DPKG_STATUS, REPORT_INTERRUPTED, Updates, parse_updates, query_script
+from kbootstrap.grouping import grouped, named
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.steps import apt
+from kbootstrap.steps.step import Change
+from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.log import log_as
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.planning.artifacts import cluster_proxy, hosts_supplied_from_here
+from kbootstrap.workflows.planning.local_commands import run_local
+
+SCRIPT_SECONDS = 1800
+"""The timeout for a refresh or a download, including the wait for another package manager."""
+
+
+@dataclass(frozen=True, slots=True)
+class UpdateFinder:
+    """Finds updates, and unless `dry_run` also downloads them."""
+
+    cluster: Cluster
+    emit: Sink
+    security_only: bool
+    dry_run: bool
+
+    def prepare(self, hosts: Mapping[str, Connection]) -> dict[str, Updates]:
+        """Return the updates of each host. Raises an error if those of any host are unknown, or do not fit on it."""
+        facts = on_all(hosts, lambda _name, host: read_facts(host, (Identity(),)))
+        supplied = hosts_supplied_from_here(self.cluster, facts, hosts, cluster_proxy(self.cluster), self.emit)
+        if not self.dry_run:
+            on_all(hosts, lambda _name, host: self._run(host, "wait for other package managers", apt.WAIT_UNTIL_IDLE))
+        found = on_all({name: host for name, host in hosts.items() if name not in supplied}, self._find_on_host)
+        files: dict[str, Sequence[Artifact]] = {}
+        identities = {name: facts[name][Identity()] for name in hosts if name in supplied}
+        for (release, arch), names in grouped(
+            identities, lambda n: (identities[n].codename, identities[n].arch)
+        ).items():
+            for name, (updates, debs) in self._find_here(release, arch, {name: hosts[name] for name in names}).items():
+                found[name], files[name] = updates, debs
+        if problems := [Problem(f"{name}: {updates.error}") for name, updates in found.items() if updates.error]:
+            hint = "repair the packages on the host, starting with `apt-get --fix-broken install`"
+            raise PreflightFailed("the updates cannot be determined; nothing was installed", problems, hint=hint)
+        for held, names in grouped(found, lambda name: found[name].held).items():
+            if held:
+                why = "on hold, phased, or in need of another package's removal"
+                self.emit(Note(f"not updated on {named(names)} ({why}): {' '.join(held)}", level="warning"))
+        if not self.dry_run:
+            due = {name: host for name, host in hosts.items() if found[name].is_due}
+            on_all(due, lambda name, host: self._download(host, found[name], files.get(name)))
+        return {name: found[name] for name in hosts}
+
+    @property
+    def _environment(self) -> Mapping[str, str]:
+        return proxy.environment if (proxy := cluster_proxy(self.cluster)) else {}
+
+    def _find_on_host(self, _name: str, host: Connection) -> Updates:
+        script = apt.find_updates_script(security_only=self.security_only, dry_run=self.dry_run)
+        hint = "fix or remove the failing package source; `artifacts: {packages: control-machine}` uses this machine's"
+        return parse_updates(self._run(host, "refresh the package lists", script, hint))
+
+    def _find_here(
+        self, release: str, arch: str, hosts: Mapping[str, Connection]
+    ) -> dict[str, tuple[Updates, Sequence[Artifact]]]:
+        """Resolve the updates of hosts with this machine's apt, once for all hosts that have the same packages."""
+        script = f"{REPORT_INTERRUPTED}echo; {DPKG_STATUS}"
+        states = on_all(hosts, lambda _name, host: self._run(host, "list the installed packages", script))
+        found: dict[str, tuple[Updates, Sequence[Artifact]]] = {}
+        cache, offline = default_cache(), self.cluster.settings.artifacts.source == "cache"
+        arch = ARCHITECTURES.get(arch, arch)
+        with private_apts(release, arch, cache, self.emit, self._environment, offline=offline) as (candidates, work):
+            local = self._first_refreshed(candidates)
+            query = query_script(shlex.join(local.options), security_only=self.security_only)
+            for state, names in grouped(states, states.__getitem__).items():
+                status = state.removeprefix("interrupted").lstrip()
+                local.status.write_text(f"{status}\n", encoding="utf-8")
+                fresh = f"rm -f {shlex.quote(str(local.home / 'pkgcache.bin'))}\n"  # apt compares only size and time
+                output = run_local("apt-get", ("sh", "-c", fresh + query), environment={**os.environ, "LC_ALL": "C"})
+                updates = replace(parse_updates(output), interrupted=state.startswith("interrupted"))
+                debs = [Deb(one.name, one.version, one.arch) for one in updates.packages if not self.dry_run]
+                found |= dict.fromkeys(names, (updates, collect_debs(local, debs, cache, work).debs))
+        return found
+
+    def _first_refreshed(self, candidates: Sequence[Apt]) -> Apt:
+        """Return the first apt that can read all of its sources. Raises ArtifactError or PreflightFailed."""
+        first, *others = candidates
+        try:
+            first.refresh("--error-on=any")
+        except ArtifactError as error:
+            if not others:
+                error.hint = "fix this machine's package sources (`apt-get update`), or load a bundle"
+                raise
+            self.emit(Note(str(error), level="warning"))
+            return self._first_refreshed(others)
+        if first.repositories and self.security_only:
+            message = "the updates come from bundles, which do not say which of them are security updates"
+            raise PreflightFailed(message, hint="omit --security-only")
+        if first.repositories:
+            self.emit(Note("updates come from loaded bundles, which have only some packages", level="warning"))
+        return first
+
+    def _download(self, host: Connection, updates: Updates, files: Sequence[Artifact] | None) -> None:
+        """Put the files of the updates on a host: `files`, or else from its sources. A failure leaves none there."""
+        try:
+            self._run(host, "create the directory for updates", apt.CLEAR_UPDATES)
+            if files is None and updates.packages:
+                self._run(host, "download the updates", apt.download_script(updates.packages))
+            for deb in files or ():
+                host.put_file(str(deb.path), f"{apt.UPDATES}/{deb.ref.name}_{deb.sha256[:12]}.deb")
+            self._run(host, "find space for the updates", apt.require_space_script())
+        except KbootstrapError:
+            with suppress(KbootstrapError):
+                host.run(apt.CLEAR_UPDATES)
+            raise
+
+    def _run(self, host: Connection, action: str, script: str, hint: str = "fix the cause, then try again") -> str:
+        """Run a script as a change is run, and return its output. Raises CommandFailed, naming the `action`."""
+        change = Change(action, apt.export_script(self._environment) + script, "")
+        task = task_script([change], "", secrets.token_hex(8), scale=host.scale)
+
+        def on_line(line: str) -> None:
+            if (message := parse_message(line, task.marker)) and not message.isdigit():
+                self.emit(Note(message, host.name))
+
+        with log_as(action):
+            result = host.run_script(task.text, timeout=SCRIPT_SECONDS * host.scale, on_line=on_line)
+        output = "\n".join(line for line in result.text.splitlines() if not line.startswith(task.marker))
+        replace(result, stdout=output.encode(), command="").require(
+            f"could not {action}; nothing was installed", hint=hint
+        )
+        return output

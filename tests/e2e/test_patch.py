@@ -1,0 +1,192 @@
+"""`patch` with real packages: Debian's security updates of nginx and libc under probes, hooks, and a killed run."""
+
+import base64
+import json
+import subprocess
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from platform import freedesktop_os_release
+
+import pytest
+
+from kbootstrap.workflows.guards.turns import UNFINISHED
+from tests.e2e.applications import NAMES, AtNodes, deploy
+from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.conftest import wait_until
+from tests.e2e.observe import vip_holders
+from tests.e2e.probe import Probe, probing
+from tests.unit.steps.dpkg_world import PackageWorld
+
+OUTDATED = ("libc6", "libc-bin", "nginx", "nginx-common", "libnginx-mod-stream")
+VERSIONS = "dpkg-query --show libc6 nginx | awk 'NF == 2'"
+BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
+PACKAGE_UNITS = "for state in active enabled; do systemctl is-$state nginx keepalived 2>/dev/null; done; true"
+SOURCE = "/etc/apt/sources.list.d/e2e.list"
+
+HOOKS = {
+    "before_host": [
+        {"run": 'echo "before $KBOOTSTRAP_HOST" >>hooks; touch "out-$KBOOTSTRAP_HOST"', "where": "control-machine"}
+    ],
+    "after_host": [
+        {"run": "systemctl is-active kubelet"},
+        {"run": 'echo "after $KBOOTSTRAP_HOST" >>hooks; rm "out-$KBOOTSTRAP_HOST"', "where": "control-machine"},
+    ],
+}
+"""They take each host out of `Balanced`, as they would out of a company's load balancer."""
+
+
+@dataclass(slots=True)
+class Balanced(AtNodes):
+    """A load balancer's requests to the application: at each node that no hook has taken out, and never retried."""
+
+    bed: Bed | None = None
+
+    def ask(self) -> None:
+        assert self.bed
+        serving = (name for name in self.bed.nodes if not (self.bed.directory / f"out-{name}").exists())
+        self.hosts = tuple(str(self.bed.spec.hosts[name].address) for name in serving)
+        AtNodes.ask(self)
+
+
+@pytest.fixture
+def bed(plain: Bed) -> Iterator[Bed]:
+    (plain.directory / "hooks").write_text("")
+    plain.write({"hooks": HOOKS})
+    yield plain
+    plain.write({})
+    plain.on_all(f"rm -f {UNFINISHED}")
+
+
+def hooks(bed: Bed) -> list[str]:
+    return (bed.directory / "hooks").read_text().splitlines()
+
+
+def download(directory: Path, *packages: str) -> list[Path]:
+    subprocess.run(["apt-get", "download", "-qq", *packages], cwd=directory, check=True, capture_output=True)
+    return sorted(directory.glob("*.deb"))
+
+
+def install(bed: Bed, host: str, files: list[Path]) -> None:
+    for number, file in enumerate(files):
+        bed.ssh(host, f"base64 -d >/var/tmp/e2e-{number}.deb", stdin=base64.b64encode(file.read_bytes()).decode())
+    bed.ssh(
+        host,
+        "dpkg --force-unsafe-io --skip-same-version --install /var/tmp/e2e-*.deb && rm /var/tmp/e2e-*.deb",
+        timeout=120,
+    )
+
+
+def test_a_failing_or_hanging_hook_stops_the_run(bed: Bed) -> None:
+    booted = bed.on_all(BOOT_ID)
+    bed.write({"hooks": {"before_host": [{"run": "sleep 60", "timeout_seconds": 2}]}, "upgrades": {"max_failures": 1}})
+    outcome = bed.run("reboot", "--limit", "worker")
+    bed.on_all("rm -f /run/kbootstrap/reboot-due")
+    bed.note(outcome.text)
+    outcome.expect(1, "hooks.before_host[0] failed")
+    assert bed.on_all(f"ls {UNFINISHED} 2>/dev/null | wc -l", ["w1", "w2"]) == {"w1": "1", "w2": "0"}
+    assert bed.on_all(BOOT_ID) == booted
+
+
+def test_updates_of_nginx_and_libc_fail_no_request(bed: Bed, tmp_path: Path) -> None:
+    """The hosts go back to the versions of the release's main suite. They have no sources, as if air-gapped."""
+    old = download(tmp_path, *(f"{name}/{freedesktop_os_release()['VERSION_CODENAME']}" for name in OUTDATED))
+    for host in bed.nodes:
+        install(bed, host, [file for file in old if host in bed.control_planes or "nginx" not in file.name])
+    before, booted = bed.on_all(VERSIONS), bed.on_all(BOOT_ID)
+    planned = json.loads(bed.run("patch", "--plan", "--json").expect(CHANGES).out)["updates"]
+    for host in bed.nodes:
+        wanted = {"libc6", "nginx"} if host in bed.control_planes else {"libc6"}
+        assert wanted <= {one["name"] for one in planned[host]["packages"] if one["security"]}
+    bed.note(f"updates of cp1: {planned['cp1']}")
+    deploy(bed)
+    api = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"), interval=0.1, timeout=5)
+    application = Balanced("", NAMES["shop"], "", interval=0.1, timeout=5, bed=bed)
+    try:
+        with probing(api), probing(application):
+            began = time.monotonic()
+            bed.note(bed.run("patch", "--security-only", "--no-reboot", "--limit", "cp3").expect(0, "deferred").text)
+            assert bed.on_all(BOOT_ID) == booted
+            status = json.loads(bed.run("status", "--json").expect().out)["status"]
+            assert "kube-endpoint-nginx" in status["reboot_reasons"]["cp3"][-1]
+            bed.note(bed.run("patch").expect().text)
+    finally:
+        bed.kubectl(f"delete deployment/web pdb/web configmap/corefile service/{' service/'.join(NAMES)} --wait=false")
+    for probe in (api, application):
+        bed.note(probe.summary(began))
+    assert not api.failures() and not application.failures()
+    order = [line.split()[1] for line in hooks(bed)[::2]]
+    assert hooks(bed) == [f"{when} {host}" for host in order for when in ("before", "after")]
+    assert sorted(order) == sorted([*bed.nodes, "cp3"])
+    for host, versions in bed.on_all(VERSIONS).items():
+        assert not set(versions.splitlines()) & set(before[host].splitlines())
+    assert not set(bed.on_all(BOOT_ID).values()) & set(booted.values())
+    assert {word for text in bed.on_all(PACKAGE_UNITS).values() for word in text.split()} <= {
+        "inactive",
+        "disabled",
+        "not-found",
+    }
+    bed.run("patch").expect(0, "Nothing to change")
+    assert "reboot needed" not in bed.run("status").expect().text
+    bed.require_converged()
+
+
+class Proxy(SimpleHTTPRequestHandler):
+    """An HTTP proxy that answers every request from a directory."""
+
+    def translate_path(self, path: str) -> str:
+        return super().translate_path("/" + path.split("/", 3)[-1])
+
+    def log_message(self, *_arguments: object) -> None:
+        pass
+
+
+@contextmanager
+def source_behind_proxy(bed: Bed, host: str, repository: Path) -> Iterator[None]:
+    """Give a host a package source that only the inventory's HTTP proxy can reach."""
+    address = bed.ssh(host, "echo ${SSH_CLIENT%% *}")
+    with ThreadingHTTPServer((address, 0), partial(Proxy, directory=str(repository))) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        bed.change({"proxy": {"http": f"http://{address}:{server.server_port}"}, "artifacts": {"packages": "host"}})
+        bed.ssh(host, f"echo 'deb [trusted=yes] http://packages.invalid e2e-security main' >{SOURCE}")
+        try:
+            yield
+        finally:
+            server.shutdown()
+            bed.ssh(host, f"rm -f {SOURCE} /var/lib/apt/lists/packages.invalid*; dpkg --purge e2e-slow e2e-held")
+
+
+def test_a_killed_run_is_completed_without_a_needless_reboot(bed: Bed, tmp_path: Path) -> None:
+    """The VIP's holder gets the real keepalived under a higher version, from its own source."""
+    [host], world = vip_holders(bed), PackageWorld(tmp_path / "world")
+    version = bed.ssh(host, "dpkg-query --show --showformat='${Version}' keepalived")
+    [real] = download(tmp_path, "keepalived")
+    repack = f"dpkg-deb -R {real} k && sed -i 's/^Version: .*/Version: {version}+1/' k/DEBIAN/control && dpkg-deb -b k"
+    subprocess.run(repack, shell=True, cwd=tmp_path, check=True, capture_output=True)
+    install(bed, host, [world.package("e2e-slow"), world.package("e2e-held")])
+    slow = world.package("e2e-slow", version=2, script="touch /run/e2e-slow; sleep 15")
+    world.publish("e2e-security", tmp_path / "k.deb", slow, world.package("e2e-held", version=2))
+    booted = bed.ssh(host, f"apt-mark hold e2e-held >/dev/null; rm -f /run/e2e-slow; {BOOT_ID}")
+    with source_behind_proxy(bed, host, world.root / "repository"):
+        bed.note(
+            bed.run("patch", "--plan", "--limit", host).expect(CHANGES, "e2e-slow 1 -> 2 (security)", "e2e-held").text
+        )
+        with bed.start("patch", "--limit", host) as process:
+            try:
+                wait_until(lambda: bool(bed.ssh(host, "ls /run/e2e-slow", check=False)), seconds=150, what="dpkg runs")
+            finally:
+                process.kill()
+        bed.note(bed.run("status").expect(7, "`kbootstrap patch` resumes it", "held back").text)
+        bed.note(bed.run("patch", "--limit", host).expect().text)
+        assert bed.ssh(host, "dpkg-query --show e2e-held e2e-slow").split() == ["e2e-held", "1", "e2e-slow", "2"]
+    assert hooks(bed) == [f"before {host}", f"before {host}", f"after {host}"]
+    assert bed.ssh(host, BOOT_ID) == booted
+    assert bed.ssh(host, PACKAGE_UNITS).split() == ["inactive", "inactive", "disabled", "disabled"]
+    bed.write({})
+    bed.run("status").expect(0, "healthy")
+    bed.require_converged()
