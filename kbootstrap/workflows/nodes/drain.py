@@ -35,7 +35,7 @@ from kbootstrap.workflows.guards.drain_checks import Drains, list_evictions, req
 from kbootstrap.workflows.guards.lvs import out_of_lvs
 from kbootstrap.workflows.guards.vips import any_can_take_vip, vips_moved
 from kbootstrap.workflows.hosts.etcd import members, query_members, read_members
-from kbootstrap.workflows.hosts.maintenance import record_maintenance
+from kbootstrap.workflows.hosts.maintenance import read_record, record_maintenance
 
 PHASE = "drain"
 
@@ -62,7 +62,10 @@ def drain(cluster: Cluster, name: str, allowed: AllowedLosses, emit: Sink, *, dr
         start_run(cluster, targets.connections, owner, emit, dry_run=dry_run) as run,
         ExitStack() as guards,
     ):
-        ctx = GuardContext(targets.cluster, host, targets.connections, owner.run, run.emit, allowed)
+        # Read again under the lock: another drain may have ended while this one waited for it.
+        others = {entry.host for entry in read_record(cluster, targets.connections).hosts} - {name}
+        serving = {other: connection for other, connection in targets.connections.items() if other not in others}
+        ctx = GuardContext(targets.cluster, host, serving, owner.run, run.emit, allowed)
         if problems := [*_redundancy_problems(ctx)]:
             raise PreflightFailed(f"the cluster cannot do without {name}; nothing was changed", problems)
         drains = Drains([{name}] if host.is_node else [], allowed)

@@ -1,12 +1,13 @@
 """What `node drain` refuses and does for each role, and the order of `node resume`."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 
 import pytest
 
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
+from kbootstrap.facts.installed.maintenance import Maintenance, MaintenanceRecord
 from kbootstrap.model.policy.membership import Member, MemberState
 from kbootstrap.workflows.converge import dry_run
 from kbootstrap.workflows.converge.away import Targets
@@ -19,12 +20,14 @@ from tests.unit.workflows.guards.stage import Stage
 
 
 def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:
-    """Return the steps of a drain in a healthy cluster, except that `lost` is down or in maintenance."""
+    """Return the steps of a drain in a healthy cluster, in which `lost` was drained just before the lock was free."""
     cluster = TOPOLOGIES[topology]
-    stage = Stage(cluster, [host.name for host in cluster.hosts if host.name != lost])
+    stage = Stage(cluster)
     stage.expect(".*(readyz|is-active).*")
     states = {True: MemberState.UNREACHABLE, False: MemberState.HEALTHY}
-    members = [Member(host.name, states[host.name == lost]) for host in cluster.etcd_members]
+
+    def members(_cluster: object, seen: Collection[str]) -> list[Member]:
+        return [Member(host.name, states[host.name not in seen]) for host in cluster.etcd_members]
 
     @contextmanager
     def connect(*_arguments: object, **_named: object) -> Iterator[Targets]:
@@ -32,9 +35,11 @@ def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(drain, "connect_in_service", connect)
-        patch.setattr(drain, "members", lambda *_: members)
+        patch.setattr(drain, "members", members)
+        patch.setattr(drain, "read_members", lambda _cluster, connections: connections)
+        patch.setattr(drain, "read_record", lambda *_: MaintenanceRecord(1, (Maintenance(lost, "me", "today"),)))
         patch.setattr(dry_run, "require_unlocked", lambda _: None)
-        for unused in ("read_members", "require_drains", "list_evictions"):
+        for unused in ("require_drains", "list_evictions"):
             patch.setattr(drain, unused, lambda *_: {})
         found = drain.drain(cluster, name, NO_LOSSES, ignore, dry_run=True)
     assert isinstance(found, Preview)
