@@ -18,7 +18,7 @@ from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.runner import wait_for_check
-from kbootstrap.errors import CommandFailed
+from kbootstrap.errors import CommandFailed, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
@@ -39,6 +39,7 @@ from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import require_installed_version
 from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
+from kbootstrap.workflows.hosts.maintenance import end_maintenance
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.deletion import delete_nodes
 from kbootstrap.workflows.nodes.remaining import cluster_without
@@ -306,6 +307,8 @@ def send_snapshot(name: str, connection: Connection, database: Path, emit: Sink)
 
 def start_cluster(cluster: Cluster, connections: Mapping[str, Connection], run: Run) -> None:
     """Run the `up` playbook after a restore: it installs everything on bare hosts, else starts what was stopped."""
+    with suppress(PreflightFailed):  # a damaged record must not stop a restore
+        end_maintenance(cluster, connections, connections)  # the playbook starts drained hosts too
     _run_playbook("up", cluster, connections, run)
     sync_records(cluster, connections, run.emit, restored=True)
 
