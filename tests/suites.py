@@ -90,6 +90,13 @@ SUITES = {
     ),
     "rotation": Suite("All keys are replaced; an older backup is restored", 22, "rotation", select="not killed"),
     "rotation-kill": Suite("A rotation is paused, and killed at ten moments", 20, "rotation", select="killed"),
+    "rotation-obstacles": Suite(
+        "Rotations with a frozen Secret, a company's CA and expired CAs; dedicated etcd, the registry",
+        22,
+        "rotation_obstacles",
+        artifacts=("metrics-server", "crane"),
+        stop_at_failure=True,
+    ),
     "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
     "revocation": Suite("Kubeconfigs are revoked, also without the API and across a restore", 10, "revocation"),
     "certificates": Suite("A timer renews short certificates; CAs from a company's PKI", 12, "renewal own_ca"),

@@ -6,9 +6,11 @@ Only `with_new_key` drops a key, and no apiserver starts to encrypt with a key b
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime
+from functools import reduce
 
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers, parse_encryption
-from kbootstrap.pki.rotation_record import Stage
+from kbootstrap.pki.rotation_record import RotationRecord, Stage
 
 
 def parse_valid(files: Mapping[str, bytes]) -> dict[str, Encryption]:
@@ -78,6 +80,12 @@ def with_new_key(config: Encryption, key: Provider, stage: Stage) -> Encryption:
         kept = (provider for provider in providers if not (provider.secret and stage == Stage.DROP))
         rules[resource] = tuple(dict.fromkeys((writer, key, *kept)))
     return config.with_rules(rules)
+
+
+def with_retired_keys(config: Encryption, rotation: RotationRecord, since: datetime) -> Encryption:
+    """Return `config` with the keys that were dropped after `since`, so that it decrypts a backup of that time."""
+    needed = (parse_encryption(one.config) for one in rotation.retired_encryption if one.until > since)
+    return reduce(add_readers, needed, config)
 
 
 def exclusive_keys(config: Encryption, others: Sequence[Encryption]) -> list[Provider]:

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime
 from enum import StrEnum
-from itertools import dropwhile
 from pathlib import PurePosixPath
 from types import MappingProxyType
 
@@ -62,6 +61,15 @@ class Replacement(_Stored):
     key: bytes = Field(repr=False)
     expired: bool = False
     """Whether the old CA had expired, so that nothing is gained by trusting both."""
+    cross_certificate: bytes = b""
+    """The new CA, signed by the old one."""
+
+
+class RetiredEncryption(_Stored):
+    """An EncryptionConfiguration whose keys were dropped, and until when etcd may have had values that need them."""
+
+    until: datetime
+    config: bytes = Field(repr=False)
 
 
 class RotationRecord(_Stored):
@@ -75,13 +83,17 @@ class RotationRecord(_Stored):
     started: datetime | None = None
     trusted: datetime | None = None
     """When all hosts came to trust the new keys."""
+    ca_trusted: datetime | None = None
+    """When all hosts came to trust the Kubernetes CA that signs now; None if it is the cluster's first."""
     pairs: Mapping[Key, Replacement] = {}
     encryption_secret: str = Field("", repr=False)
     """The new encryption key. Only `rotate` uses it: an old key may be dropped only after a check of etcd."""
     retired: tuple[str, ...] = ()
     """The IDs of the public keys that are no longer trusted."""
-    cross_certificates: tuple[bytes, ...] = ()
-    """The Kubernetes CA and its predecessors, newest first, each signed by the one before it."""
+    retired_encryption: tuple[RetiredEncryption, ...] = ()
+    """Kept to read earlier backups from dedicated etcd hosts, which contain no keys."""
+    cross_certificate: bytes = b""
+    """The Kubernetes CA, signed by its predecessor. Earlier ones are dropped: GnuTLS 3.7 would not find the CA."""
 
     @property
     def in_progress(self) -> bool:
@@ -101,9 +113,8 @@ class RotationRecord(_Stored):
         return not _ids(content).isdisjoint(self.retired)
 
     def cross_chain(self, ca_key: bytes) -> bytes:
-        """Return the cross-certificates that lead from the CA with this private key to its predecessors."""
-        chain = dropwhile(lambda pem: _ids(pem) != _ids(ca_key), self.cross_certificates)
-        return b"".join(chain)
+        """Return the cross-certificate, if it is that of the CA with this private key."""
+        return self.cross_certificate if _ids(self.cross_certificate) == _ids(ca_key) else b""
 
     def staged(self, files: Mapping[PurePosixPath, bytes]) -> dict[PurePosixPath, bytes]:
         """Return a host's key files as the current stage requires them.

@@ -33,7 +33,9 @@ def test_all_keys_are_replaced_and_an_older_backup_is_restored(bed: Bed) -> None
     bed.run("up").expect()
 
     with without_failed_requests(bed):
-        done = bed.run("rotate", "all", "--yes", timeout=SECONDS).expect(0, "no longer accepted", "are in backup")
+        done = bed.run("rotate", "all", "--yes", timeout=SECONDS).expect(
+            0, "no longer accepted", "after the rotation is in backup"
+        )
     bed.note(done.timing)
     require_worthless(bed, stolen)
     bed.require_converged()

@@ -79,6 +79,8 @@ def _show_plan(ready: "PreparedRotation", screen: StagedScreen) -> None:
     if len(ready.hosts.cluster.control_planes) == 1:
         screen.print("With one control-plane host, the API is unavailable during each restart.")
     _show_list("Also applies these pending changes:", planned.pending, screen)
+    if not ready.options.force:
+        _show_list("Stops after `trust` until these pods have restarted:", planned.stranded, screen)
     _show_list("Loses access when the old keys are dropped:", planned.clients, screen)
 
 
@@ -94,7 +96,9 @@ def _show_result(result: "RotationResult", keys: Keys, seconds: float, screen: S
         screen.print(f"Paused: the new keys are in use, and the old ones are still accepted ({seconds:.0f} s).")
         _show_list("Still depends on the old keys:", result.clients, screen)
     if result.backup:
-        screen.print(f"The new keys are in {escape(result.backup)}.")
+        screen.print(f"The state after the rotation is in {escape(result.backup)}.")
+    if result.stage == "done":
+        screen.print("If you keep the file from `kbootstrap backup export-keys`, export it again.")
     if keys in (Keys.CA, Keys.ALL):
         screen.print("Issue new kubeconfigs with `kbootstrap kubeconfig`.")
     if result.stage != "done":

@@ -10,13 +10,18 @@ import tarfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from datetime import datetime
 from functools import partial
 from pathlib import Path, PurePosixPath
 from types import MappingProxyType
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import CommandFailed
+from kbootstrap.pki.encryption import parse_encryption
+from kbootstrap.pki.paths import ENCRYPTION_CONFIG
 from kbootstrap.pki.recover import KEY_FILES
+from kbootstrap.pki.rotation import with_retired_keys
+from kbootstrap.pki.rotation_record import newest_record
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.archives.age import decrypt
 from kbootstrap.workflows.archives.errors import (
@@ -115,7 +120,7 @@ def open_archive(
             keys = select_keys(read_members(unpacked / KEYS))
         except (tarfile.TarError, EOFError) as error:
             raise BackupDamaged(f"the backup's {KEYS} is not a tar archive: {error}") from None
-        yield Archive(listing.manifest, unpacked, {**extra_keys, **keys})
+        yield Archive(listing.manifest, unpacked, {**_keys_at(extra_keys, listing.manifest.made), **keys})
 
 
 def _unpack(tar: Path, unpacked: Path, listing: Listing) -> None:
@@ -155,6 +160,15 @@ def read_members(tar: Path) -> dict[str, bytes]:
     with tarfile.open(tar) as archive:
         files = ((member.name, archive.extractfile(member)) for member in archive if member.isfile())
         return {name.removeprefix("./"): file.read() for name, file in files if file}
+
+
+def _keys_at(exported: Mapping[PurePosixPath, bytes], made: datetime) -> Mapping[PurePosixPath, bytes]:
+    """Return exported keys, with the encryption keys that were rotated away after a backup was `made`."""
+    rotation = newest_record([exported])
+    if not rotation.retired_encryption:
+        return exported
+    config = with_retired_keys(parse_encryption(exported[ENCRYPTION_CONFIG]), rotation, made)
+    return {**exported, ENCRYPTION_CONFIG: config.content}
 
 
 def select_keys(members: Mapping[str, bytes]) -> dict[PurePosixPath, bytes]:

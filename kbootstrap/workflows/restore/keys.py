@@ -13,7 +13,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
-from kbootstrap.pki.rotation import add_readers, exclusive_keys, parse_valid
+from kbootstrap.pki.rotation import add_readers, exclusive_keys, parse_valid, with_retired_keys
 from kbootstrap.pki.rotation_record import PAIRS, Key
 from kbootstrap.workflows.archives.backup_keys import BACKUP, backup_pki, require_complete
 from kbootstrap.workflows.archives.errors import BackupIncomplete
@@ -22,9 +22,9 @@ _ENCRYPTION = PathState(paths.ENCRYPTION_CONFIG)
 
 
 def restored_keys(
-    cluster: Cluster, seen: Mapping[str, Facts], backup_keys: Mapping[PurePosixPath, bytes], now: datetime
+    cluster: Cluster, seen: Mapping[str, Facts], backup_keys: Mapping[PurePosixPath, bytes], made: datetime
 ) -> Pki:
-    """Determine the keys that the restored cluster uses.
+    """Determine the keys that the cluster uses after the restore of a backup that was `made` at that time.
 
     Bare hosts get the backup's keys. Newer CAs or encryption keys on the hosts stay in use, and the backup's encryption
     keys are added for decryption. Keys that the backup lacks may come from the hosts. Raises PkiUnusable if the hosts'
@@ -39,7 +39,7 @@ def restored_keys(
         path: content for path, content in backup_keys.items() if path != paths.ENCRYPTION_CONFIG or not on_hosts
     }
     try:
-        found = _recover_keys(files, from_backup, cluster.name, now)
+        found = _recover_keys(files, from_backup, cluster.name, made)
     except PkiUnusable as error:
         if backup_keys.keys() >= set(PKI_PATHS):
             backup_pki(backup_keys, cluster.name)
@@ -51,7 +51,7 @@ def restored_keys(
         ) from error
     if found is None:
         raise BackupIncomplete("neither the backup nor the hosts have any keys or CAs of the cluster")
-    encryption = found.encryption
+    encryption = with_retired_keys(found.encryption, found.rotation, made)
     for older in parse_valid({BACKUP: backup_keys.get(paths.ENCRYPTION_CONFIG, b"")}).values():
         encryption = add_readers(encryption, older)
     return replace(found, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again

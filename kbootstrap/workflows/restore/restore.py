@@ -217,7 +217,7 @@ def _validate(
         bump=revision_bump(backup.archive.manifest, seen, cluster),
     )
     require_no_other_restore(records, record.arguments)
-    pki = restored_keys(cluster, seen, backup.archive.keys, datetime.now(UTC))
+    pki = restored_keys(cluster, seen, backup.archive.keys, backup.archive.manifest.made)
     for message in describe_keys(pki, seen, backup.archive.keys):
         run.emit(Note(message, level="warning"))
     archive = with_changes(cluster, backup, pki, run.emit, dry_run=dry_run)

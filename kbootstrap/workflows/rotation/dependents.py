@@ -4,7 +4,7 @@ import base64
 import secrets
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.node.kubelet import POD_TOKENS
@@ -13,7 +13,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.certificates import PRINT_CERTIFICATES, parse_printed_certificates
 from kbootstrap.facts.installed.tokens import pods_signed_by, signing_key
 from kbootstrap.pki.pem import certificates, is_signed_by
-from kbootstrap.pki.replacement import replaced_ids
+from kbootstrap.pki.replacement import replaced_ids, stranded_before
 from kbootstrap.pki.rotation_record import Key, RotationRecord
 from kbootstrap.steps.step import quote
 from kbootstrap.workflows.access.store import describe, valid_kubeconfigs
@@ -55,14 +55,19 @@ def old_token_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
     return [name for name, uid, deleted in pods if uid in uids and not deleted]
 
 
-def pods_started_before(hosts: Hosts, moment: datetime) -> list[str]:
-    """The names of the running pods that mount the cluster's CA and were created before `moment`."""
+def stranded_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
+    """The names of the running pods that lose the API at the switch, unless they read the cluster's CA again."""
+    moment = stranded_before(record, datetime.now(UTC))
+    if moment is None:
+        return []
     mounted = ".spec.volumes[*].projected.sources[*].configMap.name"
-    fields = (".metadata.creationTimestamp", mounted, ".metadata.deletionTimestamp")
+    fields = (".status.containerStatuses[*].state.running.startedAt", mounted, ".metadata.deletionTimestamp")
     return [
         name
-        for name, created, config_maps, deleted in hosts.list("pods", fields, "status.phase=Running")
-        if "kube-root-ca.crt" in config_maps.split() and not deleted and datetime.fromisoformat(created) < moment
+        for name, starts, config_maps, deleted in hosts.list("pods", fields, "status.phase=Running")
+        if "kube-root-ca.crt" in config_maps.split()
+        and not deleted
+        and any(datetime.fromisoformat(start) < moment for start in starts.split())
     ]
 
 

@@ -20,7 +20,7 @@ from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_pl
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.rotation.api import Hosts
-from kbootstrap.workflows.rotation.dependents import clients
+from kbootstrap.workflows.rotation.dependents import clients, stranded_pods
 
 _SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network")
 """The phases of `up` that use no key. An unhealthy application or a blocked drain must not hold up a rotation."""
@@ -35,6 +35,8 @@ class PlannedRotation:
     replaced: tuple[str, ...]
     clients: tuple[str, ...]
     pending: tuple[str, ...]
+    stranded: tuple[str, ...]
+    """The pods that must restart before the switch."""
 
     @property
     def changes(self) -> int:
@@ -73,10 +75,10 @@ def plan_rotation(hosts: Hosts, name: str, emit: Sink) -> PlannedRotation:
         record = begin_rotation(pki, name, _supplied_cas(cluster, pki, name), cluster.name, now, days)
         pending = _pending_changes(hosts, record, emit)
     try:
-        affected = clients(hosts, record)
-    except KbootstrapError as error:
-        affected = [f"unknown clients: {error.message}"]
-    return PlannedRotation(record, pki.rotation.in_progress, tuple(_replaced(record)), tuple(affected), pending)
+        affected, stranded = tuple(clients(hosts, record)), tuple(stranded_pods(hosts, record))
+    except KbootstrapError as error:  # the rotation may be what brings the API back
+        affected, stranded = (f"unknown clients: {error.message}",), ()
+    return PlannedRotation(record, pki.rotation.in_progress, tuple(_replaced(record)), affected, pending, stranded)
 
 
 def _pending_changes(hosts: Hosts, record: RotationRecord, emit: Sink) -> tuple[str, ...]:

@@ -17,7 +17,7 @@ from kbootstrap.facts.installed.baseline import drop_from_baseline
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import secretbox
-from kbootstrap.pki.replacement import next_stage, strands_old_clients
+from kbootstrap.pki.replacement import next_stage, retire_encryption
 from kbootstrap.pki.rotation import with_new_key
 from kbootstrap.pki.rotation_record import Key, RotationRecord, Stage
 from kbootstrap.steps.step import write_file
@@ -109,6 +109,8 @@ def _run_stages(ready: PreparedRotation) -> RotationResult:
     clients = tuple(dependents.clients(hosts, record)) if record.stage == Stage.SWITCH else ready.planned.clients
     if options.pause:
         return RotationResult(record.stage, clients)
+    if record.encryption_secret:
+        record = retire_encryption(record, read_pki(hosts).encryption, datetime.now(UTC))
     record = next_stage(record) if record.stage == Stage.SWITCH else record
     _apply(ready, record, "stage 3 of 3: dropping the old keys")
     if record.encryption_secret:
@@ -121,17 +123,16 @@ def _trust(ready: PreparedRotation, record: RotationRecord) -> RotationRecord:
     """Make all hosts trust the new keys. Return the next stage's record, or raise CheckFailed if pods are not ready."""
     hosts = ready.hosts
     _apply(ready, record, "stage 1 of 3: trusting the old and the new keys")
-    trusted = record.trusted or datetime.now(UTC).replace(microsecond=0)
     if record.trusted is None:
-        record = record.changed(trusted=trusted)
+        record = record.changed(trusted=datetime.now(UTC).replace(microsecond=0))
         _store(hosts, record)
-    needs_restarts = strands_old_clients(record) and not ready.options.force
-    if needs_restarts and (pods := dependents.pods_started_before(hosts, trusted)):
+    if not ready.options.force and (pods := dependents.stranded_pods(hosts, record)):
+        namespaces = " ".join(dict.fromkeys(name.partition("/")[0] for name in pods))
         raise CheckFailed(
-            f"the rotation waits for {len(pods)} pods, which lose the API at the switch if they read its CA only once",
+            "the rotation waits for pods that lose the API at the switch if they read its CA only at startup",
             output="\n".join(pods),
-            hint="restart them, as by `kubectl rollout restart deployment,daemonset,statefulset --namespace NAME`,"
-            f" and run `kbootstrap rotate {record.name}` again; --force switches anyway",
+            hint=f"restart them (`for n in {namespaces}; do kubectl rollout restart deploy,ds,sts -n $n; done`) and run"
+            f" `kbootstrap rotate {record.name}` again when they are replaced; --force switches anyway",
         )
     if record.encryption_secret and ready.options.backup and hosts.cluster.settings.backup.continuous:
         back_up(hosts, "before-rotation", ready.run.emit)  # changes are replayed with the keys of the last snapshot

@@ -16,7 +16,7 @@ from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, new_secret
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.recover import KEY_FILES, PkiScan, recover_pki
-from kbootstrap.pki.replacement import begin_rotation, next_stage, strands_old_clients
+from kbootstrap.pki.replacement import begin_rotation, next_stage, stranded_before
 from kbootstrap.pki.rotation import with_new_key
 from kbootstrap.pki.rotation_record import PAIRS, Key, Stage
 from kbootstrap.pki.spec import CertificateSpec
@@ -38,7 +38,7 @@ def stages(pki, name="all", now=NOW, supplied=None):
     found, record = [pki], begin_rotation(pki, name, supplied or {}, "demo", now, 3650)
     for _ in Stage:
         found.append(recover({**files(found[-1]), paths.ROTATION: record.content}))
-        record = next_stage(record)
+        record = next_stage(record.model_copy(update={"trusted": now}))
     return found
 
 
@@ -95,7 +95,7 @@ def test_a_damaged_record_is_not_taken_for_none():
 def test_an_expired_ca_is_replaced_at_once():
     _, trust, *_, done = stages(create_pki("demo", NOW - timedelta(days=20), 10), "ca")
     assert trust.kubernetes == done.kubernetes
-    assert not strands_old_clients(trust.rotation)
+    assert stranded_before(trust.rotation, NOW) is None
 
 
 def accepts(trusted, server_ca, directory):
@@ -121,21 +121,20 @@ def accepts(trusted, server_ca, directory):
     return True
 
 
-def test_clients_that_trust_only_an_earlier_ca_accept_the_servers_for_three_rotations(tmp_path):
-    generations = [BEFORE]
-    for number in range(4):
-        generations.append(stages(generations[-1], "ca", NOW + timedelta(seconds=number))[-1])
-    newest = generations[-1].kubernetes
-    assert [accepts(pki.kubernetes, newest, tmp_path) for pki in generations] == [False, True, True, True, True]
-    assert not accepts(newest, BEFORE.kubernetes, tmp_path)
-    assert not TRUST.kubernetes.chain
-    assert not strands_old_clients(TRUST.rotation)
+def test_clients_that_trust_only_the_previous_ca_accept_the_servers(tmp_path):
+    later = NOW + timedelta(seconds=1)
+    _, trust, *_, again = stages(DONE, "ca", later)
+    assert [accepts(pki.kubernetes, again.kubernetes, tmp_path) for pki in (BEFORE, DONE, again)] == [False, True, True]
+    assert accepts(BEFORE.kubernetes, trust.kubernetes, tmp_path)
+    assert not accepts(DONE.kubernetes, BEFORE.kubernetes, tmp_path)
+    assert again.kubernetes.chain.count(b"BEGIN") == 1
+    assert [stranded_before(pki.rotation, later) for pki in (TRUST, trust, again)] == [None, NOW, None]
 
 
 def test_a_supplied_ca_is_not_cross_signed():
-    supplied = create_ca("company", "demo", NOW, 100)
+    supplied, later = create_ca("company", "demo", NOW, 100), NOW + timedelta(days=1)
     _, trust, *_, done = stages(DONE, "ca", supplied={Key.CA: supplied})
-    assert strands_old_clients(trust.rotation)
+    assert stranded_before(trust.rotation, later) == later
     assert (done.kubernetes, done.kubernetes.chain) == (supplied, b"")
 
 

@@ -1,6 +1,7 @@
 """Which keys a restored cluster uses."""
 
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import PurePosixPath
 
 import pytest
@@ -14,6 +15,7 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, Provider
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
+from kbootstrap.pki.replacement import retire_encryption
 from kbootstrap.workflows.archives.backup_keys import backup_pki
 from kbootstrap.workflows.archives.errors import BackupDamaged, BackupIncomplete
 from kbootstrap.workflows.restore.keys import describe_keys, restored_keys
@@ -144,3 +146,13 @@ def test_only_keys_that_come_back_are_mentioned() -> None:
     assert not list(describe_keys(OLD, on_hosts(OLD, OLD, None), files(OLD)))
     [message] = describe_keys(OLD, on_hosts(None, None, None), files(OLD))
     assert "rotate all" in message
+
+
+def test_a_backup_without_keys_is_read_with_the_encryption_key_of_its_time() -> None:
+    record = retire_encryption(OLD.rotation, OLD.encryption, MADE + timedelta(hours=1))
+    stored = Facts({PathState(paths.ROTATION): replace(ABSENT, content=record.content)})
+    rotated = replace(OLD, encryption=OTHER.encryption)
+    hosts = {name: facts.merged(stored) for name, facts in on_hosts(rotated, rotated, rotated).items()}
+    earlier, later = (restored_keys(cluster(), hosts, {}, MADE + timedelta(days=days)) for days in (0, 1))
+    assert earlier.encryption.providers(SECRETS) == (OTHER.encryption.providers(SECRETS)[0], OLD_KEY, IDENTITY)
+    assert later.encryption == OTHER.encryption

@@ -1,0 +1,126 @@
+"""Rotations that meet obstacles, on a cluster with dedicated etcd, a registry and an aggregated API. In order."""
+
+import json
+from datetime import UTC, datetime
+from ipaddress import IPv4Network
+
+import pytest
+
+from kbootstrap.lab.spec import standard
+from kbootstrap.pki.certificate import parse_certificate
+from kbootstrap.pki.issue import create_ca
+from tests.company_pki import Company
+from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.rotating import PKI
+from tests.e2e.test_certs import LONG_AGO, USERS, _expiring
+from tests.e2e.test_registry import PASSWORD, pull, push, registry
+from tests.e2e.test_rotation import KEY, SECONDS
+
+INVALID, STOPPED = 3, 7
+FROZEN = {
+    "apiVersion": "admissionregistration.k8s.io/v1",
+    "kind": "ValidatingAdmissionPolicy",
+    "metadata": {"name": "frozen"},
+    "spec": {
+        "matchConstraints": {
+            "resourceRules": [
+                {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["secrets"]}
+            ]
+        },
+        "validations": [{"expression": "object.metadata.name != 'frozen'"}],
+    },
+}
+BINDING = {
+    **FROZEN,
+    "kind": "ValidatingAdmissionPolicyBinding",
+    "spec": {"policyName": "frozen", "validationActions": ["Deny"]},
+}
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    bed = beds(
+        standard(name=f"{PREFIX}rotate", subnet=IPv4Network("198.18.161.0/24"), workers=1, etcd=1, control_planes=2)
+    )
+    for name, text in {"ci": PASSWORD, "key.txt": KEY}.items():
+        (bed.directory / name).write_text(f"{text}\n")
+        (bed.directory / name).chmod(0o600)
+    settings = {
+        "registry": {"users": {"ci": {"file": "./ci"}}},
+        "addons": {"metrics-server": {}},
+        "backup": {"recipients": [str(KEY.to_public())], "continuous": True},
+        "kube_apiserver": {"shutdown_delay_seconds": 1},
+    }
+    bed.change(settings)
+    bed.run("up").expect()
+    return bed
+
+
+def rotate(bed: Bed, *arguments: str):
+    return bed.run("rotate", *arguments, "--yes", timeout=SECONDS)
+
+
+def require_serving(bed: Bed, image: str) -> None:
+    """Fail unless the registry replicates and serves a new image, and metrics-server has fresh metrics."""
+    push(bed, f"{image}:1")
+    stored = f"ls -d /var/lib/kube-registry/images/docker/registry/v2/repositories/{image}/_manifests/tags/1"
+    for name in bed.control_planes:
+        wait_until(lambda name=name: bed.ssh(name, stored, check=False), seconds=90, what="the image is copied")
+    pull(bed, f"{registry(bed)}/{image}:1")
+    began = f"{datetime.now(UTC):%FT%TZ}"
+    times = "kubectl get nodes.metrics.k8s.io w1 --output=jsonpath={.timestamp}"
+    wait_until(lambda: bed.ssh("cp1", times, check=False) > began, seconds=120, what="metrics are collected")
+
+
+def test_a_secret_that_cannot_be_rewritten_keeps_the_old_key(bed: Bed) -> None:
+    bed.kubectl("create secret generic frozen --from-literal=value=ice")
+    bed.ssh("cp1", "kubectl create -f -", stdin=json.dumps(FROZEN) + json.dumps(BINDING))
+    stopped = rotate(bed, "all").expect(STOPPED, "old encryption key is kept", "/registry/secrets/default/frozen")
+    bed.kubectl("delete validatingadmissionpolicy frozen")
+    rotate(bed, "all").expect(0, "Resumes", "export-keys")
+    require_serving(bed, "first")
+    bed.require_converged()
+
+    before = stopped.text.partition("before the rotation is in backup ")[2].split()[0]
+    identity = ("--identity", str(bed.directory / "key.txt"))
+    bed.run("backup", "export-keys", "--output", str(bed.directory / "keys.age"), *identity).expect()
+    bed.run("backup", "rehearse", before, "--keys", str(bed.directory / "keys.age"), *identity).expect()
+    bed.run("restore", before, *identity, "--yes", timeout=SECONDS).expect(0, "comes back")
+    assert bed.kubectl("get secret frozen --output=jsonpath={.data.value}") == "aWNl"
+    bed.kubectl("delete validatingadmissionpolicy frozen")
+
+
+def test_the_move_to_a_company_ca_waits_for_pods(bed: Bed, tmp_path) -> None:
+    company = Company(tmp_path, ("rsa:2048",))
+    company.issue("root", None)
+    company.issue("cluster", "root")
+    bed.change({"certificates": {"ca": {"certificate": f"{tmp_path}/cluster.crt", "key": f"{tmp_path}/cluster.key"}}})
+    bed.run("rotate", "ca", "--plan").expect(CHANGES, "until these pods have restarted", "kube-system/coredns")
+    hint = rotate(bed, "ca").expect(STOPPED, "kube-system/coredns").text.partition("restart them (`")[2]
+    bed.ssh("cp1", hint.partition("`")[0])
+    replaced = lambda: "until these pods" not in bed.run("rotate", "ca", "--plan").text  # noqa: E731
+    wait_until(replaced, seconds=180, what="the pods are replaced")
+    rotate(bed, "ca").expect()
+    assert parse_certificate(bed.ssh("cp1", f"cat {PKI}/apiserver.crt").encode()).issuer.startswith("CN=cluster,")
+    (bed.directory / "ca.crt").write_bytes(company.read("root.crt"))
+    require_serving(bed, "second")
+    rotate(bed, "all").expect(INVALID, "certificates.ca is the CA that the cluster already uses")
+    bed.change({"certificates": {"ca": None}})
+
+
+def test_expired_cas_are_replaced(bed: Bed) -> None:
+    scripts = _expiring(bed)
+    for stem in ("etcd/ca", "front-proxy-ca"):
+        certificate, key = (bed.ssh("cp1", f"cat {PKI}/{stem}.{kind}").encode() for kind in ("crt", "key"))
+        name = parse_certificate(certificate).spec.common_name
+        expired = create_ca(name, bed.spec.name, LONG_AGO, 365, key).certificate.decode()
+        for host in scripts:
+            scripts[host] += f"[ ! -e {PKI}/{stem}.crt ] || printf %s '{expired}' >{PKI}/{stem}.crt\n"
+    for host, script in scripts.items():
+        bed.ssh(host, "sh -eu", stdin=script)
+    bed.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
+    bed.run("up").expect(5, "`kbootstrap rotate all --no-backup`")
+    rotate(bed, "all", "--no-backup", "--force").expect()
+    bed.run("certs", "check").expect()
+    bed.require_converged()
