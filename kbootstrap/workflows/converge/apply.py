@@ -143,7 +143,7 @@ def journaled_run(connections: Mapping[str, Connection], plan: Planned, run: Run
         on_all(connections, lambda _name, host: record_recovery(host, replace(entry, outcome="ok")))
         return
     append_to_journals(connections, entry, also=RECORD_VERSION)
-    outcome, error = "interrupted", ""
+    outcome, error, run.is_journaled = "interrupted", "", True
     try:
         yield
         outcome = "ok"
@@ -154,6 +154,7 @@ def journaled_run(connections: Mapping[str, Connection], plan: Planned, run: Run
         outcome, error = "failed", f"kbootstrap ended with {type(fault).__name__}"
         raise
     finally:
+        run.is_journaled = False
         seconds = round(time.monotonic() - began, 1)
         append_to_journals(
             connections, replace(entry, at=current_time(), outcome=outcome, seconds=seconds, error=error)

@@ -6,7 +6,7 @@ Each stage is first recorded on the control-plane hosts, and then applied like `
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kbootstrap.components.control_plane.pki import SECRET_MODE
@@ -89,7 +89,7 @@ def prepare_rotation(
 def rotate(ready: PreparedRotation) -> RotationResult:
     """Run the remaining stages. After an error, the cluster keeps serving, and the same command resumes."""
     with journaled_run(ready.hosts.connections, ready.planned, ready.run):
-        return _run_stages(replace(ready, run=replace(ready.run, is_journaled=True)))
+        return _run_stages(ready)
 
 
 def _run_stages(ready: PreparedRotation) -> RotationResult:
