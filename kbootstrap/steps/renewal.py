@@ -45,15 +45,16 @@ class RenewedCertificate:
         actual = next(iter(parse_certificates(old)), None)
         if actual is None or not (self.groups is None or self.groups.issuperset(actual.spec.organizations)):
             return None
-        other_defects = reissue_reasons(actual.spec, old, key, self.ca, actual.not_before, timedelta())
-        reasons = reissue_reasons(actual.spec, old, key, self.ca, self.now, self.renew_before)
+        ca = replace(self.ca, chain=b"")  # the file keeps its own chain
+        other_defects = reissue_reasons(actual.spec, old, key, ca, actual.not_before, timedelta())
+        reasons = reissue_reasons(actual.spec, old, key, ca, self.now, self.renew_before)
         if other_defects or not reasons:
             return None
-        new, _ = issue_certificate(self.ca, actual.spec, self.now, self.days, key)
+        new, _ = issue_certificate(ca, actual.spec, self.now, self.days, key)
         if embedded.certificate:
             content = file.content.replace(base64.b64encode(old), base64.b64encode(new))
         else:
-            content = new + served_chain(self.ca, old)
+            content = new + served_chain(ca, old)
         return Change(
             title=f"renew certificate {self.path}",
             script=write_file(self.path, content, *file.permissions),

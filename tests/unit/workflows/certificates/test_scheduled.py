@@ -48,6 +48,13 @@ def test_a_due_certificate_keeps_its_names_key_and_mode(tmp_path: Path, age: int
     assert due(replace(step, now=NOW + timedelta(days=271))) is not None
 
 
+def test_a_server_keeps_its_own_chain(tmp_path: Path) -> None:
+    step, file = installed(tmp_path, 300), tmp_path / "a.crt"
+    file.write_bytes(file.read_bytes() + CA.certificate)
+    make(replace(step, ca=replace(CA, chain=b"another")))
+    assert file.read_bytes().endswith(CA.certificate)
+
+
 def test_a_kubeconfig_keeps_all_but_its_certificate(tmp_path: Path) -> None:
     step, file = installed(tmp_path, 300), tmp_path / "a.conf"
     certificate, key = (tmp_path / "a.crt").read_bytes(), (tmp_path / "a.key").read_bytes()
