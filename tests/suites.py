@@ -145,7 +145,7 @@ SUITES = {
         "maintenance upgrade_away",
         versions=(NEWER,),
     ),
-    "patch": Suite("OS updates of nginx and libc under probes; hooks; a killed run", 9, "patch"),
+    "patch": Suite("OS updates of nginx and libc under probes; hooks; a killed run", 8, "patch"),
     "upgrade-path": Suite(
         "Upgrades through four versions; etcd downgrades", 22, "upgrade_path etcd_versions", versions=PATH
     ),

@@ -98,8 +98,15 @@ def export_script(environment: Mapping[str, str]) -> str:
     return "".join(f"export {name}={quote(value)}\n" for name, value in environment.items())
 
 
-WAIT_UNTIL_IDLE = f"{WAIT_FOR_LOCK}patiently apt-get check -qq 2>/dev/null || :\n"
-"""Shell code that waits for other package manager runs, such as the one that a killed `patch` has left running."""
+WAIT_UNTIL_IDLE = f"""\
+{WAIT_FOR_LOCK}
+patiently apt-get check -qq 2>/dev/null ||
+  case $errors in *"did not finish within"*) printf '%s\\n' "$errors" >&2; exit 1 ;; esac
+"""
+"""Shell code that waits for other package manager runs, such as the one that a killed `patch` has left running.
+
+It fails only if they do not end: broken packages are repaired later.
+"""
 
 
 def find_updates_script(*, security_only: bool, dry_run: bool) -> str:

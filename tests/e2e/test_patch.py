@@ -190,3 +190,10 @@ def test_a_killed_run_is_completed_without_a_needless_reboot(bed: Bed, tmp_path:
     bed.write({})
     bed.run("status").expect(0, "healthy")
     bed.require_converged()
+
+
+def test_upgrade_runs_the_hooks_that_a_killed_run_owes(bed: Bed) -> None:
+    bed.ssh("w2", f"touch {UNFINISHED}")
+    bed.run("upgrade", "--no-probes", "--no-verify").expect()
+    assert hooks(bed) == ["before w2", "after w2"]
+    assert bed.ssh("w2", f"ls {UNFINISHED}", check=False) == ""

@@ -167,3 +167,19 @@ def test_a_full_file_system_is_refused(host: Host, name: str, full: str, message
     df = f'df() {{ echo; case $2 in {full}) echo "- - - 100" ;; *) echo "- - - 9999999" ;; esac; }}\n'
     done = host.run(df + host.confined(apt.require_space_script()))
     assert (done.returncode, message in done.stderr) == (1 if message else 0, True), done.stderr
+
+
+def test_a_package_manager_that_never_ends_is_an_error(host: Host) -> None:
+    with host.locked("var/lib/dpkg/lock-frontend"):
+        done = host.run(host.confined(f"KBOOTSTRAP_SCALE=1\n{apt.WAIT_UNTIL_IDLE}"))
+    assert (done.returncode, f"ps -fp {os.getpid()}" in done.stderr) == (1, True)
+
+
+def test_a_phased_update_waits_for_its_turn(host: Host) -> None:
+    host.add(host.package("some"))
+    host.publish("old-updates", host.package("some", version=2))
+    with (host.root / "repository/dists/old-updates/main/binary-amd64/Packages").open("a") as index:
+        index.write("Phased-Update-Percentage: 0\n")
+    with (host.root / "apt.conf").open("a") as settings:
+        settings.write('APT::Get::Never-Include-Phased-Updates "true";\n')  # not by chance, as by the machine's ID
+    assert host.find() == Updates(held=("some",))
