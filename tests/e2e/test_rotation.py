@@ -84,7 +84,7 @@ def test_a_rotation_is_killed_at_ten_moments(bed: Bed) -> None:
         bed.run("status").expect(UNHEALTHY, "`kbootstrap rotate all`")
         bed.run("rotate", "ca", "--yes").expect(REFUSED, "`kbootstrap rotate all` finishes it")
         kill(2, 4)
-        bed.run("up", timeout=SECONDS).expect()
+        bed.run("up", timeout=SECONDS).expect(0, "has not finished")
         paused = bed.run("rotate", "all", "--pause", "--yes", timeout=SECONDS)
         paused.expect(0, "Paused", "Secret rotating/legacy", "kubeconfigs")
         assert set(stolen.responses().values()) == {200}

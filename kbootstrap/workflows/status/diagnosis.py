@@ -300,6 +300,11 @@ def _continuous_backups(status: Status, _: Settings) -> Iterator[HealthProblem]:
             )
 
 
+def warnings(status: Status, settings: Settings) -> list[HealthProblem]:
+    """The problems that `up` reports without failing, since it cannot repair them."""
+    return _collect((diagnose_issuers, _rotation), status, settings)
+
+
 def _rotation(status: Status, _: Settings) -> Iterator[HealthProblem]:
     if status.runtime and status.lock is None and (record := status.runtime.rotation).in_progress:
         yield HealthProblem(
@@ -344,8 +349,7 @@ _MAINTENANCE = (
     _out_of_rotation,
     _cordons,
     _certificates,
-    diagnose_issuers,
-    _rotation,
+    warnings,
     diagnose_backups,
     diagnose_volume_backups,
     _continuous_backups,

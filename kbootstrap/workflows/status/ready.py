@@ -17,8 +17,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.hosts.gather import SSH_HINT, ReadFailure, gather_facts_over
 from kbootstrap.workflows.planning.planner import PlanContext
-from kbootstrap.workflows.status.diagnosis import diagnose, diagnose_backups, failures
-from kbootstrap.workflows.status.issuer_diagnosis import diagnose_issuers
+from kbootstrap.workflows.status.diagnosis import diagnose, diagnose_backups, failures, warnings
 from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.runtime import without_drift
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
@@ -69,7 +68,7 @@ def _require_healthy(
         status: Status, find: Callable[[Status, Settings], list[HealthProblem]] = diagnose
     ) -> list[HealthProblem]:
         ignored = set(diagnose_volume_backups(status, cluster.settings))  # a tenant's hook must not fail `up`
-        ignored.update(diagnose_issuers(status, cluster.settings))  # nor an issuer that is down
+        ignored.update(warnings(status, cluster.settings))
         found = (one for one in find(status, cluster.settings) if one not in ignored)
         return [one for one in found if not is_limited or one.where in plan_ctx.contexts]
 
@@ -86,7 +85,7 @@ def _require_healthy(
         is_running = [_back_up(connections[name], emit) for name in due]
         wait = (remaining, SETTLE_SECONDS) if any(is_running) else (except_backups, RETRY_SECONDS)
         status = _poll_status(cluster, connections, *wait)
-    for one in diagnose_issuers(status, cluster.settings):
+    for one in warnings(status, cluster.settings):
         emit(Note(f"{one.where}: {one.what} ({one.advice})", level="warning"))
     found = remaining(status)
     message = "the inventory is applied, but the cluster is not healthy"
