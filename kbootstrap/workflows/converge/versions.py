@@ -9,6 +9,7 @@ from kbootstrap.components.binaries import OPT
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.engine.plan import Task
 from kbootstrap.errors import InvalidInput, PreflightFailed
+from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.versions import VersionsInUse
@@ -140,6 +141,15 @@ def require_installed_version(cluster: Cluster, seen: Mapping[str, Facts]) -> No
         hint=f"`kbootstrap upgrade --to {cluster.kubernetes}` changes the version; to keep the installed one,"
         " correct `kubernetes` in the inventory",
     )
+
+
+def require_restorable_version(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+    """Raise PreflightFailed unless the hosts have the inventory's Kubernetes version, or were being upgraded to it."""
+    versions = {version for parts in installed_versions(seen).values() for version in parts.values()}
+    if len(versions) > 1 and max(versions) == cluster.kubernetes:  # `upgrade` cannot finish without a quorum
+        emit(Note(f"the unfinished upgrade to {cluster.kubernetes} is completed without drains", level="warning"))
+    else:
+        require_installed_version(cluster, seen)
 
 
 def require_etcd_upgrade_path(wanted: Version, seen: Mapping[str, Facts], away: Sequence[str] = ()) -> None:

@@ -33,7 +33,9 @@ from kbootstrap.workflows.converge.dry_run import start_run
 from kbootstrap.workflows.converge.member_hints import recover_command
 from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.versions import installed_versions, require_installed_version
+from kbootstrap.workflows.converge.versions import (
+    require_restorable_version,
+)
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.deletion import delete_nodes
@@ -130,7 +132,7 @@ def prepare_recovery(
             lambda host: (*(ETCD_FACTS if host.is_etcd else ()), _HAS_APISERVER),
         )
         seen = {name: look.facts for name, look in looks.items()}
-        _require_version(cluster, seen, run.emit)
+        require_restorable_version(cluster, seen, run.emit)
         record = earlier or RestoreRecord(backup="", run="", began="")
         ready = PreparedRecovery(
             inventory, cluster, options.without, connections, looks, _keys(cluster, seen), record, run, bool(earlier)
@@ -156,15 +158,6 @@ def _require_named(failures: Mapping[str, KbootstrapError], without: Collection[
             hint="bring them back if you can. A host behind a network partition may still be serving: only if they"
             f" are powered off and will not return with their data, run {recover_command(failures)}",
         )
-
-
-def _require_version(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
-    """Raise PreflightFailed unless the hosts have the inventory's Kubernetes version, or were being upgraded to it."""
-    versions = {version for parts in installed_versions(seen).values() for version in parts.values()}
-    if len(versions) > 1 and max(versions) == cluster.kubernetes:  # `upgrade` cannot finish without a quorum
-        emit(Note(f"the unfinished upgrade to {cluster.kubernetes} is completed without drains", level="warning"))
-    else:
-        require_installed_version(cluster, seen)
 
 
 def _keys(cluster: Cluster, seen: Mapping[str, Facts]) -> Pki:

@@ -37,7 +37,7 @@ from kbootstrap.workflows.converge.converge import gather_and_preflight
 from kbootstrap.workflows.converge.dry_run import start_run
 from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.versions import require_installed_version
+from kbootstrap.workflows.converge.versions import require_restorable_version
 from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
 from kbootstrap.workflows.hosts.maintenance import end_maintenance
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -206,7 +206,7 @@ def _validate(
     dry_run: bool,
 ) -> PreparedRestore:
     seen = {name: look.facts for name, look in looks.items()}
-    require_installed_version(cluster, seen)
+    require_restorable_version(cluster, seen, run.emit)
     records = unfinished_restores(seen)
     record = RestoreRecord(
         backup=backup.archive.manifest.id,
