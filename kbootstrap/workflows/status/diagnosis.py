@@ -30,7 +30,7 @@ from kbootstrap.workflows.status.problem import RESTORE_FILES, HealthProblem
 from kbootstrap.workflows.status.status import Status
 from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
 
-_Source = Callable[[Status, Settings], Iterator[HealthProblem]]
+_Source = Callable[[Status, Settings], Iterable[HealthProblem]]
 
 _REVERT = "`kbootstrap up` reverts changes to its objects; otherwise: "
 
