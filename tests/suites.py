@@ -76,7 +76,7 @@ SUITES = {
     ),
     "oidc": Suite(
         "Logins through a real OIDC provider, Pod Security, the audit policy and files that flags name",
-        9,
+        12,
         "oidc",
         artifacts=(*VOLUMES, "kube-router"),
         packages=("libpq5",),

@@ -27,6 +27,8 @@ def test_audit_log(stage: Sandbox, hosts: HostGroup, cluster: Cluster) -> None:
     """The requests of the live checks appear in an apiserver's audit log."""
     if cluster.settings.kube_apiserver.audit_log_days == 0:
         pytest.skip("disabled in the inventory")
+    if cluster.settings.kube_apiserver.audit_policy is not None:
+        pytest.skip("the inventory's own audit policy may omit them")
     control_planes = [host.name for host in cluster.control_planes]
     search = f"tail --bytes=20M /var/log/kubernetes/audit/audit.log | grep --count --fixed-strings {stage.namespace}"
     counts = hosts.run(f"{search} || true", control_planes)
