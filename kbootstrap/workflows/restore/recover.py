@@ -33,9 +33,7 @@ from kbootstrap.workflows.converge.dry_run import start_run
 from kbootstrap.workflows.converge.member_hints import recover_command
 from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.versions import (
-    require_restorable_version,
-)
+from kbootstrap.workflows.converge.versions import require_restorable_version
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.deletion import delete_nodes

@@ -12,6 +12,7 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.certificates import PRINT_CERTIFICATES, parse_printed_certificates
 from kbootstrap.facts.installed.tokens import pods_signed_by, signing_key
+from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.pem import certificates, is_signed_by
 from kbootstrap.pki.replacement import replaced_ids, stranded_before
 from kbootstrap.pki.rotation_record import Key, RotationRecord
@@ -28,7 +29,7 @@ def clients(hosts: Hosts, record: RotationRecord) -> list[str]:
     """Describe the credentials that stop working when the old keys are dropped, and that only their users can renew."""
     found = [*_kubeconfigs(hosts, record), *_secrets_with_certificates(hosts, record)]
     if Key.SERVICE_ACCOUNT in record.pairs:
-        found += [f"copies of the token in Secret {name}, which gets a new one" for name in _token_secrets(hosts)]
+        found += [f"the token in Secret {name}, which gets a new one" for name in old_token_secrets(hosts, record)]
         found.append("tokens from `kubectl create token`")
     return found
 
@@ -40,9 +41,10 @@ def renew_token_secrets(hosts: Hosts, record: RotationRecord) -> None:
 
 
 def old_token_secrets(hosts: Hosts, record: RotationRecord) -> list[str]:
-    """The names of the service account token Secrets whose token the old key signed."""
-    old = replaced_ids(record.pairs[Key.SERVICE_ACCOUNT])
-    return [name for name, key in _token_secrets(hosts).items() if key in old]
+    """The names of the service account token Secrets without a token from the new key, also those from a backup."""
+    new = key_ids(record.pairs[Key.SERVICE_ACCOUNT].new)
+    listed = hosts.list("secrets", (".data.token",), f"type={_TOKEN_TYPE}")
+    return [name for name, token in listed if signing_key(base64.b64decode(token).decode(errors="replace")) not in new]
 
 
 def old_token_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
@@ -69,12 +71,6 @@ def stranded_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
         and not deleted
         and any(datetime.fromisoformat(start) < moment for start in starts.split())
     ]
-
-
-def _token_secrets(hosts: Hosts) -> dict[str, str]:
-    """The ID of the key that signed the token in each service account token Secret, by the Secret's name."""
-    listed = hosts.list("secrets", (".data.token",), f"type={_TOKEN_TYPE}")
-    return {name: signing_key(base64.b64decode(token).decode(errors="replace")) for name, token in listed}
 
 
 def _kubeconfigs(hosts: Hosts, record: RotationRecord) -> Iterator[str]:

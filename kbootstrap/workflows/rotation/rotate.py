@@ -4,7 +4,7 @@ Each stage is first recorded on the control-plane hosts, and then applied like `
 """
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -36,6 +36,7 @@ from kbootstrap.workflows.rotation.reencryption import reencrypt
 
 TOKEN_SECONDS = 150
 """Timeout for restarted kubelets to mount new tokens. They sync each pod at least every 90 s."""
+POLL_SECONDS = 3
 RELOAD_SECONDS = 65
 """The official clients read a token file again after at most a minute."""
 
@@ -104,11 +105,16 @@ def _run_stages(ready: PreparedRotation) -> RotationResult:
         record = _trust(ready, record)
     if record.stage == Stage.SWITCH:
         _apply(ready, record, "stage 2 of 3: switching to the new keys")
-        _renew_tokens(ready, record)
+        _wait_for_new_tokens(ready, record, dependents.old_token_pods, "pods")
     _reencrypt(ready, record)
     clients = tuple(dependents.clients(hosts, record)) if record.stage == Stage.SWITCH else ready.planned.clients
     if options.pause:
         return RotationResult(record.stage, clients)
+    if record.stage == Stage.SWITCH and Key.SERVICE_ACCOUNT in record.pairs:
+        with reported_phase(emit, "token-reload"):
+            time.sleep(RELOAD_SECONDS)
+        dependents.renew_token_secrets(hosts, record)  # last: the API accepts only a Secret's current token
+        _wait_for_new_tokens(ready, record, dependents.old_token_secrets, "Secrets")
     if record.encryption_secret:
         record = retire_encryption(record, read_pki(hosts).encryption, datetime.now(UTC))
     record = next_stage(record) if record.stage == Stage.SWITCH else record
@@ -163,32 +169,22 @@ def _store(hosts: Hosts, record: RotationRecord) -> None:
     on_all(holders, lambda _name, host: host.run_script(script).require("the rotation's state cannot be written"))
 
 
-def _renew_tokens(ready: PreparedRotation, record: RotationRecord) -> None:
-    """Wait until pods and token Secrets have tokens from the new key, and their clients have read them."""
+def _wait_for_new_tokens(
+    ready: PreparedRotation, record: RotationRecord, find_old: Callable[[Hosts, RotationRecord], list[str]], kind: str
+) -> None:
+    """Wait until `find_old` names no object with a token from the old key. Raises CheckFailed unless forced."""
     if Key.SERVICE_ACCOUNT not in record.pairs:
         return
-    hosts, scale = ready.hosts, ready.hosts.cluster.settings.timeouts.scale
-
-    def holders() -> list[str]:
-        pods = [f"Pod {name}" for name in dependents.old_token_pods(hosts, record)]
-        return [*pods, *(f"Secret {name}" for name in dependents.old_token_secrets(hosts, record))]
-
+    deadline = time.monotonic() + TOKEN_SECONDS * ready.hosts.cluster.settings.timeouts.scale
     with reported_phase(ready.run.emit, "tokens"):
-        dependents.renew_token_secrets(hosts, record)
-        if (remaining := _wait_until_empty(holders, TOKEN_SECONDS * scale)) and not ready.options.force:
+        while (remaining := find_old(ready.hosts, record)) and time.monotonic() < deadline:
+            time.sleep(POLL_SECONDS)
+        if remaining and not ready.options.force:
             raise CheckFailed(
-                f"the old service account key is kept, because {len(remaining)} objects still have its tokens",
+                f"the old service account key is kept, because these {kind} still have its tokens",
                 output="\n".join(remaining),
                 hint=f"recreate them and run `kbootstrap rotate {record.name}` again; --force drops the key anyway",
             )
-        time.sleep(0 if ready.options.pause else RELOAD_SECONDS)
-
-
-def _wait_until_empty(find: Callable[[], Sequence[str]], seconds: float) -> Sequence[str]:
-    deadline = time.monotonic() + seconds
-    while (found := find()) and time.monotonic() < deadline:
-        time.sleep(3)
-    return found
 
 
 def _reencrypt(ready: PreparedRotation, record: RotationRecord) -> None:

@@ -46,7 +46,8 @@ def test_in_a_bundle_the_certificate_that_matches_the_key_signs(signer: CA) -> N
     leaf, _ = issue_certificate(bundle, CertificateSpec("somebody", client=True), contexts.NOW, 1)
     assert issued_by(leaf, signer)
     assert issued_by(leaf, CA(bundle.certificate, b""))
-    steps = kube_controller_manager(replace(CONTEXT, pki=replace(CONTEXT.pki, kubernetes=bundle)))
+    ctx = replace(CONTEXT, pki=replace(CONTEXT.pki, kubernetes=bundle))
+    steps = [*key_files(ctx), *kube_controller_manager(ctx)]
     assert content(steps, paths.CA_SIGNER) == signer.certificate
     assert f"--cluster-signing-cert-file={paths.CA_SIGNER}" in content(steps, unit_path(UNIT)).decode()
     assert kube_controller_manager(CONTEXT)[-1] == Absent(paths.CA_SIGNER)
