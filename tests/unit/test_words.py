@@ -17,7 +17,7 @@ RETIRED = re.compile(
 
 ALLOWED = re.compile(
     # Terms of other programs and standards.
-    r"cert(ificate)?[- ]authorit(y|ies)|Authority ?Key ?Identifier|synced_folder"
+    r"cert(ificate)?[- ]?authorit(y|ies)|Authority ?Key ?Identifier|synced_folder|HTTPCookieProcessor"
     # Released names: inventory and playbook keys, objects, paths on hosts, and tests in the JSON output of `verify`.
     r'|authority_days|"(depots?|authorities|newcomers|gentle|registered-anew)"|applications-authority|/lookout'
     r"|test_(authority|folder|shared_folder|strangers|kubelet_refuses_strangers)\b|formerly `\w+`",
