@@ -73,7 +73,7 @@ def test_a_timer_renews_only_certificates_even_with_a_host_away(bed: Bed) -> Non
 
     bed.ssh(HOST, f"systemctl start {unit}.service", timeout=300)
     assert min(one["days_left"] for one in certificates(bed)) == 364
-    assert json.loads(bed.run("status", "--json").out)["renewal"]["error"] == ""
+    assert json.loads(bed.run("status", "--json").out)["status"]["renewal"]["error"] == ""
     assert bed.plan() == {"cp1": [f"update {DRIFT}", "restart kube-apiserver.service"]}
     assert probe.failures() == []
     bed.run("up").expect()
