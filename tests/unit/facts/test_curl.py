@@ -39,5 +39,5 @@ def test_every_curl_call_disables_the_proxy() -> None:
         (file, line) for file in SOURCES for line in file.read_text().splitlines() if re.search(r"curl -\w*-?", line)
     ]
     unsafe = [f"{file}: {line.strip()}" for file, line in calls if not safe.search(line) and "Healthy when" not in line]
-    assert calls
-    assert unsafe == []
+    # An OIDC issuer is outside the cluster, and must be requested through the apiserver's proxy.
+    assert [call.partition(":")[0] for call in unsafe] == [str(ROOT / "facts/installed/issuers.py")]
