@@ -1,14 +1,17 @@
 """Certificate authorities and the key material of a cluster."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from typing import Any
 
 from cryptography import x509
 
 from kbootstrap.pki.encryption import Encryption
 from kbootstrap.pki.keys import public_key_of, public_pem
 from kbootstrap.pki.pem import certificates
-from kbootstrap.pki.rotation_record import RotationRecord
+from kbootstrap.pki.rotation_record import Key, RotationRecord
+
+_CA_FIELDS = {Key.CA: "kubernetes", Key.ETCD_CA: "etcd", Key.FRONT_PROXY_CA: "front_proxy"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,3 +57,13 @@ class Pki:
     loaded_encryption: Mapping[str, Encryption | None] = field(default_factory=dict, compare=False)
     """The EncryptionConfiguration that each host's apiserver runs or would start with; None for an unreachable host."""
     rotation: RotationRecord = field(default_factory=RotationRecord, compare=False)
+
+    @property
+    def cas(self) -> dict[Key, CA]:
+        """The three CAs, by their names in `kbootstrap rotate`."""
+        return {key: getattr(self, name) for key, name in _CA_FIELDS.items()}
+
+    def with_cas(self, cas: Mapping[Key, CA]) -> "Pki":
+        """Return a copy with these CAs replaced."""
+        fields: dict[str, Any] = {_CA_FIELDS[key]: ca for key, ca in cas.items()}
+        return replace(self, **fields)

@@ -24,17 +24,12 @@ def keys_named(name: str) -> tuple[Key, ...]:
     return tuple(Key) if name == ALL else (Key(name),)
 
 
-def cas(pki: Pki) -> dict[Key, CA]:
-    """The cluster's CAs."""
-    return {Key.CA: pki.kubernetes, Key.ETCD_CA: pki.etcd, Key.FRONT_PROXY_CA: pki.front_proxy}
-
-
 def begin_rotation(
     pki: Pki, name: str, supplied: Mapping[Key, CA], cluster_name: str, now: datetime, days: int
 ) -> RotationRecord:
     """Return the record of a new rotation. CAs that are not `supplied` are generated, valid for `days` days."""
     keys, pairs = keys_named(name), {}
-    for key, old in cas(pki).items():
+    for key, old in pki.cas.items():
         if key not in keys:
             continue
         # With the same name, OpenSSL would take the cross-certificate for a self-signed one.

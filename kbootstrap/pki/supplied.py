@@ -17,24 +17,18 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import NoEncryption, PrivateFormat
 
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.certificates import SuppliedCa
 from kbootstrap.model.values.ca_files import extension, is_issuer, parse_chain, parse_key
-from kbootstrap.pki import paths
 from kbootstrap.pki.ca import CA, Pki
 from kbootstrap.pki.issue import key_identifier
 from kbootstrap.pki.keys import load_private
 from kbootstrap.pki.pem import PEM, certificates
+from kbootstrap.pki.rotation_record import PAIRS, Key
 
 _Parsed = TypeVar("_Parsed")
 
-_CAS = {
-    "ca": ("kubernetes", paths.CA_CERTIFICATE),
-    "etcd-ca": ("etcd", paths.ETCD_CA_CERTIFICATE),
-    "front-proxy-ca": ("front_proxy", paths.FRONT_PROXY_CA_CERTIFICATE),
-}
-"""Each CA's attribute of a Pki and its file on the hosts, by its name in `kbootstrap rotate`."""
 _RESTRICTIONS = (x509.BasicConstraints, x509.KeyUsage, x509.NameConstraints)
 
 
@@ -69,21 +63,41 @@ def with_supplied_cas(pki: Pki, cluster: Cluster, new: Collection[PurePosixPath]
 
     `new` has the paths of files that no host has yet. No key that is in use changes.
     """
-    for name, (attribute, path) in _CAS.items():
-        if files := _files(cluster, name):
-            ca, certificate = getattr(pki, attribute), _certificate(files)
-            if path in new:
-                ca = supplied_ca(cluster, name)
-            elif _is_renewal(certificate, ca.signer):
-                ca = _with_certificate(ca, certificate)
-            pki = replace(pki, **{attribute: ca})
-    return pki
+    cas = {}
+    for name, ca in pki.cas.items():
+        if (files := _files(cluster, name)) is None:
+            continue
+        if PAIRS[name][0] in new:
+            cas[name] = supplied_ca(cluster, name) or ca
+        elif _is_renewal(certificate := _certificate(files), ca.signer):
+            cas[name] = _with_certificate(ca, certificate)
+    return pki.with_cas(cas)
+
+
+def replacement_cas(pki: Pki, cluster: Cluster, keys: Collection[Key]) -> dict[Key, CA]:
+    """Return the CAs that the inventory supplies for a rotation of `keys`. Raises InvalidInput if any is unusable."""
+    supplied, problems = {}, []
+    for key in (key for key in keys if key in pki.cas):
+        setting = _setting(key)
+        hint = f"set {setting} to a CA with a new key, or remove it to have one generated"
+        try:
+            if has_supplied_key(cluster, key, pki.cas[key]):
+                problems.append(Problem(f"{setting} is the CA that the cluster already uses", hint=hint))
+            elif (ca := supplied_ca(cluster, key)) and pki.rotation.is_retired(ca.certificate):
+                problems.append(Problem(f"{setting} is a CA that an earlier rotation retired", hint=hint))
+            elif ca:
+                supplied[key] = ca
+        except InvalidInput as error:
+            problems.append(Problem(error.message, hint=error.hint))
+    if problems:
+        raise InvalidInput("the inventory's CAs cannot be rotated to; nothing was changed", problems)
+    return supplied
 
 
 def unused_cas(pki: Pki, cluster: Cluster) -> Iterator[str]:
     """Yield a message, with the next step, for each supplied CA that cannot take the place of the one in `pki`."""
-    for name, (attribute, _) in _CAS.items():
-        files, ca = _files(cluster, name), getattr(pki, attribute)
+    for name, ca in pki.cas.items():
+        files = _files(cluster, name)
         if files is None or _is_renewal(_certificate(files), ca.signer):
             continue
         if has_supplied_key(cluster, name, ca):

@@ -11,7 +11,7 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.restore_screen import StagedScreen
+from kbootstrap.cli.commands.staged_screen import StagedScreen
 from kbootstrap.cli.commands.verify import run_verification
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.errors import CheckFailed

@@ -15,8 +15,8 @@ from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.backup_objects import Namespaces, Objects, object_plan_value, show_object_plan
 from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
-from kbootstrap.cli.commands.restore_screen import StagedScreen
 from kbootstrap.cli.commands.screen import Screen
+from kbootstrap.cli.commands.staged_screen import StagedScreen
 from kbootstrap.cli.commands.verify import run_verification
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.errors import CheckFailed, InvalidInput

@@ -11,7 +11,7 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.restore_screen import StagedScreen
+from kbootstrap.cli.commands.staged_screen import StagedScreen
 
 if TYPE_CHECKING:
     from kbootstrap.workflows.rotation.rotate import PreparedRotation, RotationResult
@@ -40,7 +40,9 @@ def rotate(
     pause: Annotated[
         bool, typer.Option("--pause", help="Stop before the old keys are dropped, and list what depends on them.")
     ] = False,
-    force: Annotated[bool, typer.Option("--force", help="Go on although pods still depend on an old key.")] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Go on although pods or token Secrets still depend on an old key.")
+    ] = False,
     backup: Annotated[bool, typer.Option("--backup/--no-backup", help="Back up before and afterwards.")] = True,
     dry_run: options.DryRun = False,
     verbose: options.Verbose = False,

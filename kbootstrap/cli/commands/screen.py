@@ -116,6 +116,8 @@ class Screen:
 
     def confirm_name(self, name: str) -> None:
         """Prompt for the cluster's name. Raises Abort if it does not match."""
+        for line in self._summary:  # with --json, nobody has seen the plan yet
+            typer.echo(line, err=True)
         question = f"Type the cluster's name ({name}) to continue"
         if typer.prompt(question, default="", show_default=False, err=self.json_) != name:
             raise typer.Abort

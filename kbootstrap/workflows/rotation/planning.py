@@ -5,17 +5,16 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kbootstrap.engine.playbook import Playbook
-from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.errors import KbootstrapError, PreflightFailed
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki, pki_facts
 from kbootstrap.grouping import grouped, named
-from kbootstrap.model.cluster import Cluster
-from kbootstrap.pki.ca import CA, Pki
+from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.certificate import parse_certificates
-from kbootstrap.pki.replacement import begin_rotation, cas, keys_named
-from kbootstrap.pki.rotation_record import Key, RotationRecord
-from kbootstrap.pki.supplied import has_supplied_key, supplied_ca
+from kbootstrap.pki.replacement import begin_rotation, keys_named
+from kbootstrap.pki.rotation_record import RotationRecord
+from kbootstrap.pki.supplied import replacement_cas
 from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -64,7 +63,7 @@ def read_pki(hosts: Hosts) -> Pki:
 def plan_rotation(hosts: Hosts, name: str, emit: Sink) -> PlannedRotation:
     """Plan the rotation `name`, or the rest of it. Changes nothing. Raises PreflightFailed and InvalidInput."""
     cluster, pki, now = hosts.cluster, read_pki(hosts), datetime.now(UTC)
-    record, pending = pki.rotation, tuple[str, ...]()
+    record = pki.rotation
     if record.in_progress and record.name != name:
         raise PreflightFailed(
             f"`rotate {record.name}` has not finished; nothing was changed",
@@ -72,8 +71,8 @@ def plan_rotation(hosts: Hosts, name: str, emit: Sink) -> PlannedRotation:
         )
     if not record.in_progress:
         days = cluster.settings.certificates.authority_days
-        record = begin_rotation(pki, name, _supplied_cas(cluster, pki, name), cluster.name, now, days)
-        pending = _pending_changes(hosts, record, emit)
+        record = begin_rotation(pki, name, replacement_cas(pki, cluster, keys_named(name)), cluster.name, now, days)
+    pending = _pending_changes(hosts, record, emit)
     try:
         affected, stranded = tuple(clients(hosts, record)), tuple(stranded_pods(hosts, record))
     except KbootstrapError as error:  # the rotation may be what brings the API back
@@ -89,26 +88,6 @@ def _pending_changes(hosts: Hosts, record: RotationRecord, emit: Sink) -> tuple[
     due = ((change.title, task.host) for task in plan.tasks for change in task.changes if not change.losses)
     by_title = grouped(due, lambda pair: pair[0])
     return tuple(f"{title}, on {named(host for _, host in pairs)}" for title, pairs in by_title.items())
-
-
-def _supplied_cas(cluster: Cluster, pki: Pki, name: str) -> dict[Key, CA]:
-    """Return the new CAs that the inventory supplies. Raises InvalidInput for all that cannot be used."""
-    supplied, problems = {}, []
-    for key in (key for key in keys_named(name) if key in cas(pki)):
-        setting = f"certificates.{key.replace('-', '_')}"
-        hint = f"set {setting} to a CA with a new key, or remove it to have one generated"
-        try:
-            if has_supplied_key(cluster, key, cas(pki)[key]):
-                problems.append(Problem(f"{setting} is the CA that the cluster already uses", hint=hint))
-            elif (ca := supplied_ca(cluster, key)) and pki.rotation.is_retired(ca.certificate):
-                problems.append(Problem(f"{setting} is a CA that an earlier rotation retired", hint=hint))
-            elif ca:
-                supplied[key] = ca
-        except InvalidInput as error:
-            problems.append(Problem(error.message, hint=error.hint))
-    if problems:
-        raise InvalidInput("the inventory's CAs cannot be rotated to; nothing was changed", problems)
-    return supplied
 
 
 def _replaced(record: RotationRecord) -> Iterator[str]:

@@ -48,7 +48,7 @@ class RotationOptions:
     name: str
     pause: bool = False
     force: bool = False
-    """Whether to go on although pods still depend on an old key."""
+    """Whether to go on although pods or token Secrets still depend on an old key."""
     backup: bool = True
 
 

@@ -1,4 +1,4 @@
-"""The output that `restore` and `recover` share: progress while they prepare and while they run, and a prompt."""
+"""The output of `restore`, `recover` and `rotate`: progress while they prepare and while they run, and a prompt."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class StagedScreen(Screen):
-    """The output of a command that replaces etcd's data. Preparing and running each have their own progress display."""
+    """The output of a command that prepares, asks and runs. Preparing and running each have a progress display."""
 
     title = "restore"
     _sink: Sink = staticmethod(ignore)
