@@ -15,9 +15,7 @@ def key_pair(stem: PurePosixPath) -> tuple[PurePosixPath, PurePosixPath]:
     return stem.with_name(f"{stem.name}.crt"), stem.with_name(f"{stem.name}.key")
 
 
-def certificate(
-    ctx: HostContext, path: PurePosixPath, ca: CA, spec: CertificateSpec, owner: str = "root"
-) -> Certificate:
+def certificate(ctx: HostContext, path: PurePosixPath, ca: CA, spec: CertificateSpec) -> Certificate:
     """Return the step that issues and renews the certificate `path`.crt and its key `path`.key."""
     lifetimes = ctx.cluster.settings.certificates
     cert_path, key_path = key_pair(path)
@@ -30,8 +28,6 @@ def certificate(
         renew_before_days=lifetimes.renew_before_days,
         now=ctx.now,
         since=ctx.cluster.certificates_since,
-        owner=owner,
-        group=owner,
     )
 
 

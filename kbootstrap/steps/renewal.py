@@ -87,9 +87,10 @@ class RestartForCredentials(ServingStep):
 
 @dataclass(frozen=True, slots=True)
 class ReloadedCredentials:
-    """A step for a unit that reads its certificates at every handshake: it records that no restart is needed."""
+    """A step that gives a running unit its renewed certificates with the command `reload`, instead of a restart."""
 
     unit: Unit
+    reload: str
 
     def needs(self) -> Sequence[Fact[Any]]:
         return self.unit.needs()
@@ -97,10 +98,12 @@ class ReloadedCredentials:
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         name, inputs = self.unit.name, self.unit.inputs
         state = seen[UnitState(name, inputs)]
-        if touched.isdisjoint(inputs) or state.stamp != state.inputs:
+        is_current = state.stamp == state.inputs  # false also after a run that was killed before this step
+        if not state.running or (is_current and touched.isdisjoint(inputs)):
             return None
+        stamp = f'\nstamp=$({inputs_digest(inputs)})\nprintf "%s\\n" "$stamp" >{quote(STAMPS / name)}'
         return Change(
-            title=f"record that {name} needs no restart",
-            script=f'stamp=$({inputs_digest(inputs)})\nprintf "%s\\n" "$stamp" >{quote(STAMPS / name)}',
-            fingerprint=fingerprint("stamp", name, *inputs),
+            title=f"reload the certificates of {name}",
+            script=self.reload + (stamp if is_current else ""),
+            fingerprint=fingerprint("reload certificates", name, *inputs),
         )

@@ -295,7 +295,7 @@ def secrets(cluster: Cluster, host: Host) -> tuple[PrivatePath, ...]:
     if has_application_proxy(cluster, host):
         served = (name for name, item in cluster.settings.applications.items() if item.key)
         own += [f"/etc/kbootstrap/edge/{name}.key" for name in served]
-    etcd_keys = {f"{ETCD_PKI}/server.key", f"{ETCD_PKI}/peer.key"}
+    etcd_keys = {f"{ETCD_PKI}/server.key", f"{ETCD_PKI}/peer.key"}  # etcd owned them before 0.4
     return tuple(PrivatePath(path, "etcd" if path in etcd_keys else "root") for path in own)
 
 

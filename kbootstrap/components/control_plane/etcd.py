@@ -41,6 +41,14 @@ SERVER = paths.ETCD_CA_CERTIFICATE.with_name("server")
 PEER = paths.ETCD_CA_CERTIFICATE.with_name("peer")
 HEALTH_CLIENT = paths.ETCD_CA_CERTIFICATE.with_name("healthcheck-client")
 
+CREDENTIALS = PurePosixPath("/run/etcd")
+"""etcd's copies of its certificates and keys: the CIS benchmark wants root to own the PKI, and etcd not to run as root.
+Unlike systemd's credentials, they can be replaced while etcd runs. It reads them at every handshake."""
+COPY_CREDENTIALS = (
+    f"/usr/bin/install --owner={USER} --group={USER} --mode=0400 --target-directory={CREDENTIALS} "
+    + " ".join(str(path) for stem in (SERVER, PEER) for path in key_pair(stem))
+)
+
 LOOPBACK = IPv4Address("127.0.0.1")
 
 FEATURE_GATES = Version(3, 6, 0)
@@ -92,8 +100,8 @@ def _certificates(ctx: HostContext) -> list[Step]:
     names, addresses = (host.name, "localhost"), (host.address, LOOPBACK)
     both = CertificateSpec(host.name, names=names, addresses=addresses, server=True, client=True)
     return [
-        certificate(ctx, SERVER, ca, both, owner=USER),
-        certificate(ctx, PEER, ca, both, owner=USER),
+        certificate(ctx, SERVER, ca, both),
+        certificate(ctx, PEER, ca, both),
         certificate(ctx, HEALTH_CLIENT, ca, CertificateSpec("kube-etcd-healthcheck-client", client=True)),
     ]
 
@@ -107,13 +115,20 @@ def _service(ctx: HostContext) -> list[Step]:
         type="notify",
         environment=ctx.cluster.settings.etcd.environment,
         environment_file=INITIAL_CLUSTER,
-        before_start=(str(GUARD),),
+        before_start=(str(GUARD), f"+{COPY_CREDENTIALS}"),
         after_start=(f"+/usr/bin/touch {MEMBER_MARKER}",),
         start_seconds=0,  # no timeout: it is ready only with a quorum, however late the other hosts are
         stop_seconds=STOP_SECONDS,
         oom_score=CRITICAL_POD_OOM_SCORE,
         mode=PRIVATE,
-        options={"User": USER, "Group": USER, "ReadWritePaths": str(DATA), "UMask": "0077", **STRICT_SANDBOX},
+        options={
+            "User": USER,
+            "Group": USER,
+            "ReadWritePaths": str(DATA),
+            "RuntimeDirectory": CREDENTIALS.name,
+            "UMask": "0077",
+            **STRICT_SANDBOX,
+        },
     )
     inputs = (unit_path(UNIT), GUARD, *ETCD.inputs(ctx), paths.ETCD_CA_CERTIFICATE, *key_pair(SERVER), *key_pair(PEER))
     return [service.file(UNIT), Unit(UNIT, inputs, wait=False)]
@@ -130,12 +145,12 @@ def _arguments(ctx: HostContext) -> tuple[str, ...]:
             "listen-peer-urls": peer_url(host),
             "initial-advertise-peer-urls": peer_url(host),
             "listen-metrics-urls": f"http://{LOOPBACK}:{ports.ETCD_METRICS}",
-            "cert-file": f"{SERVER}.crt",
-            "key-file": f"{SERVER}.key",
+            "cert-file": CREDENTIALS / f"{SERVER.name}.crt",
+            "key-file": CREDENTIALS / f"{SERVER.name}.key",
             "trusted-ca-file": paths.ETCD_CA_CERTIFICATE,
             "client-cert-auth": True,
-            "peer-cert-file": f"{PEER}.crt",
-            "peer-key-file": f"{PEER}.key",
+            "peer-cert-file": CREDENTIALS / f"{PEER.name}.crt",
+            "peer-key-file": CREDENTIALS / f"{PEER.name}.key",
             "peer-trusted-ca-file": paths.ETCD_CA_CERTIFICATE,
             "peer-client-cert-auth": True,
             "tls-min-version": "TLS1.2",

@@ -31,9 +31,9 @@ from kbootstrap.facts.installed.renewal import LAST_RENEWAL, LONGEST_INTERVAL, R
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.issue import CLOCK_SKEW
+from kbootstrap.pki.rotation_record import PAIRS
 from kbootstrap.steps.renewal import ReloadedCredentials, RenewedCertificate, RestartForCredentials
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
@@ -175,19 +175,16 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping
 
 def renewal_steps(cluster: Cluster, host: Host, facts: Facts, pki: Pki, now: datetime) -> HostSteps:
     """Return the steps that renew the credentials recorded on a host, by phase of `up`."""
-    cas = {
-        paths.CA_CERTIFICATE: pki.kubernetes,
-        paths.ETCD_CA_CERTIFICATE: pki.etcd,
-        paths.FRONT_PROXY_CA_CERTIFICATE: pki.front_proxy,
-    }
+    cas = {PAIRS[key][0]: ca for key, ca in pki.cas.items()}
     lifetimes, phases = cluster.settings.certificates, facts[_RECORD] or {}
     window = timedelta(days=lifetimes.renew_before_days) + LONGEST_INTERVAL
     groups = None if host.is_control_plane else _NODE_GROUPS
     credentials = {path for phase in phases.values() for path in phase.paths}
 
     def after_renewal(unit: Unit) -> Step:
-        used = tuple(path for path in unit.inputs if path in credentials)
-        return ReloadedCredentials(unit) if unit.name == etcd.UNIT else RestartForCredentials(unit, used)
+        if unit.name == etcd.UNIT:
+            return ReloadedCredentials(unit, etcd.COPY_CREDENTIALS)
+        return RestartForCredentials(unit, tuple(path for path in unit.inputs if path in credentials))
 
     return {
         name: [

@@ -27,9 +27,11 @@ CONFIG_PATHS = (
 
 
 def test_secret(host: Remote, subject: Host, cluster: Cluster, secret: PrivatePath) -> None:
-    """Only the owner can access the secret."""
+    """Only root or the daemon's user can access the secret."""
     found = _owners_and_modes(host, layout.secrets(cluster, subject))
-    assert found.get(secret.path, "missing") == f"{secret.owner} 600", f"{secret.path} has the wrong owner or mode"
+    assert found.get(secret.path, "missing") in {"root 600", f"{secret.owner} 600"}, (
+        f"{secret.path} has the wrong owner or mode"
+    )
 
 
 def test_folder(host: Remote, subject: Host, cluster: Cluster, directory: PrivatePath) -> None:

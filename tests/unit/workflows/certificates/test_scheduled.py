@@ -95,10 +95,12 @@ def test_a_unit_restarts_only_for_its_credentials(
     assert (change and change.title) == ("restart a.service" if restarts else None)
 
 
-def test_a_restart_that_was_already_pending_stays_pending() -> None:
-    state, step = UnitState(UNIT.name, UNIT.inputs), ReloadedCredentials(UNIT)
-    assert step.diff(Facts({state: RUNNING}), {CERTIFICATE}) is not None
-    assert step.diff(Facts({state: replace(RUNNING, inputs="other")}), {CERTIFICATE}) is None
+def test_a_reload_is_repeated_after_a_kill_and_leaves_a_pending_restart_pending() -> None:
+    state, step = UnitState(UNIT.name, UNIT.inputs), ReloadedCredentials(UNIT, "copy")
+    assert step.diff(Facts({state: RUNNING}), set()) is None
+    assert step.diff(Facts({state: RUNNING}), {CERTIFICATE}).script.startswith("copy\nstamp=")
+    assert step.diff(Facts({state: replace(RUNNING, inputs="other")}), set()).script == "copy"
+    assert step.diff(Facts({state: replace(RUNNING, active="inactive", sub="dead")}), {CERTIFICATE}) is None
 
 
 def test_the_records_are_read_as_they_were_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
