@@ -5,11 +5,13 @@ import http.client
 import json
 import ssl
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
 from kbootstrap.pki.encryption import parse_encryption
@@ -21,20 +23,27 @@ from tests.e2e.probe import InTurn, Probe, probing
 
 PKI = "/etc/kubernetes/pki"
 NAMESPACE = "/api/v1/namespaces/kube-system"
-NODE_PORT = 31840
+NODE_PORT, CLIENT_PORT = 31840, 31841
 REFUSED = (401, "no connection")
 APPLICATION = "--namespace=rotating"
 
 
 class ApplicationProbe(InTurn):
+    """Requests a NodePort on each host in turn. Like client-go, it repeats a request that is told to come back."""
+
     def ask_host(self, host: str) -> str:
-        connection = http.client.HTTPConnection(host, self.port, timeout=self.timeout)
-        try:
-            connection.request("GET", "/hostname")
-            status = connection.getresponse().status
-        finally:
-            connection.close()
-        return "" if status == 200 else f"status {status}"
+        for _ in range(10):
+            connection = http.client.HTTPConnection(host, self.port, timeout=self.timeout)
+            try:
+                connection.request("GET", self.path)
+                response = connection.getresponse()
+                body = response.read(200)
+            finally:
+                connection.close()
+            if response.status != 429 or not (seconds := response.getheader("Retry-After")):
+                break
+            time.sleep(int(seconds))
+        return "" if response.status == 200 else f"status {response.status}: {body!r}"
 
 
 def address(bed: Bed, host: str) -> str:
@@ -49,7 +58,7 @@ def admin_credentials(bed: Bed, file: Path, name: str = "admin", host: str = "cp
 
 
 def deploy(bed: Bed) -> None:
-    """Create a web server, a pod that polls the API with its token, and Secrets."""
+    """Create a web server, a pod that passes requests to the API with its own token, and Secrets."""
     cluster = load_inventory(bed.inventory)
     with serve_image(cluster, ignore) as image, connect_reachable(cluster) as (connections, _):
         for connection in connections.values():
@@ -61,13 +70,36 @@ def deploy(bed: Bed) -> None:
         "type": "kubernetes.io/service-account-token",
         "metadata": {"name": "legacy", "annotations": {"kubernetes.io/service-account.name": "default"}},
     }
+    client = {
+        "nodeName": "cp2",
+        "volumes": [{"name": "kubectl", "hostPath": {"path": str(KUBECTL.path())}}],
+        "containers": [
+            {
+                "name": "client",
+                "image": image.reference,
+                "command": ["/kubectl", "proxy", "--address=0.0.0.0", "--port=8001", "--accept-hosts=."],
+                "volumeMounts": [{"name": "kubectl", "mountPath": "/kubectl"}],
+                "readinessProbe": {"tcpSocket": {"port": 8001}, "periodSeconds": 2, "timeoutSeconds": 5},
+            }
+        ],
+    }
+    labels = {"app": "client"}
+    template = {"metadata": {"labels": labels}, "spec": client}
+    deployment = {
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"name": "client"},
+        "spec": {"selector": {"matchLabels": labels}, "template": template},
+    }
     script = f"""\
 k() {{ kubectl {APPLICATION} "$@"; }}
 kubectl delete namespace rotating --ignore-not-found
 kubectl create namespace rotating
 k create deployment web --replicas=2 {run} netexec
 k create service nodeport web --tcp=8080 --node-port={NODE_PORT}
-k create deployment client {run} inclusterclient --poll-interval=1
+k create rolebinding client --clusterrole=view --serviceaccount=rotating:default
+echo '{json.dumps(deployment)}' | k create -f -
+k create service nodeport client --tcp=8001 --node-port={CLIENT_PORT}
 k create secret generic password --from-literal=value=swordfish
 k create secret generic scraper --from-file={PKI}/etcd/healthcheck-client.crt
 k rollout status deployment --timeout=100s
@@ -92,29 +124,24 @@ def without_failed_requests(bed: Bed) -> Iterator[None]:
     api = Probe(
         str(bed.spec.vip), 6443, bed.ssh("cp1", f"cat {PKI}/ca.crt"), path=NAMESPACE, credentials=file, **timing
     )
-    application = ApplicationProbe("", NODE_PORT, "", hosts=tuple(address(bed, node) for node in bed.nodes), **timing)
+    nodes = tuple(address(bed, node) for node in bed.nodes)
+    application = ApplicationProbe("", NODE_PORT, "", hosts=nodes, path="/hostname", **timing)
+    own = "/api/v1/namespaces/rotating/services/web"
+    client = ApplicationProbe("", CLIENT_PORT, "", hosts=nodes, path=own, interval=0.5, timeout=5.0)
     pods = f"get pods {APPLICATION} --output=jsonpath={{..containerID}}"
-    containers, earlier = bed.kubectl(pods), len(_client_log(bed))
+    containers, probes = bed.kubectl(pods), {"API": api, "application": application, "pod": client}
     follower = threading.Thread(target=follow)
     follower.start()
     try:
-        with probing(api), probing(application):
+        with probing(api), probing(application), probing(client):
             yield
     finally:
         stop.set()
         follower.join()
-    log = _client_log(bed)[earlier:]
-    calls, tokens = sum("calling" in line for line in log), {line.partition("header=")[2] for line in log} - {""}
-    summaries = [probe.summary(probe.requests[0].began) for probe in (api, application)]
-    errors = [line for line in log if line.startswith("E")]
-    report = "\n".join((*summaries, f"the pod sent {calls} requests with {len(tokens)} tokens", *errors))
+    report = "\n".join(f"{name}: {probe.summary(probe.requests[0].began)}" for name, probe in probes.items())
     bed.note(report)
-    assert not api.failures() and not application.failures() and not errors and calls > 30, report
+    assert not any(probe.failures() for probe in probes.values()), report
     assert bed.kubectl(pods) == containers
-
-
-def _client_log(bed: Bed) -> list[str]:
-    return bed.kubectl(f"logs {APPLICATION} deployment/client").splitlines()
 
 
 @dataclass(frozen=True, slots=True)
