@@ -70,8 +70,9 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             """,
             "kube-proxy restarts, node by node; connections stay open": "kube_proxy kube_proxy.config",
             "node by node; each refuses new connections to Services for up to a second": "kube_proxy.mode",
-            "containerd restarts, node by node; pods keep running": """
-                containerd.restrict_oom_score_adj proxy proxy.http proxy.https proxy.no_proxy
+            "containerd restarts, node by node; pods keep running": "containerd.restrict_oom_score_adj",
+            "containerd restarts, node by node, and so do apiservers with an OIDC issuer; pods keep running": """
+                proxy proxy.http proxy.https proxy.no_proxy
                 proxy.username proxy.password proxy.password.env proxy.password.file
             """,
             "containerd reads it at the next pull": """
