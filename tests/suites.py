@@ -99,7 +99,7 @@ SUITES = {
     ),
     "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
     "revocation": Suite("Kubeconfigs are revoked, also without the API and across a restore", 10, "revocation"),
-    "certificates": Suite("A timer renews short certificates; CAs from a company's PKI", 12, "renewal own_ca"),
+    "certificates": Suite("A timer renews short certificates; CAs from a company's PKI", 12, "own_ca renewal"),
     "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes"),
     "etcd": Suite("etcd moves to its own hosts and back; alarms and damaged members", 18, "etcd_moves role_change"),
     "changes": Suite(

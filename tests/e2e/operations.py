@@ -19,7 +19,7 @@ _LEFT_OUT = (
     "__pycache__",
     "mypy*",
     "*__mypyc*",
-    "go",
+    "site-packages/go",
     "ruff",
 )
 """Large files that the host does not need."""

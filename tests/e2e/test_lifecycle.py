@@ -105,6 +105,7 @@ def test_the_backup_and_the_history_of_the_release_are_read(life: Life) -> None:
 
 def test_verify(bed: Bed) -> None:
     bed.run("verify").expect(0, "tests passed")
+    assert bed.ssh("cp1", "find /etc/kubernetes/pki ! -user root -o ! -group root") == ""  # CIS 1.1.19
 
 
 STATE = (
