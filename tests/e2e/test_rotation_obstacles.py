@@ -21,10 +21,11 @@ from tests.e2e.test_rotation import KEY, SECONDS
 INVALID, STOPPED = 3, 7
 MANY = 10_000
 CREATE_SECRETS = (
-    f"curl --silent --parallel --parallel-max 4 --cacert {PKI}/ca.crt --cert /dev/fd/3"
+    f"curl --no-progress-meter --parallel --parallel-max 4 --cacert {PKI}/ca.crt --cert /dev/fd/3"
     """ --json '{"metadata": {"generateName": "many-"}}'"""
     f' "$server/api/v1/namespaces/default/secrets?number=[1-{MANY}]" >/dev/null'
 )
+COUNT_SECRETS = "kubectl get secrets --no-headers | wc -l"
 KEEP_CHANGING = "while sleep 1; do date | xargs -I{} kubectl annotate --overwrite secret busy at={}; done"
 FROZEN = {
     "apiVersion": "admissionregistration.k8s.io/v1",
@@ -84,14 +85,16 @@ def require_serving(bed: Bed, image: str) -> None:
 def test_a_secret_that_cannot_be_rewritten_keeps_the_old_key(bed: Bed) -> None:
     bed.kubectl("create secret generic frozen --from-literal=value=ice")
     bed.ssh("cp1", "kubectl create -f -", stdin=json.dumps(FROZEN) + json.dumps(BINDING))
-    bed.ssh("cp1", "sh", stdin=with_credentials(CREATE_SECRETS), timeout=600)
+    bed.ssh("cp1", "sh", stdin=with_credentials(CREATE_SECRETS), timeout=600, check=False)  # curl does not retry
     bed.kubectl("create secret generic busy")
+    secrets = bed.ssh("cp1", COUNT_SECRETS, timeout=120)
+    assert int(secrets) > MANY * 0.9
     bed.ssh("cp1", f"systemd-run --unit=busy sh -c '{KEEP_CHANGING}'")
     stopped = rotate(bed, "all").expect(STOPPED, "old encryption key is kept, because 1 of", "secrets/default/frozen")
     bed.ssh("cp1", "systemctl stop busy")
     bed.kubectl("delete validatingadmissionpolicy frozen")
     rotate(bed, "all").expect(0, "Resumes", "export-keys")
-    assert int(bed.ssh("cp1", "kubectl get secrets --output=name | wc -l", timeout=120)) == MANY + 2
+    assert bed.ssh("cp1", COUNT_SECRETS, timeout=120) == secrets
     require_serving(bed, "first")
     bed.require_converged()
 
