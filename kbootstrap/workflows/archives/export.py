@@ -113,7 +113,9 @@ def _write_private(path: Path, content: bytes) -> None:
 
 
 def read_exported_keys(file: Path, identity: Path, cluster: str) -> dict[PurePosixPath, bytes]:
-    """Read the cluster's keys from an export, by path on a control-plane host. Raises BackupUnusable."""
+    """Read the cluster's keys from an export, by path on a host. Raises InvalidInput and BackupUnusable."""
+    if not (file.is_file() and os.access(file, os.R_OK)):
+        raise InvalidInput(f"{file} is not a readable file", hint="name the file that `backup export-keys` wrote")
     with private_dir() as directory:
         plain = directory / "export.tar"
         try:

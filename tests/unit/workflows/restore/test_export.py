@@ -88,3 +88,9 @@ def test_unwritable_directory(factory: BackupFactory) -> None:
     (factory.directory / "file").write_text("")
     with pytest.raises(InvalidInput, match="cannot be written"):
         _write_private(factory.directory / "file" / "keys.tar.age", b"")
+
+
+@pytest.mark.parametrize("name", [".", "missing"])
+def test_an_export_that_is_no_file(factory: BackupFactory, name: str) -> None:
+    with pytest.raises(InvalidInput, match="is not a readable file"):
+        read_exported_keys(factory.directory / name, factory.identity, CLUSTER)
