@@ -38,7 +38,7 @@ def crane(bed: Bed, *arguments: str | Path, password: str = PASSWORD) -> str:
     ca, home = bed.directory / "ca.crt", bed.directory / "docker"
     if not ca.exists():
         ca.write_text(bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
-        home.mkdir()
+    home.mkdir(exist_ok=True)
     login = base64.b64encode(f"ci:{password}".encode()).decode()
     (home / "config.json").write_text(json.dumps({"auths": {registry(bed): {"auth": login}}}))
     environment = {**os.environ, "DOCKER_CONFIG": str(home), "SSL_CERT_FILE": str(ca)}
