@@ -154,7 +154,7 @@ class Stolen:
 
     def responses(self) -> dict[str, int | str]:
         """The status of each request."""
-        return {name: _status(*request) for name, request in self.requests.items()}
+        return {name: request_status(*request) for name, request in self.requests.items()}
 
 
 def steal(bed: Bed) -> Stolen:
@@ -201,7 +201,7 @@ def require_worthless(bed: Bed, stolen: Stolen) -> None:
     )
 
 
-def _status(host: str, port: int, path: str, credentials: Path | None, headers: dict[str, str]) -> int | str:
+def request_status(host: str, port: int, path: str, credentials: Path | None, headers: dict[str, str]) -> int | str:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     if credentials:

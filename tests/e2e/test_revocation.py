@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pyrage  # type: ignore[import-untyped]
 import pytest
-from kubernetes import client, config  # type: ignore[import-untyped]
 
+from kbootstrap.pki.kubeconfig import parse_credentials
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.rotating import request_status
 
 KEY = pyrage.x25519.Identity.generate()
 NAMESPACE = "revocation"
@@ -106,15 +107,14 @@ def test_clients_see_the_expected_user_and_permissions(bed: Bed) -> None:
     [event] = [one for one in events if one.get("impersonatedUser", {}).get("username") == member.name]
     bed.run("access", "revoke", event["user"]["username"]).expect(0, "Revoked")
 
-    def python_status(user: User) -> int:
-        try:
-            client.CoreV1Api(config.new_client_from_config(str(user.file))).list_namespaced_secret(NAMESPACE)
-        except client.ApiException as error:
-            return int(error.status)
-        return HTTPStatus.OK
+    def status_without_as(user: User) -> int | str:
+        """Make a request like the Python client, which ignores `as` in a kubeconfig."""
+        found, pair = parse_credentials(user.file.read_bytes()), user.file.with_suffix(".pem")
+        pair.write_bytes(found.certificate + found.key)
+        return request_status(str(bed.spec.vip), 6443, f"/api/v1/namespaces/{NAMESPACE}/secrets", pair, {})
 
     users = (admin, issue(bed, "--tenant=team"), issue(bed, "--tenant=team", "--irrevocable", "--ttl=10m"))
-    assert [python_status(user) for user in users] == [HTTPStatus.OK, HTTPStatus.FORBIDDEN, HTTPStatus.OK]
+    assert [status_without_as(user) for user in users] == [HTTPStatus.OK, HTTPStatus.FORBIDDEN, HTTPStatus.OK]
     bed.run("access", "revoke", users[-1].name).expect(7, "irrevocable", "rotate ca")
 
 
