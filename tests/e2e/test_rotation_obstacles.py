@@ -101,7 +101,7 @@ def test_a_secret_that_cannot_be_rewritten_keeps_the_old_key(bed: Bed) -> None:
     before = stopped.text.partition("before the rotation is in backup ")[2].split()[0]
     identity = ("--identity", str(bed.directory / "key.txt"))
     bed.run("backup", "export-keys", "--output", str(bed.directory / "keys"), *identity).expect()
-    (export,) = (bed.directory / "keys").iterdir()
+    (export,) = (bed.directory / "keys").glob("*.age")
     bed.run("backup", "rehearse", before, "--keys", str(export), *identity).expect()
     bed.run("restore", before, *identity, "--yes", timeout=SECONDS).expect(0, "comes back")
     assert bed.kubectl("get secret frozen --output=jsonpath={.data.value}") == "aWNl"
