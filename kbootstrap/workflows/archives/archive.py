@@ -120,7 +120,7 @@ def open_archive(
             keys = select_keys(read_members(unpacked / KEYS))
         except (tarfile.TarError, EOFError) as error:
             raise BackupDamaged(f"the backup's {KEYS} is not a tar archive: {error}") from None
-        yield Archive(listing.manifest, unpacked, {**_keys_at(extra_keys, listing.manifest.made), **keys})
+        yield Archive(listing.manifest, unpacked, _with_export(keys, extra_keys, listing.manifest.made))
 
 
 def _unpack(tar: Path, unpacked: Path, listing: Listing) -> None:
@@ -162,13 +162,17 @@ def read_members(tar: Path) -> dict[str, bytes]:
         return {name.removeprefix("./"): file.read() for name, file in files if file}
 
 
-def _keys_at(exported: Mapping[PurePosixPath, bytes], made: datetime) -> Mapping[PurePosixPath, bytes]:
-    """Return exported keys, with the encryption keys that were rotated away after a backup was `made`."""
-    rotation = newest_record([exported])
-    if not rotation.retired_encryption:
-        return exported
-    config = with_retired_keys(parse_encryption(exported[ENCRYPTION_CONFIG]), rotation, made)
-    return {**exported, ENCRYPTION_CONFIG: config.content}
+def _with_export(
+    own: Mapping[PurePosixPath, bytes], exported: Mapping[PurePosixPath, bytes], made: datetime
+) -> dict[PurePosixPath, bytes]:
+    """Complete the keys of a backup that was `made` at that time with exported ones, which may have been rotated since.
+
+    The export's CAs then replace the backup's, and the encryption keys that were dropped meanwhile come back.
+    """
+    rotation, keys = newest_record([exported]), dict(exported)
+    if rotation.retired_encryption:
+        keys[ENCRYPTION_CONFIG] = with_retired_keys(parse_encryption(keys[ENCRYPTION_CONFIG]), rotation, made).content
+    return keys | {path: content for path, content in own.items() if not rotation.is_retired(content)}
 
 
 def select_keys(members: Mapping[str, bytes]) -> dict[PurePosixPath, bytes]:

@@ -13,6 +13,7 @@ from kbootstrap.workflows.archives.errors import BackupDamaged, BackupIncomplete
 
 BACKUP = "the backup"
 """Stands in for a hostname when the keys come from a backup."""
+_MISMATCH_HINT = "a file for --keys must be exported after the last rotation; without one, try another backup"
 
 
 def require_complete(found: Collection[PurePosixPath], where: str) -> None:
@@ -32,7 +33,9 @@ def backup_pki(keys: Mapping[PurePosixPath, bytes], cluster: str) -> Pki:
         pki = recover_pki(PkiScan({BACKUP: keys}), cluster, datetime.now(UTC), 1)
     except PkiUnusable as error:
         problems = "\n".join(f"{problem.file}: {problem.message}" for problem in error.problems)
-        raise BackupDamaged(f"the keys in the backup's {KEYS} are inconsistent", output=problems) from error
+        raise BackupDamaged(
+            f"the keys in the backup's {KEYS} are inconsistent", output=problems, hint=_MISMATCH_HINT
+        ) from error
     if pki is None:
         raise BackupDamaged(f"there are no keys in the backup's {KEYS}")
     return pki

@@ -16,6 +16,7 @@ from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, Provider
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.pki.replacement import retire_encryption
+from kbootstrap.workflows.archives.archive import _with_export
 from kbootstrap.workflows.archives.backup_keys import backup_pki
 from kbootstrap.workflows.archives.errors import BackupDamaged, BackupIncomplete
 from kbootstrap.workflows.restore.keys import describe_keys, restored_keys
@@ -156,3 +157,22 @@ def test_a_backup_without_keys_is_read_with_the_encryption_key_of_its_time() -> 
     earlier, later = (restored_keys(cluster(), hosts, {}, MADE + timedelta(days=days)) for days in (0, 1))
     assert earlier.encryption.providers(SECRETS) == (OTHER.encryption.providers(SECRETS)[0], OLD_KEY, IDENTITY)
     assert later.encryption == OTHER.encryption
+
+
+def test_a_backup_from_dedicated_etcd_from_before_a_rotation() -> None:
+    done = stages(OLD)[-1]
+    public = {path: files(OLD)[path] for path in (paths.CA_CERTIFICATE, paths.ETCD_CA_CERTIFICATE)}
+    record = Facts({PathState(paths.ROTATION): replace(ABSENT, content=done.rotation.content)})
+    hosts = {name: facts.merged(record) for name, facts in on_hosts(done, done, done).items()}
+    assert restored_keys(cluster(), hosts, public, MADE) == done
+    completed = _with_export(public, files(done), MADE)
+    assert (
+        backup_pki(completed, "demo") == restored_keys(cluster(), on_hosts(None, None, None), completed, MADE) == done
+    )
+
+
+def test_an_export_from_before_the_last_rotation_is_named() -> None:
+    public = {paths.CA_CERTIFICATE: stages(OLD)[-1].kubernetes.certificate}
+    with pytest.raises(BackupDamaged) as raised:
+        backup_pki(_with_export(public, files(OLD), MADE), "demo")
+    assert "after the last rotation" in raised.value.hint
