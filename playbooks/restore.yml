@@ -1,6 +1,6 @@
 # The data phases of `kbootstrap restore`, in order. Each is idempotent and waits for all hosts to finish the earlier
 # ones. Beforehand, the backup is decrypted and verified, the hosts are checked, and the snapshot is sent to every
-# member. Afterward, `up` starts everything that was stopped, and CoreDNS is restarted.
+# member. Afterward, `up` starts everything that was stopped, and CoreDNS and aggregated APIs are restarted.
 name: restore
 description: etcd as it was when a backup was made
 phases:

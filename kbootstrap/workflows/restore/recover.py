@@ -49,7 +49,7 @@ from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.restore import (
     delete_leader_leases,
     finish,
-    restart_dns,
+    restart_system_workloads,
     send_snapshot,
     start_cluster,
 )
@@ -264,5 +264,5 @@ def recover(ready: PreparedRecovery) -> None:
             delete_nodes(serving, connections, ready.without, emit)
     start_cluster(cluster, connections, ready.run)
     delete_nodes(cluster, connections, ready.without, emit)
-    restart_dns(cluster, connections, emit)
+    restart_system_workloads(cluster, connections, emit)
     finish(cluster, connections, FINISHED)

@@ -24,6 +24,7 @@ from kbootstrap.facts.fact import Fact, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes, LocalVolume
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.pki.ca import Pki
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
@@ -269,8 +270,7 @@ def restore(ready: PreparedRestore) -> None:
     if ready.fresh:
         delete_leader_leases(cluster, ready.connections, emit, leading=True)
         _delete_abandoned_nodes(ready)
-    else:
-        restart_dns(cluster, ready.connections, emit)
+    restart_system_workloads(cluster, ready.connections, emit, dns=not ready.fresh)
     finish(cluster, ready.connections, FINISHED)
 
 
@@ -343,15 +343,29 @@ def delete_leader_leases(
             first.run(f"for try in $(seq {ELECTION_SECONDS}); do {has_leases} && exit; sleep 1; done")
 
 
-def restart_dns(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> None:
-    """Restart CoreDNS to clear its cache of API objects. Raises CheckFailed if it does not become ready."""
+def restart_system_workloads(
+    cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, dns: bool = True
+) -> None:
+    """Restart CoreDNS and the add-ons that serve aggregated APIs. Raises CheckFailed if they do not become ready.
+
+    CoreDNS caches API objects. The add-ons' status is as old as etcd's data, so only a new rollout shows when their
+    APIs are available.
+    """
     first = cluster.control_planes[0]
-    connection = connections[first.name]
-    check = CHECKS["dns-ready"](CheckContext(cluster, first, cluster.hosts))
-    with reported_phase(emit, "dns", first.name):
-        command = kubectl(f"--namespace=kube-system rollout restart deployment/{quote('coredns')}")
-        connection.run(command).require("CoreDNS cannot be restarted")
-        wait_for_check(check, first.name, connections, cluster.settings.timeouts.scale)
+    context = CheckContext(cluster, first, cluster.hosts)
+
+    def restart(phase: str, check: str, workloads: Sequence[tuple[str, str]]) -> None:
+        with reported_phase(emit, phase, first.name):
+            for namespace, workload in workloads:
+                command = kubectl(f"--namespace={quote(namespace)} rollout restart {quote(workload)}")
+                connections[first.name].run(command).require(f"{workload} cannot be restarted")
+            wait_for_check(CHECKS[check](context), first.name, connections, cluster.settings.timeouts.scale)
+
+    if dns:
+        restart("dns", "dns-ready", [("kube-system", "deployment/coredns")])
+    addons = [addon for _name, addon, *_ in enabled_addons(cluster.settings.addons) if addon.apis]
+    if addons:
+        restart("apis", "addons-ready", [(addon.namespace, workload) for addon in addons for workload in addon.ready])
 
 
 def finish(cluster: Cluster, connections: Mapping[str, Connection], command: str) -> None:

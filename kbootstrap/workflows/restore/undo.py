@@ -21,7 +21,7 @@ from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
 from kbootstrap.workflows.restore.planner import plan_restore
 from kbootstrap.workflows.restore.record import DONE, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
-from kbootstrap.workflows.restore.restore import delete_leader_leases, finish, restart_dns, start_cluster
+from kbootstrap.workflows.restore.restore import delete_leader_leases, finish, restart_system_workloads, start_cluster
 from kbootstrap.workflows.restore.steps import UNDONE
 
 STALE_WATCH_WARNING = (
@@ -88,6 +88,6 @@ def undo(ready: PreparedUndo) -> None:
     execute_plan(ready.cluster, ready.connections, plan_ctx, ready.run)
     delete_leader_leases(ready.cluster, ready.connections, ready.run.emit)
     start_cluster(ready.cluster, ready.connections, ready.run)
-    restart_dns(ready.cluster, ready.connections, ready.run.emit)
+    restart_system_workloads(ready.cluster, ready.connections, ready.run.emit)
     finish(ready.cluster, ready.connections, UNDONE)
     ready.run.emit(Note(STALE_WATCH_WARNING, level="warning"))

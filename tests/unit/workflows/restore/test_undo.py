@@ -11,7 +11,14 @@ from kbootstrap.workflows.restore import undo as workflow
 
 def test_undo_ends_with_a_warning_about_stale_watches(monkeypatch: pytest.MonkeyPatch) -> None:
     done: list[object] = []
-    for name in ("plan_restore", "execute_plan", "delete_leader_leases", "start_cluster", "restart_dns", "finish"):
+    for name in (
+        "plan_restore",
+        "execute_plan",
+        "delete_leader_leases",
+        "start_cluster",
+        "restart_system_workloads",
+        "finish",
+    ):
         monkeypatch.setattr(workflow, name, lambda *_arguments, _name=name: done.append(_name))
 
     def emit(event: Event) -> None:
