@@ -262,11 +262,13 @@ def dns_ready(scope: CheckContext) -> Check:
     )
 
 
-def addons_ready(scope: CheckContext) -> Check:
-    """Check that every add-on in the inventory is running and that its APIServices are available."""
+def addons_ready(scope: CheckContext, *, only_apis: bool = False) -> Check:
+    """Check that the add-ons are running and their APIServices are available; `only_apis` skips those without any."""
     wait = f"{KUBECTL} wait --for=condition=Available"
     probes: list[str] = []
     for name, addon, *_ in enabled_addons(scope.cluster.settings.addons):
+        if only_apis and not addon.apis:
+            continue
         probes += (_rollout_probe(scope, name, addon.namespace, workload) for workload in addon.ready)
         probes += (f'{wait} apiservice/{api} --timeout="$(remaining)s"' for api in addon.apis)
     return Check(

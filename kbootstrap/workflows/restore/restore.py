@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from kbootstrap.artifacts.store.cache import sha256_of
-from kbootstrap.checks.catalogue import CHECKS, CheckContext
+from kbootstrap.checks.catalogue import CheckContext, addons_ready, dns_ready
+from kbootstrap.checks.check import Check
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.engine.journal import current_time
@@ -354,18 +355,19 @@ def restart_system_workloads(
     first = cluster.control_planes[0]
     context = CheckContext(cluster, first, cluster.hosts)
 
-    def restart(phase: str, check: str, workloads: Sequence[tuple[str, str]]) -> None:
+    def restart(phase: str, check: Check, workloads: Sequence[tuple[str, str]]) -> None:
         with reported_phase(emit, phase, first.name):
             for namespace, workload in workloads:
                 command = kubectl(f"--namespace={quote(namespace)} rollout restart {quote(workload)}")
                 connections[first.name].run(command).require(f"{workload} cannot be restarted")
-            wait_for_check(CHECKS[check](context), first.name, connections, cluster.settings.timeouts.scale)
+            wait_for_check(check, first.name, connections, cluster.settings.timeouts.scale)
 
     if dns:
-        restart("dns", "dns-ready", [("kube-system", "deployment/coredns")])
+        restart("dns", dns_ready(context), [("kube-system", "deployment/coredns")])
     addons = [addon for _name, addon, *_ in enabled_addons(cluster.settings.addons) if addon.apis]
     if addons:
-        restart("apis", "addons-ready", [(addon.namespace, workload) for addon in addons for workload in addon.ready])
+        workloads = [(addon.namespace, workload) for addon in addons for workload in addon.ready]
+        restart("apis", addons_ready(context, only_apis=True), workloads)
 
 
 def finish(cluster: Cluster, connections: Mapping[str, Connection], command: str) -> None:

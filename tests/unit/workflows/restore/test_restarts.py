@@ -1,0 +1,29 @@
+"""The workloads that a restore restarts, because their status in the restored database is stale."""
+
+import re
+
+import pytest
+
+from kbootstrap.model.sections.settings import Settings
+from kbootstrap.workflows.restore.restore import restart_system_workloads
+from tests.fakes import FakeConnection
+from tests.unit.workflows.looks import cluster
+
+
+@pytest.mark.parametrize(
+    ("addons", "dns", "restarted"),
+    [
+        ({"local-path": {}}, True, ["deployment/coredns"]),
+        ({"local-path": {}}, False, []),
+        ({"local-path": {}, "metrics-server": {}}, True, ["deployment/coredns", "deployments/metrics-server"]),
+        ({"local-path": {}, "metrics-server": {}}, False, ["deployments/metrics-server"]),
+    ],
+)
+def test_only_coredns_and_aggregated_apis_are_restarted_and_awaited(addons, dns, restarted) -> None:
+    host = FakeConnection("cp1")
+    host.expect(re.compile(".*", re.DOTALL))
+    settings = Settings.model_validate({"addons": addons})
+    restart_system_workloads(cluster(settings), {"cp1": host}, lambda _event: None, dns=dns)
+    commands = "\n".join(ran.command for ran in host.ran)
+    assert re.findall(r"rollout restart '?([\w/-]+)", commands) == restarted
+    assert re.findall(r"rollout status (\S+)", commands) == restarted
