@@ -18,10 +18,11 @@ from benchmarks.simulated.answers import answer, output
 from benchmarks.simulated.api import Api
 from benchmarks.simulated.machine import Machine
 from benchmarks.simulated.worker import tested
+from kbootstrap.compat import raise_file_limit
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
-from kbootstrap.transport.ssh import SPARE_FILES, raise_file_limit
+from kbootstrap.transport.ssh import SPARE_FILES
 from kbootstrap.workflows.hosts import access
 
 RUNS = 20

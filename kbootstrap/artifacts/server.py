@@ -4,7 +4,8 @@ import os
 import socket
 from collections.abc import Iterable
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from http.server import BaseHTTPRequestHandler
+from socketserver import ThreadingTCPServer
 from threading import Lock, Thread
 from typing import Self
 
@@ -20,13 +21,15 @@ _BACKLOG = 512
 """The listen backlog: hundreds of hosts may connect at the same time."""
 
 
-class ArtifactServer(ThreadingHTTPServer):
+class ArtifactServer(ThreadingTCPServer):  # not HTTPServer, whose reverse DNS lookup can take 35 s on macOS
     """Serves `GET /sha256/DIGEST` for the given artifacts on the address `bind`, as a context manager.
 
     With `port` 0, the system chooses one. A second request from a host for the same file means that its copy was bad:
     the file is hashed again and, if damaged, removed so that the next run fetches it again.
     """
 
+    allow_reuse_address = True
+    daemon_threads = True
     block_on_close = False
     request_queue_size = _BACKLOG
 
@@ -40,7 +43,7 @@ class ArtifactServer(ThreadingHTTPServer):
             super().__init__((bind, port), _Request)
         except OSError as error:
             raise ArtifactError(f"the artifact server cannot listen on {bind} port {port}: {error.strerror}") from error
-        self.port = self.server_port
+        self.port: int = self.socket.getsockname()[1]
 
     def __enter__(self) -> Self:
         Thread(target=self.serve_forever, args=(_POLL,), name="artifact-server", daemon=True).start()

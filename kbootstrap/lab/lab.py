@@ -5,6 +5,7 @@ Every resource on this machine is named after its lab and is found by that name,
 
 import os
 import shutil
+import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -84,6 +85,8 @@ class Lab:
     """A lab on this machine, by name. Needs root."""
 
     def __init__(self, name: str) -> None:
+        if sys.platform != "linux":
+            raise LabError("a lab needs Linux", hint="run it in a Linux virtual machine, or use hosts of your own")
         self.name = name
         self.directory = machine.STATE / name
         self.user_dir = Path.home() / keys.user_dir(name)
@@ -114,9 +117,9 @@ class Lab:
 
         Hosts can be added to an existing lab. Any other change raises `LabError`.
         """
+        lab = cls(spec.name)
         _require_root()
         require_binaries(vms=any(host.vm for host in spec.hosts.values()))
-        lab = cls(spec.name)
         with lab._locked() as lock:
             if not lab._state_file.exists():
                 lab._remove()  # leftovers of an interrupted `down`

@@ -3,12 +3,12 @@
 import asyncio
 import json
 import os
-import resource
 import sys
 import time
 from contextlib import suppress
 from pathlib import Path
 
+from kbootstrap.compat import raise_file_limit
 from kbootstrap.priority import go_first
 from kbootstrap.probes.http.tls import tls_context
 from kbootstrap.probes.prober import Prober
@@ -16,6 +16,8 @@ from kbootstrap.probes.spec import Spec
 
 READY = "ready"
 """The first output line, printed when requests start. The last line has the prober's CPU usage and lag as JSON."""
+OPEN_FILES = 2**20
+"""As many as possible: in an outage, each probe holds rate x timeout connections, over a thousand in all."""
 
 
 async def _run(prober: Prober) -> None:
@@ -42,9 +44,7 @@ def _print_line(line: str) -> None:
 
 def main() -> None:
     """Run the probes until stdin is closed."""
-    # In an outage, each probe holds rate x timeout connections: over a thousand in all.
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    raise_file_limit(OPEN_FILES)
     go_first()
     spec = Spec.from_json(sys.stdin.buffer.readline())
     with Path(spec.samples).open("x", encoding="utf-8") as file:

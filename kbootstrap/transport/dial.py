@@ -9,6 +9,7 @@ from threading import Semaphore
 import fabric
 from paramiko import Channel, MissingHostKeyPolicy, PKey, SSHClient, Transport
 
+from kbootstrap.compat import set_ack_timeout
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.model.cluster import Host
 from kbootstrap.transport.channel import OrderedTransport
@@ -182,9 +183,8 @@ def _transport(
     if isinstance(sock, socket.socket) and not isinstance(sock, ProxySocket):
         # Without this, every command waits for a delayed ACK: 48 ms instead of 3.
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if hasattr(socket, "TCP_USER_TIMEOUT"):
-            # paramiko sends keepalives but does not detect missing replies; the kernel does.
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeouts.silence * 1000))
+        # paramiko sends keepalives but does not detect missing replies; the kernel does.
+        set_ack_timeout(sock, timeouts.silence)
     transport = OrderedTransport(sock)
     transport.handshake_timeout = timeouts.banner + timeouts.connect
     transport.set_keepalive(int(timeouts.keepalive))

@@ -1,6 +1,8 @@
 """Translation of connection errors into messages and hints."""
 
+import errno
 import socket
+import sys
 
 from paramiko import ChannelException, SSHException
 from paramiko.ssh_exception import IncompatiblePeer, NoValidConnectionsError
@@ -9,6 +11,7 @@ from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.transport.timeouts import Timeouts
 
 _NETWORK_HINT = "check that the host is up, the address and port are correct, and the firewall allows SSH"
+_MACOS_HINT = "if the host is up, allow your terminal under System Settings > Privacy & Security > Local Network"
 
 
 def translate_error(error: Exception, endpoint: str, timeouts: Timeouts) -> KbootstrapError:
@@ -23,7 +26,10 @@ def translate_error(error: Exception, endpoint: str, timeouts: Timeouts) -> Kboo
     for kind, message, hint in _EXPLANATIONS:
         if isinstance(error, kind):
             return Unreachable(f"{endpoint} {message.format(error=error, timeouts=timeouts)}", hint=hint)
-    return Unreachable(f"{endpoint}: {error or type(error).__name__}", hint=_NETWORK_HINT)
+    hint = _NETWORK_HINT
+    if sys.platform == "darwin" and isinstance(error, OSError) and error.errno == errno.EHOSTUNREACH:
+        hint = _MACOS_HINT
+    return Unreachable(f"{endpoint}: {error or type(error).__name__}", hint=hint)
 
 
 _EXPLANATIONS: tuple[tuple[type[Exception], str, str], ...] = (

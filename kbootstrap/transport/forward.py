@@ -4,6 +4,7 @@ import socket
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from multiprocessing.connection import wait
 
 from paramiko import Channel, ChannelException, SSHException, Transport
 from paramiko.common import OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED
@@ -113,22 +114,25 @@ def listen(port: int) -> socket.socket:
 def forward(listener: socket.socket, dial: Callable[[], Stream]) -> Iterator[None]:
     """Forward each connection that `listener` accepts to a new stream from `dial`, while the context is open."""
     pipes = Pipes()
-    thread = threading.Thread(target=_accept, args=(listener, dial, pipes), daemon=True)
+    stop, stopped = socket.socketpair()  # shutting down the listener would end accept() only on Linux
+    thread = threading.Thread(target=_accept, args=(listener, stopped, dial, pipes), daemon=True)
     thread.start()
     try:
         yield
     finally:
-        with suppress(OSError):
-            listener.shutdown(socket.SHUT_RDWR)
+        stop.close()
         thread.join()
         pipes.close()
 
 
-def _accept(listener: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
-    with suppress(OSError):  # the listener was shut down
-        while True:
-            local, _ = listener.accept()
-            threading.Thread(target=_forward_outbound, args=(local, dial, pipes), daemon=True).start()
+def _accept(listener: socket.socket, stopped: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
+    with stopped, suppress(OSError):
+        listener.setblocking(False)
+        while stopped not in wait([listener, stopped]):
+            with suppress(BlockingIOError, ConnectionAbortedError):  # the client has already given up
+                local, _ = listener.accept()
+                local.setblocking(True)  # on macOS it inherits the listener's mode
+                threading.Thread(target=_forward_outbound, args=(local, dial, pipes), daemon=True).start()
 
 
 def _forward_outbound(local: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:

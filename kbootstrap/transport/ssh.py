@@ -3,10 +3,10 @@
 Fast to import: paramiko and Fabric, which take a quarter of a second, are loaded on the first connection.
 """
 
-import resource
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from kbootstrap.compat import raise_file_limit
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.model.cluster import Host, Sudo
 from kbootstrap.transport.connection import Connection
@@ -67,11 +67,3 @@ def connect_all(
             return connection
 
         return dict(zip((host.name for host in hosts), pool.map(attempt, hosts), strict=True))
-
-
-def raise_file_limit(number: int) -> None:
-    """Raise this process's open file limit to `number`, or to the hard limit if that is lower."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = number if hard == resource.RLIM_INFINITY else min(number, hard)
-    if resource.RLIM_INFINITY != soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))

@@ -21,6 +21,10 @@ _INHERITED_VARIABLES = ("PATH", "HOME", "TMPDIR", "XDG_CACHE_HOME", "XDG_STATE_H
 """The variables that locate artifacts, temporary directories and keys. A timer has no login environment."""
 
 
+class _NoSystemd(CommandFailed):
+    """This machine cannot run systemd's commands."""
+
+
 @dataclass(frozen=True, slots=True)
 class TimerJob:
     """A command line and its schedule (systemd OnCalendar).
@@ -76,7 +80,9 @@ class LocalSystemd:
         try:
             result = subprocess.run(line, capture_output=True, text=True, timeout=SECONDS, check=False)
         except (OSError, subprocess.TimeoutExpired) as error:
-            raise CommandFailed(f"{argv[0]} cannot be run here: {error}", hint="a timer needs systemd") from error
+            raise _NoSystemd(
+                f"{argv[0]} cannot be run here: {error}", hint="a timer needs Linux with systemd"
+            ) from error
         if result.returncode != 0:
             raise CommandFailed(f"{argv[0]} failed", command=shlex.join(line), output=result.stderr.strip())
         return result.stdout.strip()
@@ -153,6 +159,8 @@ def install_timer(job: TimerJob, systemd: Systemd) -> str:
     """
     try:
         systemd.run("systemd-analyze", "calendar", job.calendar)
+    except _NoSystemd:
+        raise
     except CommandFailed as error:
         raise InvalidInput(f"{job.calendar!r} is not a systemd calendar expression", hint="e.g. 'Sun 04:00'") from error
     for name, content in render_units(job).items():

@@ -11,11 +11,12 @@ import urllib.request
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from http.client import HTTPException, HTTPResponse
+from http.client import HTTPException, HTTPResponse, HTTPSConnection
 from ipaddress import ip_address, ip_network
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from kbootstrap.artifacts.http.failures import RequestError, RequestTarget, to_failure
+from kbootstrap.compat import verifying_context
 
 _LOOPBACK = ("localhost", "127.0.0.0/8", "::1")
 """Loopback addresses always bypass the proxy."""
@@ -44,7 +45,7 @@ class HttpClient:
         Raises RequestError, also if the connection breaks inside the block.
         """
         handler = _RoutingHandler(self)
-        opener = urllib.request.build_opener(handler, urllib.request.ProxyHandler({}))
+        opener = urllib.request.build_opener(handler, _HttpsHandler, urllib.request.ProxyHandler({}))
         request = urllib.request.Request(  # noqa: S310 - the user chooses the URL
             url, method=method, headers={"User-Agent": "kbootstrap", **(headers or {})}
         )
@@ -62,6 +63,13 @@ class HttpClient:
         if urllib.request.proxy_bypass(host) or matches_no_proxy(host, (*_LOOPBACK, *found.get("no", "").split(","))):
             return None
         return found.get(scheme)
+
+
+class _HttpsHandler(urllib.request.HTTPSHandler):
+    """Verifies servers in the same way in every version of Python."""
+
+    def https_open(self, request: urllib.request.Request) -> HTTPResponse:
+        return self.do_open(HTTPSConnection, request, context=verifying_context())
 
 
 class _RoutingHandler(urllib.request.BaseHandler):

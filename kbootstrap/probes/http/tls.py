@@ -3,6 +3,7 @@
 import ssl
 from tempfile import NamedTemporaryFile
 
+from kbootstrap.compat import verifying_context
 from kbootstrap.probes.spec import Credentials
 
 
@@ -15,7 +16,7 @@ def tls_context(credentials: Credentials) -> ssl.SSLContext:
         tls = ssl.create_default_context()
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
         return tls
-    tls = ssl.create_default_context(cadata=credentials.ca)
+    tls = verifying_context(credentials.ca)
     tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if not credentials.certificate:
         return tls

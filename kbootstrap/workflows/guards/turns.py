@@ -110,7 +110,7 @@ def _run_here(script: str, seconds: int) -> None:
                 failure = f"command failed with exit code {code}"
             except subprocess.TimeoutExpired:
                 failure = f"command did not finish within {seconds} s"
-                with suppress(ProcessLookupError):
+                with suppress(ProcessLookupError, PermissionError):  # macOS refuses to signal zombies
                     os.killpg(process.pid, signal.SIGKILL)
         output.seek(0)
         raise CommandFailed(f"{failure} on this machine", output=output.read().decode(errors="replace").strip())

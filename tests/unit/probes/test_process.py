@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.compat import raise_file_limit
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted
 from kbootstrap.probes.ledger import build_ledger
@@ -21,7 +22,6 @@ from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.reports.summary import summarize
 from kbootstrap.probes.samples import Samples
 from kbootstrap.probes.spec import Probe, ReplicaCount, Spec
-from kbootstrap.transport.ssh import raise_file_limit
 from tests.unit.probes.server import OK, Reaction, Request, Server, answer, serving
 
 pytestmark = pytest.mark.slow

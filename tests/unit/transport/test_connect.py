@@ -12,10 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.compat import raise_file_limit
 from kbootstrap.errors import InvalidInput, KbootstrapError, Unreachable
 from kbootstrap.model.cluster import HostKeys
 from kbootstrap.transport.known_hosts import HostKeyRefused
-from kbootstrap.transport.ssh import connect, connect_all, raise_file_limit
+from kbootstrap.transport.ssh import connect, connect_all
 from tests.unit.transport.conftest import QUICK, Server, free_port, make_key, refusal, works
 
 

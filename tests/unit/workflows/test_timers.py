@@ -97,7 +97,7 @@ def test_a_machine_without_systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(CommandFailed) as caught:
         LocalSystemd(tmp_path).run("systemctl", "daemon-reload")
-    assert caught.value.hint == "a timer needs systemd"
+    assert caught.value.hint == "a timer needs Linux with systemd"
 
 
 def test_system_or_user_instance(monkeypatch: pytest.MonkeyPatch) -> None:
