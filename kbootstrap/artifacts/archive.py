@@ -1,12 +1,17 @@
-"""Extracts single files from tar archives, and writes reproducible tar archives."""
+"""Extracts single files from tar and zip archives, and writes reproducible tar archives."""
 
 import io
 import shutil
 import tarfile
-from collections.abc import Mapping
+import zipfile
+import zlib
+from collections.abc import Iterator, Mapping
 from pathlib import Path, PurePosixPath
+from typing import IO
 
 from kbootstrap.errors import ArtifactError
+
+_ZIP_MAGIC = b"PK\x03\x04"
 
 
 def extract(archive: Path, members: Mapping[str, str], target: Path) -> dict[str, Path]:
@@ -18,18 +23,28 @@ def extract(archive: Path, members: Mapping[str, str], target: Path) -> dict[str
     wanted = {PurePosixPath(path): name for name, path in members.items()}
     written = {}
     try:
-        with tarfile.open(archive) as opened:
-            for member in opened:
-                name = wanted.get(PurePosixPath(member.name))
-                if name is not None and (content := opened.extractfile(member)) is not None:
-                    written[name] = target / name
-                    with written[name].open("wb") as file:
-                        shutil.copyfileobj(content, file)
-    except (tarfile.TarError, EOFError) as error:
+        for path, content in _files(archive):
+            if name := wanted.get(PurePosixPath(path)):
+                written[name] = target / name
+                with written[name].open("wb") as file:
+                    shutil.copyfileobj(content, file)
+    except (tarfile.TarError, zipfile.BadZipFile, zlib.error, EOFError) as error:
         raise ArtifactError(f"{archive.name} is a damaged archive: {error}") from error
     if missing := members.keys() - written.keys():
         raise ArtifactError(f"{archive.name} does not contain {', '.join(sorted(missing))}")
     return written
+
+
+def _files(archive: Path) -> Iterator[tuple[str, IO[bytes]]]:
+    """Yield the path and the content of each regular file in a tar or zip archive."""
+    with archive.open("rb") as file:
+        is_zip = file.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
+    if is_zip:
+        with zipfile.ZipFile(archive) as zipped:
+            yield from ((entry.filename, zipped.open(entry)) for entry in zipped.infolist() if not entry.is_dir())
+        return
+    with tarfile.open(archive) as tar:
+        yield from ((member.name, data) for member in tar if member.isfile() and (data := tar.extractfile(member)))
 
 
 def add_member(archive: tarfile.TarFile, name: str, content: bytes | Path, mode: int = 0o644) -> None:

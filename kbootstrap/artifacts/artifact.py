@@ -1,5 +1,6 @@
 """Artifacts that can be installed on a host: references and cached files."""
 
+import platform
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
@@ -9,6 +10,19 @@ ARCHITECTURES: Mapping[str, str] = {"x86_64": "amd64", "aarch64": "arm64"}
 """The architecture names that Go, Debian and registries use, by `uname -m` name."""
 MACHINES: Mapping[str, str] = {arch: machine for machine, arch in ARCHITECTURES.items()}
 """The `uname -m` names, by Go architecture name."""
+
+
+class Architecture(StrEnum):
+    """A supported CPU architecture, by its Go name."""
+
+    AMD64 = "amd64"
+    ARM64 = "arm64"
+
+
+def local_platform() -> tuple[str, str]:
+    """This machine's operating system and architecture as Go names them, e.g. `darwin` and `arm64`."""
+    machine = platform.machine()
+    return platform.system().lower(), ARCHITECTURES.get(machine, machine)
 
 
 class ArtifactKind(StrEnum):

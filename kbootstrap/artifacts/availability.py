@@ -73,8 +73,9 @@ def worst_of(statuses: Iterable[Status]) -> Status:
 
 def check_availability(wanted: Sequence[ArtifactRef], settings: SourceSettings) -> list[Availability]:
     """Check that the artifacts' files and images are published. Raises InvalidInput for an invalid mirror URL."""
+    jobs = [job for job in jobs_for(wanted, settings.arch, settings.os) if job.download or job.project.image]
     with ThreadPoolExecutor(_CONCURRENCY) as pool:
-        return list(pool.map(_Checker(ReleaseSource(settings)).check, jobs_for(wanted, settings.arch)))
+        return list(pool.map(_Checker(ReleaseSource(settings)).check, jobs))
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,7 @@
 # What can be installed, which versions belong together, and how each project's files are had.
 # Placeholders in `download` and `stamp`: {version} without a leading v, {major}, {minor}, {arch} (amd64, arm64), {name};
-# in `download` also {machine}, another name of the architecture (x86_64, arm64).
+# in `download` also {os} (linux, darwin) and {machine}, another name of the architecture (x86_64, arm64).
+# `darwin` is like `download`, for binaries that run on a Mac as the control machine. Without it, they are built there.
 
 # Per Kubernetes minor: the newest tried patch, and the companions of every patch of that minor.
 # Each version here needs a record in publications.yml.
@@ -38,9 +39,10 @@ releases:
 
 projects:
   kubernetes:
-    download:
-      file: dl.k8s.io/release/v{version}/bin/linux/{arch}/{name}
+    download: &kubernetes
+      file: dl.k8s.io/release/v{version}/bin/{os}/{arch}/{name}
       digest: "{file}.sha256"
+    darwin: {<<: *kubernetes, only: [kubectl]}
     go:
       module: k8s.io/kubernetes
       commands:
@@ -61,10 +63,13 @@ projects:
         k8s.io/client-go/pkg/version.gitTreeState: clean
 
   etcd:
-    download:
+    download: &etcd
       file: github.com/etcd-io/etcd/releases/download/v{version}/etcd-v{version}-linux-{arch}.tar.gz
       digest: github.com/etcd-io/etcd/releases/download/v{version}/SHA256SUMS
-      member: etcd-v{version}-linux-{arch}/{name}
+      member: etcd-v{version}-{os}-{arch}/{name}
+    darwin:
+      <<: *etcd
+      file: github.com/etcd-io/etcd/releases/download/v{version}/etcd-v{version}-darwin-{arch}.zip
     go:
       module: go.etcd.io/etcd/server/v3
       also: [go.etcd.io/etcd/etcdctl/v3, go.etcd.io/etcd/etcdutl/v3]
@@ -99,6 +104,7 @@ projects:
         runc: github.com/opencontainers/runc
       tags: [urfave_cli_no_docs, seccomp, osusergo, netgo]
       static_c: true
+      libraries: [libseccomp-dev]
 
   cni-plugins:
     download:
@@ -233,10 +239,11 @@ projects:
 
   helm:
     optional: true
-    download:
-      file: get.helm.sh/helm-v{version}-linux-{arch}.tar.gz
+    download: &helm
+      file: get.helm.sh/helm-v{version}-{os}-{arch}.tar.gz
       digest: "{file}.sha256sum"
-      member: linux-{arch}/helm
+      member: "{os}-{arch}/helm"
+    darwin: *helm
     go:
       module: helm.sh/helm/v4
       commands:
@@ -246,10 +253,13 @@ projects:
 
   crane: # pulls images, on this machine
     optional: true
-    download:
+    download: &crane
       file: github.com/google/go-containerregistry/releases/download/v{version}/go-containerregistry_Linux_{machine}.tar.gz
       digest: github.com/google/go-containerregistry/releases/download/v{version}/checksums.txt
       member: crane
+    darwin:
+      <<: *crane
+      file: github.com/google/go-containerregistry/releases/download/v{version}/go-containerregistry_Darwin_{machine}.tar.gz
     go:
       module: github.com/google/go-containerregistry
       commands:

@@ -1,6 +1,5 @@
 """The single entry point for getting artifacts: from the cache, else from a source."""
 
-import platform
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
@@ -9,7 +8,7 @@ from pathlib import Path
 from threading import Event as Flag
 from threading import Lock, Semaphore
 
-from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef, local_platform
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.http.failures import Unavailable, translate_os_errors
@@ -38,7 +37,8 @@ def get_artifacts(
     responds. Raises ArtifactError with a hint.
     """
     run = _Run(settings, cache, emit)
-    jobs = [job for job in jobs_for(wanted, settings.arch) if not _is_image(job) or settings.images != "registry"]
+    jobs = jobs_for(wanted, settings.arch, settings.os)
+    jobs = [job for job in jobs if not _is_image(job) or settings.images != "registry"]
     with translate_os_errors("the cache", cache.root):
         found = run.cached(jobs)
     missing = [remaining for job in jobs if (remaining := _uncached(job, found)) is not None]
@@ -47,28 +47,36 @@ def get_artifacts(
     return found
 
 
+def get_local_binaries(
+    wanted: Sequence[ArtifactRef], settings: SourceSettings, cache: Cache, emit: Sink = ignore
+) -> dict[ArtifactRef, Path]:
+    """Get binaries that run on this machine, whatever the platform in the settings. Raises ArtifactError."""
+    system, arch = local_platform()
+    found = get_artifacts(wanted, replace(settings, os=system, arch=arch), cache, emit)
+    return {ref: artifact.path for ref, artifact in found.items()}
+
+
 def local_crane(settings: SourceSettings, cache: Cache, emit: Sink) -> Path:
-    """The crane binary for this machine's architecture. Raises ArtifactError."""
+    """The crane binary for this machine. Raises ArtifactError."""
     catalogue = load_catalogue()
     ref = catalogue.release(catalogue.newest()).ref("crane")
-    here = replace(settings, arch=ARCHITECTURES.get(platform.machine(), "amd64"))
-    return get_artifacts([ref], here, cache, emit)[ref].path
+    return get_local_binaries([ref], settings, cache, emit)[ref]
 
 
-def mirror_paths(wanted: Sequence[ArtifactRef], arch: str) -> list[str]:
+def mirror_paths(wanted: Sequence[ArtifactRef], arch: str, os: str = "linux") -> list[str]:
     """The addresses, without the scheme, that a release mirror must serve for the wanted artifacts."""
-    files = [file for job in jobs_for(wanted, arch) for file in downloads(job).items()]
+    files = [file for job in jobs_for(wanted, arch, os) for file in downloads(job).items()]
     return list(dict.fromkeys(address for file, digests in files for address in (file, *digests)))
 
 
-def jobs_for(wanted: Sequence[ArtifactRef], arch: str) -> list[ArtifactJob]:
+def jobs_for(wanted: Sequence[ArtifactRef], arch: str, os: str = "linux") -> list[ArtifactJob]:
     """Group the wanted artifacts by project and version."""
     catalogue = load_catalogue()
     groups: dict[tuple[str, str], dict[str, None]] = {}
     for ref in wanted:
         groups.setdefault((catalogue.project_of(ref), ref.version), {})[ref.name] = None
     return [
-        ArtifactJob(project, catalogue.projects[project], version, tuple(names), arch)
+        ArtifactJob(project, catalogue.projects[project], version, tuple(names), arch, os)
         for (project, version), names in groups.items()
     ]
 
@@ -106,9 +114,11 @@ class _Run:
         """Fetch or build the uncached artifacts; the first failure stops the other jobs."""
         if self.settings.origin is Origin.CACHE:
             names = ", ".join(str(job.ref(name)) for job in jobs for name in job.names)
+            system, arch = self.settings.os, self.settings.arch
+            command = f"kbootstrap artifacts fetch --arch {arch}{'' if system == 'linux' else f' --os {system}'}"
             raise ArtifactError(
-                f"not in the cache: {names}",
-                hint="run `kbootstrap artifacts fetch` first, or load a bundle that has these artifacts",
+                f"not in the cache: {names} (for {system}/{arch})",
+                hint=f"run `{command}` first, or load a bundle that has these artifacts",
             )
         found: dict[ArtifactRef, Artifact] = {}
         with ThreadPoolExecutor(_JOBS_AT_ONCE, thread_name_prefix="obtain") as pool:
@@ -126,7 +136,7 @@ class _Run:
         if self._hosts_pull(job):
             self.emit(Note(f"{job.subject}: the hosts pull it from its registry"))
             return {}
-        name = f"{job.project_name}-{job.version}-{job.arch}"
+        name = f"{job.project_name}-{job.version}-{job.os}-{job.arch}"
         began = Progress(job.subject, 0, None, "steps")
         with (
             translate_os_errors(job.subject, self.cache.root),
@@ -141,7 +151,9 @@ class _Run:
     def _provide(self, job: ArtifactJob, work: Path) -> dict[ArtifactRef, Artifact]:
         if self.settings.origin is Origin.BUILD:
             return self._build(job, work)
-        if not self._may_download(job):
+        if job.download is None and not _is_image(job):
+            cause = Unavailable(f"upstream does not publish {', '.join(job.names)} for {job.os}")
+        elif not self._may_download(job):
             cause = Unavailable(self.release.why_unreachable(job, self.emit) or "", hint=_NO_NETWORK)
         else:
             try:
@@ -186,10 +198,11 @@ class _Run:
         allowed: tuple[Source, ...] = (download, self.build)
         if self.settings.origin is Origin.BUILD:
             allowed = (self.build,)
-        elif self.settings.origin is Origin.RELEASE and not _is_image(job):
+        elif self.settings.origin is Origin.RELEASE and job.download is not None:
             allowed = (download,)
         keys = [key for source in allowed if (key := source.key(job, name)) is not None]
-        return [*keys, bundled_key(name, job.version, job.arch)] if self.settings.origin is Origin.CACHE else keys
+        may_be_bundled = self.settings.origin is Origin.CACHE and job.os == "linux"
+        return [*keys, bundled_key(name, job.version, job.arch)] if may_be_bundled else keys
 
     def _may_download(self, job: ArtifactJob) -> bool:
         if _is_image(job):

@@ -22,12 +22,14 @@ class Download(Recipe):
     """A published file: its address without the scheme, where its digest is published, and what is in it.
 
     The addresses in `digest` are tried in order; without any, the file is used only when its digest is pinned.
-    `member` is a path inside an archive; without it the file itself is the binary.
+    `member` is a path inside an archive; without it the file itself is the binary. `only` lists the binaries that are
+    published, if not all are.
     """
 
     file: str
     digest: _OneOrMore = ()
     member: str | None = None
+    only: tuple[str, ...] = ()
 
 
 class _FromModule(Recipe):
@@ -46,9 +48,9 @@ class GoBuild(_FromModule):
     """How to build binaries from a Go module.
 
     `commands` maps a binary's name to its package; `also` lists modules required at the same version; `stamp` maps
-    linker variables to values; `static_c` links C libraries statically; `without` lists directories to remove from the
-    module, with their imports; `missing` holds files that the module needs but lacks, such as pages that upstream
-    builds separately.
+    linker variables to values; `static_c` links C libraries statically, and `libraries` names their Debian packages,
+    which a cross build unpacks; `without` lists directories to remove from the module, with their imports; `missing`
+    holds files that the module needs but lacks, such as pages that upstream builds separately.
     """
 
     commands: Mapping[str, str]
@@ -56,6 +58,7 @@ class GoBuild(_FromModule):
     stamp: Mapping[str, str] = {}
     tags: tuple[str, ...] = ()
     static_c: bool = False
+    libraries: tuple[str, ...] = ()
     without: tuple[str, ...] = ()
     missing: Mapping[str, str] | None = None
 
@@ -95,10 +98,12 @@ class Image(Recipe):
 class Project(Recipe):
     """How to download or build one upstream project. With `image`, its artifact is an image of the same name.
 
-    `licence` is its SPDX identifier; nearly all projects around Kubernetes use the default.
+    `download` is for Linux, `darwin` for a Mac as the control machine. `licence` is its SPDX identifier; nearly all
+    projects around Kubernetes use the default.
     """
 
     download: Download | None = None
+    darwin: Download | None = None
     go: GoBuild | None = None
     c: CBuild | None = None
     debian: DebianFile | None = None

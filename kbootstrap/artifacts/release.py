@@ -1,7 +1,7 @@
 """The source `release`: files that upstream projects publish, from their own servers or from a mirror."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from threading import Lock, Thread
@@ -33,14 +33,14 @@ class ReleaseSource:
 
     def key(self, job: ArtifactJob, name: str) -> str | None:
         """The cache key: the file's published address, since a version is published only once."""
-        download = job.project.download
+        download = replace(job, names=(name,)).download
         if download is None:
             return None
         return f"release {_expand(download.file, job, name)}{f'#{name}' if download.member else ''}"
 
     def server_responds(self, job: ArtifactJob, emit: Sink) -> bool:
         """Whether the job's download server responds promptly. Each server is probed once."""
-        return job.project.download is not None and self.why_unreachable(job, emit) is None
+        return job.download is not None and self.why_unreachable(job, emit) is None
 
     def registry_responds(self, job: ArtifactJob, emit: Sink) -> bool:
         """Whether the registry of the job's image responds promptly."""
@@ -60,7 +60,7 @@ class ReleaseSource:
 
     def provide(self, job: ArtifactJob, work: Path, emit: Sink) -> ProvidedFiles:
         """Download the job's files and unpack archives."""
-        download = job.project.download
+        download = job.download
         if download is None:
             raise Unavailable(f"{job.subject} has no file to download: hosts pull images from their registry")
         made_from = f"downloaded from {self._mirror[0] or download.file.split('/', 1)[0]}"
@@ -73,7 +73,7 @@ class ReleaseSource:
 
     def _file(self, download: Download, job: ArtifactJob, name: str, work: Path, emit: Sink) -> Path:
         address = _expand(download.file, job, name)
-        subject = job.subject if download.member else str(job.ref(name))
+        subject = job.subject if download.member else replace(job, project_name=name).subject
         expected = load_digests().get(address) or self._published_digest(job, address, work / f"{name}.digest")
         url, target = self.url(address), work / f"{name}.download"
         timeouts = DownloadTimeouts.of(self.settings)
@@ -130,7 +130,7 @@ class ReleaseSource:
 
 def downloads(job: ArtifactJob) -> dict[str, tuple[str, ...]]:
     """Map the URL of each of a job's files to the URLs of its digest files, all without scheme. Empty for an image."""
-    download = job.project.download
+    download = job.download
     if download is None:
         return {}
     files = {_expand(download.file, job, name): name for name in job.names}
@@ -162,4 +162,4 @@ def _probe(web: HttpClient, url: str, timeout: float) -> str | None:
 
 def _expand(pattern: str, job: ArtifactJob, name: str, **more: str) -> str:
     machine = _MACHINES.get(job.arch, job.arch)
-    return pattern.format(version=job.version, arch=job.arch, machine=machine, name=name, **more)
+    return pattern.format(version=job.version, os=job.os, arch=job.arch, machine=machine, name=name, **more)

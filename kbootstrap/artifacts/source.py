@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Literal, Protocol
 
 from kbootstrap.artifacts.artifact import ArtifactRef
-from kbootstrap.artifacts.recipes import Project
+from kbootstrap.artifacts.recipes import Download, Project
 from kbootstrap.events import Sink
 
 
@@ -41,6 +41,7 @@ class SourceSettings:
     environment's proxy settings apply."""
     no_proxy: tuple[str, ...] = ()
     arch: str = "amd64"
+    os: str = "linux"
     probe_timeout: float = 2.0
     stall_timeout: float = 20.0
     download_deadline: float = 1800.0
@@ -58,18 +59,26 @@ class SourceSettings:
 
 @dataclass(frozen=True, slots=True)
 class ArtifactJob:
-    """Files of one project and version that are downloaded or built together."""
+    """Files of one project, version and platform that are downloaded or built together."""
 
     project_name: str
     project: Project
     version: str
     names: tuple[str, ...]
     arch: str
+    os: str = "linux"
 
     @property
     def subject(self) -> str:
-        """The display name, e.g. `kubernetes 1.36.4`."""
-        return f"{self.project_name} {self.version}"
+        """The display name, e.g. `kubernetes 1.36.4`, or `kubernetes 1.36.4 (linux/arm64)` for another platform."""
+        platform = "" if (self.os, self.arch) == ("linux", "amd64") else f" ({self.os}/{self.arch})"
+        return f"{self.project_name} {self.version}{platform}"
+
+    @property
+    def download(self) -> Download | None:
+        """Where the job's files are published; None unless all of them are, for its operating system."""
+        found = {"linux": self.project.download, "darwin": self.project.darwin}.get(self.os)
+        return None if found and found.only and not set(self.names) <= set(found.only) else found
 
     def ref(self, name: str) -> ArtifactRef:
         """Return the reference to the job's artifact `name`, in the job's version."""

@@ -3,15 +3,14 @@
 import hashlib
 import json
 import os
-import platform
 import re
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kbootstrap.artifacts.artifact import ARCHITECTURES, MACHINES
-from kbootstrap.artifacts.deb.apt import Apt, read_os_release
+from kbootstrap.artifacts.artifact import MACHINES, local_platform
+from kbootstrap.artifacts.deb.apt import Apt, Deb, read_os_release
 from kbootstrap.artifacts.go.module import (
     GoCommand,
     GoModule,
@@ -32,7 +31,6 @@ _RECIPE_FORMAT = 1
 """Increment when this module builds different output from the same catalog entry."""
 _KEY_LENGTH = 16
 """In hex digits: enough to distinguish recipes, short enough to read."""
-_C_HINT = "the build needs a C compiler and libraries: `apt-get install gcc libc6-dev pkg-config libseccomp-dev`"
 _MAJOR_SUFFIX = re.compile(r"v\d+")
 _PROGRESS_INTERVAL = 0.2
 """Seconds between two progress events of a build."""
@@ -52,9 +50,9 @@ class BuildSource:
         inputs = [  # omit None values, so that adding an optional field does not force a rebuild
             _RECIPE_FORMAT,
             job.version,
-            job.arch,
+            job.arch if job.os == "linux" else f"{job.os}/{job.arch}",
             None if isinstance(recipe, DebianFile) else recipe.module_version(job.version),
-            recipe.model_dump(exclude={"commands", "source_versions"}, exclude_none=True),
+            recipe.model_dump(exclude={"commands", "source_versions", "libraries"}, exclude_none=True),
             recipe.commands[name] if isinstance(recipe, GoBuild) else None,
             image.model_dump(exclude_none=True) if image else None,
         ]
@@ -92,10 +90,10 @@ def _build_go(recipe: GoBuild, job: ArtifactJob, work: Path, settings: SourceSet
     go = GoCommand(
         toolchain.path,
         directory,
-        _environment(recipe, job, work) | settings.environment,
+        _environment(recipe, job, work, settings) | settings.environment,
         settings.build_deadline,
         subject=job.subject,
-        hint=_C_HINT if recipe.static_c else None,
+        hint=_c_hint(job) if recipe.static_c else None,
     )
     packages = {name: recipe.commands[name] for name in job.names}
     flags = ["-buildvcs=false", f"-tags={','.join(recipe.tags)}"]
@@ -117,15 +115,40 @@ def _module(recipe: GoBuild | CBuild, job: ArtifactJob, work: Path, settings: So
     return fetch_module(recipe.module, version, work, settings.build_deadline, settings.environment)
 
 
-def _environment(recipe: GoBuild, job: ArtifactJob, work: Path) -> dict[str, str]:
-    native = ARCHITECTURES.get(platform.machine()) == job.arch and platform.system() == "Linux"
-    if recipe.static_c and not native:
-        raise ArtifactError(
-            f"{job.subject} links C libraries and can only be built on Linux on {job.arch}",
-            hint="use the artifact source `release`, or build on such a machine",
-        )
+def _environment(recipe: GoBuild, job: ArtifactJob, work: Path, settings: SourceSettings) -> dict[str, str]:
     cgo = "1" if recipe.static_c else "0"
-    return go_environment(CGO_ENABLED=cgo, GOOS="linux", GOARCH=job.arch, GOTMPDIR=str(work))
+    environment = go_environment(CGO_ENABLED=cgo, GOOS=job.os, GOARCH=job.arch, GOTMPDIR=str(work))
+    if not recipe.static_c or local_platform() == (job.os, job.arch):
+        return environment
+    environment["CC"] = _c_compiler(job)
+    if recipe.libraries:
+        root = work / "libraries"
+        _unpack_packages(recipe.libraries, root, job, settings)
+        environment |= {
+            "PKG_CONFIG_SYSROOT_DIR": str(root),
+            "PKG_CONFIG_LIBDIR": f"{root}/usr/lib/{MACHINES[job.arch]}-linux-gnu/pkgconfig",
+            "PKG_CONFIG_PATH": "",
+            "PKG_CONFIG_ALLOW_SYSTEM_CFLAGS": "1",
+            "PKG_CONFIG_ALLOW_SYSTEM_LIBS": "1",
+        }
+    return environment
+
+
+def _c_compiler(job: ArtifactJob) -> str:
+    """The name of GCC for the job's architecture. Raises ArtifactError unless this machine runs Linux."""
+    system, arch = local_platform()
+    if system != "linux":
+        raise ArtifactError(
+            f"{job.subject} contains C code and can only be built on Linux",
+            hint="use the artifact source `release`, or a bundle that was created on Linux",
+        )
+    return "gcc" if arch == job.arch else f"{MACHINES[job.arch]}-linux-gnu-gcc"
+
+
+def _c_hint(job: ArtifactJob) -> str:
+    cross = f"gcc-{MACHINES[job.arch].replace('_', '-')}-linux-gnu libc6-dev-{job.arch}-cross"
+    packages = "gcc libc6-dev libseccomp-dev" if local_platform()[1] == job.arch else cross
+    return f"the build needs a C compiler and libraries: `apt-get install {packages} pkg-config`"
 
 
 def _linker_flags(recipe: GoBuild, version: str) -> str:
@@ -149,14 +172,14 @@ def _build_c(recipe: CBuild, job: ArtifactJob, work: Path, settings: SourceSetti
     (name,) = job.names
     target = work / name
     defines = [f"-D{key}={value.format(version=job.version)}" for key, value in recipe.define.items()]
-    compiler = "gcc" if ARCHITECTURES.get(platform.machine()) == job.arch else f"{MACHINES[job.arch]}-linux-gnu-gcc"
+    compiler = _c_compiler(job)
     run_tool(
         [compiler, "-Os", "-static", "-s", *defines, "-o", target, module.directory / recipe.source],
         work,
         go_environment(),
         settings.build_deadline,
         subject=job.subject,
-        hint=_C_HINT,
+        hint=_c_hint(job),
     )
     return ProvidedFiles({name: target}, f"built from {module.path} {module.version} with {compiler}")
 
@@ -178,13 +201,22 @@ def _progress_counter(subject: str, total: int, emit: Sink) -> Callable[[str], N
 
 
 def _extract_from_package(recipe: DebianFile, job: ArtifactJob, work: Path, settings: SourceSettings) -> ProvidedFiles:
-    """Extract the recipe's binary from the newest version of its Debian package for this machine's release."""
-    release = read_os_release().get("VERSION_CODENAME", "")
-    apt = Apt(work / "apt", release, job.arch, work / "status", settings.environment)
-    deb = next(deb for deb in apt.resolve([recipe.package], {}) if deb.name == recipe.package)
-    apt.download([deb], work)
+    """Extract the recipe's binary from its Debian package."""
     unpacked = work / "unpacked"
-    run_tool(["dpkg-deb", "--extract", deb.file_name, unpacked], work, os.environ, 60.0, subject=job.subject)
+    release, (deb,) = _unpack_packages([recipe.package], unpacked, job, settings)
     (name,) = job.names
     (found,) = unpacked.glob(f"**/{recipe.file}")  # below /usr in some releases
     return ProvidedFiles({name: found}, f"{deb.name} {deb.version} of {release}")
+
+
+def _unpack_packages(
+    names: Sequence[str], target: Path, job: ArtifactJob, settings: SourceSettings
+) -> tuple[str, list[Deb]]:
+    """Unpack packages for the job's architecture, without dependencies. Return this machine's release, and them."""
+    release, work = read_os_release().get("VERSION_CODENAME", ""), target.parent
+    apt = Apt(work / "apt", release, job.arch, work / "status", settings.environment)
+    debs = [deb for deb in apt.resolve(names, {}) if deb.name in names]
+    apt.download(debs, work)
+    for deb in debs:
+        run_tool(["dpkg-deb", "--extract", deb.file_name, target], work, os.environ, 60.0, subject=job.subject)
+    return release, debs

@@ -3,14 +3,15 @@
 import json
 from collections.abc import Iterable
 from dataclasses import replace
+from enum import StrEnum
 from typing import Annotated
 
 import typer
 
-from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
+from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactRef
 from kbootstrap.artifacts.availability import Availability, Status, check_availability, worst_of
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.obtain import get_artifacts, mirror_paths
+from kbootstrap.artifacts.obtain import get_artifacts, jobs_for, mirror_paths
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
 from kbootstrap.artifacts.store.cache import CachedFile, default_cache
@@ -38,6 +39,11 @@ _ADVICE = {
 _STYLES = {Status.OK: "green", Status.OUTDATED: "yellow", Status.UNKNOWN: "yellow", Status.MISSING: "red"}
 
 
+class _System(StrEnum):
+    LINUX = "linux"
+    DARWIN = "darwin"
+
+
 def register(app: typer.Typer) -> None:
     group = typer.Typer(name="artifacts", help="Manage cached binaries and images.", no_args_is_help=True)
     add_command(group, fetch, exits=(8,))
@@ -56,7 +62,8 @@ Kubernetes = Annotated[
     str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest tested.")
 ]
 Mirror = Annotated[str | None, typer.Option(help="Base URL of a mirror of the release files.")]
-Arch = Annotated[str, typer.Option(help="CPU architecture of the hosts: amd64 or arm64.")]
+Arch = Annotated[Architecture, typer.Option(help="CPU architecture of the hosts.")]
+System = Annotated[_System, typer.Option("--os", help="darwin: binaries that kbootstrap runs on a Mac.")]
 
 
 def fetch(
@@ -64,14 +71,15 @@ def fetch(
     kubernetes: Kubernetes = None,
     source: Annotated[Origin, typer.Option(help="Source of missing artifacts.")] = Origin.AUTO,
     mirror: Mirror = None,
-    arch: Arch = "amd64",
+    arch: Arch = Architecture.AMD64,
+    system: System = _System.LINUX,
     as_json: Json = False,
 ) -> None:
     """Download or build artifacts."""
     console = Output()
     release = _release(kubernetes)
-    wanted = _refs(release, names)
-    settings = SourceSettings(origin=source, mirror=mirror, arch=arch)
+    wanted = _refs(release, names, system)
+    settings = SourceSettings(origin=source, mirror=mirror, arch=arch, os=system)
     with show_progress(console, "artifacts fetch", json_lines=as_json) as emit:
         found = get_artifacts(wanted, settings, default_cache(), emit)
     if as_json:
@@ -85,12 +93,14 @@ def fetch(
         )
 
 
-def addresses(names: Names = None, kubernetes: Kubernetes = None, arch: Arch = "amd64") -> None:
+def addresses(
+    names: Names = None, kubernetes: Kubernetes = None, arch: Arch = Architecture.AMD64, system: System = _System.LINUX
+) -> None:
     """Print the URLs that a mirror must serve.
 
     These are the upstream URLs of the release files and their checksums.
     """
-    for address in mirror_paths(_refs(_release(kubernetes), names), arch):
+    for address in mirror_paths(_refs(_release(kubernetes), names, system), arch, system):
         typer.echo(f"https://{address}")
 
 
@@ -100,7 +110,7 @@ def check(
     ] = None,
     kubernetes: Kubernetes = None,
     mirror: Mirror = None,
-    arch: Arch = "amd64",
+    arch: Arch = Architecture.AMD64,
     as_json: Json = False,
 ) -> None:
     """Check that artifacts are published and up to date.
@@ -153,12 +163,14 @@ def _release(kubernetes: str | None) -> ReleaseSet:
     return catalogue.release(parse_version(kubernetes) if kubernetes else catalogue.newest())
 
 
-def _refs(release: ReleaseSet, names: list[str] | None) -> tuple[ArtifactRef, ...]:
-    """Resolve NAME or NAME=VERSION arguments. Default: the artifacts that every cluster needs."""
+def _refs(release: ReleaseSet, names: list[str] | None, system: str = "linux") -> tuple[ArtifactRef, ...]:
+    """Resolve NAME or NAME=VERSION arguments. Default: what every cluster needs, or what is published for a Mac."""
     refs = []
     for name, equals, version in (argument.partition("=") for argument in names or ()):
         ref = release.ref(name)
         refs.append(replace(ref, version=str(parse_version(version))) if equals else ref)
+    if not refs and system == "darwin":
+        refs = [ref for ref in release.refs(*release.entries) if jobs_for([ref], "arm64", system)[0].download]
     return tuple(dict.fromkeys(refs)) or release.refs()
 
 

@@ -10,7 +10,7 @@ from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactRef
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.images.layout import PublishedImage
-from kbootstrap.artifacts.obtain import get_artifacts
+from kbootstrap.artifacts.obtain import get_artifacts, get_local_binaries
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
@@ -98,6 +98,11 @@ def wanted_artifacts(cluster: Cluster, *more: str) -> tuple[ArtifactRef, ...]:
 def fetch_artifacts(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[ArtifactRef, Artifact]:
     """Fetch artifacts into the cache from the inventory's source. Raises ArtifactError."""
     return get_artifacts(wanted, source_settings(cluster), default_cache(), emit)
+
+
+def fetch_local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[ArtifactRef, Path]:
+    """Fetch binaries that run on this machine from the inventory's source. Raises ArtifactError."""
+    return get_local_binaries(wanted, source_settings(cluster), default_cache(), emit)
 
 
 def source_settings(cluster: Cluster) -> SourceSettings:
