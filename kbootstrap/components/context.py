@@ -13,6 +13,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.model.proxy_config import ProxyConfig
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.pki.ca import Pki
 from kbootstrap.steps.step import Step
@@ -52,6 +53,11 @@ class HostContext:
     joining: frozenset[str] = frozenset()
     leaving: Leaving = NOBODY_LEAVING
     images: tuple[PublishedImage, ...] = ()
+
+    @property
+    def settings(self) -> Settings:
+        """The host's settings, with the overrides of its groups and its own."""
+        return self.cluster.settings_for(self.host)
 
 
 Component = Callable[[HostContext], list[Step]]

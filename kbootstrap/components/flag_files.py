@@ -73,7 +73,7 @@ class FlagFiles:
 
 def flag_files(ctx: HostContext, section: str) -> FlagFiles:
     """The `files` and `secret_files` of a daemon's section in the inventory. Only root can read them."""
-    daemon: Component = getattr(ctx.cluster.settings, section)
+    daemon: Component = getattr(ctx.settings, section)
     directory = files_directory(section)
     files = (
         UserFile(directory / name, ctx.files[source], 0o600, secret=name in daemon.secret_files)

@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv4Network
 from itertools import islice
 from pathlib import Path
 
+from kbootstrap.model.overrides import Override, merge
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.applications import Application, IngressController
 from kbootstrap.model.sections.load_balancer import Lvs, router_id
@@ -107,6 +108,13 @@ class Host:
     taints: tuple[Taint, ...] = ()
     variables: Mapping[str, object] = field(default_factory=dict)
     """User-defined variables for playbook templates."""
+    overrides: tuple[Override, ...] = field(default=(), repr=False)
+    """The settings of the host's groups and its own, the most general first. See `Cluster.settings_for`."""
+
+    @property
+    def origins(self) -> tuple[tuple[str, ...], ...]:
+        """Where the host's overrides are in the inventory. Hosts with equal origins have equal settings."""
+        return tuple(override.origin for override in self.overrides)
 
     @property
     def is_control_plane(self) -> bool:
@@ -149,6 +157,7 @@ class Cluster:
     kubernetes: Version
     hosts: tuple[Host, ...]
     settings: Settings = field(default_factory=Settings)
+    """The top-level settings. Read `kubelet`, `containerd` and `host` through `settings_for`."""
     certificates_since: datetime | None = None
     """Certificates issued before this time are reissued. None: only expiring certificates are."""
     inventory: str = field(default="", repr=False, compare=False)
@@ -165,6 +174,16 @@ class Cluster:
     def host(self, name: str) -> Host:
         """Return the host with this name. Raises KeyError."""
         return self._by_name[name]
+
+    def settings_for(self, host: Host) -> Settings:
+        """Return the settings of a host: the top-level ones, merged with those of its groups and its own."""
+        return merge(self.settings, host.overrides)
+
+    @cached_property
+    def all_settings(self) -> tuple[Settings, ...]:
+        """The top-level settings, and each variant of them that a host has."""
+        variants = {host.origins: host for host in self.hosts if host.overrides}
+        return (self.settings, *map(self.settings_for, variants.values()))
 
     def peers(self, host: Host) -> tuple[Host, ...]:
         """Return the hosts that checks probe from `host`: all others, but at most MAX_PROBED_WORKERS worker-only ones.

@@ -7,7 +7,8 @@ from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, mod
 
 from kbootstrap.model.cluster import HostKeys, Role, Sudo, Taint
 from kbootstrap.model.host_patterns import host_pattern
-from kbootstrap.model.sections.settings import Endpoint, Tuning
+from kbootstrap.model.sections.host import HostPreparation
+from kbootstrap.model.sections.settings import Containerd, Endpoint, Kubelet, Tuning
 from kbootstrap.model.values.fields import (
     Address,
     DnsLabel,
@@ -134,6 +135,9 @@ class HostDefaults(Section):
     taints: tuple[TaintText, ...] = Field((), description="node taints, each key=value:Effect")
     ssh: SshEntry = SshEntry()
     vars: FreeForm = Field({}, description="your own variables, for playbook templates")
+    kubelet: Kubelet = Field(Kubelet(), description="merged over the top-level `kubelet`")
+    containerd: Containerd = Field(Containerd(), description="merged over the top-level `containerd`")
+    host: HostPreparation = Field(HostPreparation(), description="merged over the top-level `host`")
 
 
 class GroupEntry(HostDefaults):

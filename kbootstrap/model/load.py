@@ -65,7 +65,7 @@ def load_document(
         cluster = resolve(inventory, paths)
         issues = [*check_consistency(inventory, cluster, known=known, malformed=malformed)]
         if files:
-            issues += check_repository_files(cluster.settings, paths.directory, local=local)
+            issues += check_repository_files(cluster, paths.directory, local=local)
             issues += check_supplied_cas(cluster, local=local)
         if files and local:
             issues += check_local_files(inventory, cluster, paths, environ)

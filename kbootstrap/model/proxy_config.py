@@ -47,9 +47,9 @@ def no_proxy_entries(cluster: Cluster) -> tuple[str, ...]:
     addresses = (*(host.address for host in cluster.hosts), *cluster.vips)
     near = network.hosts or [IPv4Network((address, 24), strict=False) for address in addresses]
     ranges = (*sorted(collapse_addresses(near)), network.pods, *network.former_pods, *cluster.service_ranges)
-    registries = cluster.settings.containerd.registries
-    registry_hosts = {urlsplit(mirror).hostname for registry in registries.values() for mirror in registry.mirrors}
-    registry_hosts |= {name.partition(":")[0] for name in registries}
+    registries = [entry for settings in cluster.all_settings for entry in settings.containerd.registries.items()]
+    registry_hosts = {urlsplit(mirror).hostname for _, registry in registries for mirror in registry.mirrors}
+    registry_hosts |= {name.partition(":")[0] for name, _ in registries}
     names = (*(host.name for host in cluster.hosts if host.name in registry_hosts), *filter(None, [endpoint.address]))
     own = (*map(str, ranges), *(f".{domain}" for domain in cluster.domains), ".svc", *names)
     return tuple(dict.fromkeys(("localhost", "127.0.0.0/8", *own, *cluster.settings.proxy.no_proxy)))

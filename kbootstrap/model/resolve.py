@@ -1,8 +1,8 @@
 """Resolution of an inventory into a Cluster: groups merged into hosts, defaults applied, paths made absolute.
 
 Settings are always merged in this order: the top level, the group `all`, the other groups in file order, the host
-itself. For single values the last one wins; labels and variables are merged key by key; roles and taints accumulate
-(a taint with the same key and effect is replaced).
+itself. For single values the last one wins; labels, variables and the sections `kubelet`, `containerd` and `host` are
+merged key by key; roles and taints accumulate (a taint with the same key and effect is replaced).
 """
 
 from collections.abc import Iterable, Mapping
@@ -13,6 +13,7 @@ from typing import Any
 from kbootstrap.model.cluster import Cluster, Host, PasswordKind, PasswordSource, Role, Ssh, Sudo
 from kbootstrap.model.host_patterns import members
 from kbootstrap.model.inventory import HostDefaults, HostEntry, Inventory, SshEntry
+from kbootstrap.model.overrides import OVERRIDABLE, Override
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.settings import Settings, Tuning
@@ -92,20 +93,24 @@ def _ssh_destination(host: Host) -> str:
     return f"{host.ssh.user}@{host.ssh_address or host.address}:{host.ssh.port}"
 
 
-def _memberships(inventory: Inventory) -> dict[str, list[HostDefaults]]:
-    """Return each host's groups, the most general first."""
-    groups: dict[str, list[HostDefaults]] = {
-        name: [inventory.groups[ALL]] if ALL in inventory.groups else [] for name in inventory.hosts
+def _memberships(inventory: Inventory) -> dict[str, dict[str, HostDefaults]]:
+    """Return each host's groups by name, the most general first."""
+    groups: dict[str, dict[str, HostDefaults]] = {
+        name: {ALL: inventory.groups[ALL]} if ALL in inventory.groups else {} for name in inventory.hosts
     }
     for group_name, group in inventory.groups.items():
         if group_name != ALL:
             for name in members(group.hosts, inventory.hosts):
-                groups[name].append(group)
+                groups[name][group_name] = group
     return groups
 
 
-def _host(name: str, entry: HostEntry, groups: Iterable[HostDefaults], defaults: SshEntry, paths: PathResolver) -> Host:
-    layers = [*groups, entry]
+def _host(
+    name: str, entry: HostEntry, groups: Mapping[str, HostDefaults], defaults: SshEntry, paths: PathResolver
+) -> Host:
+    layers = [*groups.values(), entry]
+    origins = [*(("groups", group) for group in groups), ("hosts", name)]
+    overrides = (Override(origin, _sections(layer, paths)) for origin, layer in zip(origins, layers, strict=True))
     return Host(
         name=name,
         address=entry.address,
@@ -115,7 +120,13 @@ def _host(name: str, entry: HostEntry, groups: Iterable[HostDefaults], defaults:
         labels={key: value for layer in layers for key, value in layer.labels.items()},
         taints=tuple({(taint.key, taint.effect): taint for layer in layers for taint in layer.taints}.values()),
         variables={key: value for layer in layers for key, value in layer.vars.items()},
+        overrides=tuple(override for override in overrides if override.sections),
     )
+
+
+def _sections(layer: HostDefaults, paths: PathResolver) -> dict[str, Section]:
+    given = (name for name in OVERRIDABLE if name in layer.model_fields_set)
+    return {name: _with_absolute_paths(getattr(layer, name), paths) for name in given}
 
 
 def _ssh(layers: Iterable[SshEntry], paths: PathResolver) -> Ssh:

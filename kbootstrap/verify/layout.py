@@ -130,7 +130,7 @@ def sysctls(cluster: Cluster, host: Host) -> tuple[Sysctl, ...]:
         wanted |= {"net.ipv4.conf.all.arp_ignore": "1", "net.ipv4.conf.all.arp_announce": "2"}
     if cluster.lvs is not None and is_director(cluster, host):
         wanted |= {"net.ipv4.ip_forward": "1", **_lvs_sysctls(cluster.lvs)}
-    return tuple(Sysctl(*pair) for pair in (wanted | cluster.settings.host.sysctls).items())
+    return tuple(Sysctl(*pair) for pair in (wanted | cluster.settings_for(host).host.sysctls).items())
 
 
 def _lvs_sysctls(lvs: Lvs) -> dict[str, str]:

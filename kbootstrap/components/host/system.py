@@ -99,7 +99,7 @@ def host(ctx: HostContext) -> list[Step]:
 
     Healthy when `sysctl --system` and `systemd-modules-load` find nothing to do and swap is off.
     """
-    settings = ctx.cluster.settings.host
+    settings = ctx.settings.host
     directories = (CONFIG_DIR, STATE_DIR, OPT, LIBEXEC)
     steps: list[Step] = [
         *map(Directory, directories),
@@ -162,7 +162,7 @@ def kernel_parameters(cluster: Cluster, host: Host) -> Sysctls:
     A sysctl that is removed from the inventory is restored to its previous value. kbootstrap's own are not restored:
     the daemon that needed one may run for several more phases, and other software may now depend on it.
     """
-    ours, configured = _sysctls(cluster, host), cluster.settings.host.sysctls
+    ours, configured = _sysctls(cluster, host), cluster.settings_for(host).host.sysctls
     return Sysctls(
         SYSCTL_FILE,
         ours | configured,

@@ -45,7 +45,7 @@ def _config(ctx: HostContext) -> list[Step]:
     config = render_file(
         "containerd/config.toml.j2",
         sandbox_image=ctx.release.image_reference("pause"),
-        restrict_oom_score_adj=ctx.cluster.settings.containerd.restrict_oom_score_adj,
+        restrict_oom_score_adj=ctx.settings.containerd.restrict_oom_score_adj,
         systemd_cgroup=True,
         registries=CERTS,
         cni_binaries=CNI_BIN,
@@ -76,7 +76,7 @@ def _service(ctx: HostContext) -> list[Step]:
         description="containerd container runtime",
         documentation="https://containerd.io",
         command=(str(CONTAINERD.path()), f"--config={CONFIG}"),
-        limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
+        limit_nofile=ctx.settings.systemd.limit_nofile,
         type="notify",
         # containerd looks up its shim in PATH.
         environment={"PATH": f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},

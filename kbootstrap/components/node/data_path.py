@@ -58,7 +58,7 @@ def data_path_faults(
     routable = {str(node.pod_cidr): node.name for node in nodes or () if node.pod_cidr and node.has_flannel_lease}
     return {
         host.name: (
-            *_local_faults(cluster, seen[host.name]),
+            *_local_faults(cluster, host, seen[host.name]),
             *(() if by_name is None else _node_faults(cluster, seen[host.name], by_name.get(host.name), routable)),
         )
         for host in cluster.nodes
@@ -76,9 +76,9 @@ def _invariants(cluster: Cluster) -> Mapping[Succeeds, RuntimeFault]:
     return {**_PROXY_INVARIANTS, **(_FLANNEL_INVARIANTS if _flannel_is_stable(cluster) else {})}
 
 
-def _local_faults(cluster: Cluster, facts: Facts) -> Iterator[RuntimeFault]:
+def _local_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[RuntimeFault]:
     for sysctl in _FORWARDING:  # the step that sets the host's sysctls repairs these
-        if facts[sysctl] == "0" and sysctl.key not in cluster.settings.host.sysctls:
+        if facts[sysctl] == "0" and sysctl.key not in cluster.settings_for(host).host.sysctls:
             yield RuntimeFault(f"{sysctl.key} is 0: pod traffic is not forwarded")
     yield from (fault for guard, fault in _invariants(cluster).items() if not facts[guard])
     if not _flannel_is_stable(cluster):

@@ -58,7 +58,7 @@ def kubelet(ctx: HostContext) -> list[Step]:
         certificate(ctx, SERVING, ctx.pki.kubernetes, serving),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), f"system:node:{host.name}", ("system:nodes",)),
         *name_servers(ctx),
-        File(CONFIG, yaml_file(deep_merge(_config(ctx), ctx.cluster.settings.kubelet.config)), 0o600),
+        File(CONFIG, yaml_file(deep_merge(_config(ctx), ctx.settings.kubelet.config)), 0o600),
         *before_kubelet(ctx),
         *_service(ctx),
     ]
@@ -71,7 +71,7 @@ def taints(host: Host) -> tuple[Taint, ...]:
 
 
 def _service(ctx: HostContext) -> list[Step]:
-    host, settings = ctx.host, ctx.cluster.settings
+    host, settings = ctx.host, ctx.settings
     own = {"config": CONFIG, "kubeconfig": KUBECONFIG, "hostname-override": host.name, "node-ip": host.address}
     service = Service(
         description="Kubernetes node agent",
@@ -114,7 +114,7 @@ def _config(ctx: HostContext) -> dict[str, Any]:
         "clusterDNS": [str(cluster.dns_addresses[0])],
         "clusterDomain": cluster.settings.network.domain,
         "resolvConf": str(POD_RESOLV_CONF),
-        "failSwapOn": cluster.settings.host.swap != "allow",
+        "failSwapOn": ctx.settings.host.swap != "allow",
         "podPidsLimit": POD_PIDS,
         "seccompDefault": True,
         "shutdownGracePeriod": f"{SHUTDOWN_SECONDS}s",

@@ -32,7 +32,7 @@ def name_servers(ctx: HostContext) -> list[Step]:
 
     Does nothing if the inventory sets `resolvConf`.
     """
-    if "resolvConf" in ctx.cluster.settings.kubelet.config:
+    if "resolvConf" in ctx.settings.kubelet.config:
         return []
     return [
         PodNameServers(POD_RESOLV_CONF, ctx.host.address),

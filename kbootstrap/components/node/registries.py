@@ -103,7 +103,7 @@ def registries(ctx: HostContext) -> list[Step]:
     basic authentication, to the server and to its token service. The cluster's own registry, if enabled, is tried first
     for all images.
     """
-    own, wanted = own_servers(ctx.cluster, ctx.host), ctx.cluster.settings.containerd.registries
+    own, wanted = own_servers(ctx.cluster, ctx.host), ctx.settings.containerd.registries
     if own:
         # An entry for the cluster's own registry is for Helm on the control machine: nodes have their own access.
         others = {name: one for name, one in wanted.items() if name != ctx.cluster.registry_address}
@@ -133,7 +133,7 @@ def _own_server(address: str) -> Server:
 
 
 def _identity(ctx: HostContext) -> list[Step]:
-    if not ctx.cluster.settings.registry.on:
+    if not ctx.settings.registry.on:
         return [*map(Absent, CLIENT)]
     return [certificate(ctx, IDENTITY, ctx.pki.kubernetes, CertificateSpec("kbootstrap:registry-client", client=True))]
 

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator
 
-from kbootstrap.model.reference.schema import Schema, inventory_schema, resolve_ref, value_schemas
+from kbootstrap.model.reference.schema import Schema, inventory_schema, is_override, resolve_ref, value_schemas
 from kbootstrap.model.reference.transitions import TRANSITIONS
 
 _TITLE = """\
@@ -29,7 +29,8 @@ def _sections(path: tuple[str, ...], schema: Schema, seen: set[str]) -> Iterator
         seen.add(ref)
         yield ".".join(path), schema
         for key, inner in schema["properties"].items():
-            yield from _sections((*path, key), inner, seen)
+            if not is_override((*path, key)):
+                yield from _sections((*path, key), inner, seen)
     for inner in value_schemas(schema):
         yield from _sections((*path, "NAME"), inner, seen)
     for option in schema.get("anyOf", ()):

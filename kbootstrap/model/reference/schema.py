@@ -5,6 +5,7 @@ from functools import cache
 from typing import Any
 
 from kbootstrap.model.inventory import Inventory
+from kbootstrap.model.overrides import OVERRIDABLE
 from kbootstrap.model.values.units import WITH_UNIT, unit_of
 
 DIALECT = "https://json-schema.org/draft/2020-12/schema"
@@ -69,9 +70,15 @@ def _places(schema: Schema, key: str, path: tuple[str, ...]) -> Iterator[str]:
     for name, inner in schema.get("properties", {}).items():
         if name == key:
             yield ".".join((*path, name))
-        yield from _places(inner, key, (*path, name))
+        if not is_override((*path, name)):
+            yield from _places(inner, key, (*path, name))
     for inner in value_schemas(schema):
         yield from _places(inner, key, (*path, "*"))
+
+
+def is_override(path: Sequence[str]) -> bool:
+    """Whether a path is that of a group's or host's section whose keys are described at the top level."""
+    return path[0] in ("groups", "hosts") and [*path[2:]] in ([name] for name in OVERRIDABLE)
 
 
 def value_schemas(schema: Schema) -> Iterator[Schema]:

@@ -132,6 +132,9 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "`kbootstrap node replace` changes a host's address": "hosts.address",
             "the host gets what the new role needs; nodes leave by `node remove`": "hosts.roles groups.roles",
             "see its keys": "cluster cluster.endpoint containerd network",
+            "as at the top level, on these hosts only": """
+                groups.kubelet groups.containerd groups.host hosts.kubelet hosts.containerd hosts.host
+            """,
             "move the old value to `former_vips`": "cluster.endpoint.vip",
             "the API is no longer served there": "cluster.endpoint.former_vips",
             "immutable after the cluster is created": "cluster.endpoint.port",

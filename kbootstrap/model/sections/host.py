@@ -26,7 +26,7 @@ def sysctl_value(text: str) -> str:
 
 
 class HostPreparation(Section):
-    """Operating system settings for all hosts."""
+    """Operating system settings."""
 
     manage_hosts_file: bool = Field(True, description="add entries for all hosts to /etc/hosts")
     swap: Literal["refuse", "disable", "allow"] = Field(

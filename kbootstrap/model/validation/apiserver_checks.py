@@ -78,6 +78,8 @@ def check_flag_files(cluster: Cluster) -> Iterator[Issue]:
     for section in SECTIONS:
         daemon, directory = getattr(cluster.settings, section), files_directory(section)
         installed = {directory / name for name in daemon.all_files}
+        for name in sorted(daemon.files.keys() & daemon.secret_files.keys()):  # from different groups
+            yield Issue((section, "files", name), f"{name} is in both files and secret_files", "keep one")
         for flag, value in daemon.extra_args.items():
             for path in (PurePosixPath(part.partition(":")[0]) for part in value.split(",")):
                 if path.is_relative_to(FILES) and path not in {*installed, *([directory] if installed else [])}:

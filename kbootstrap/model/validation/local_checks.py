@@ -33,6 +33,7 @@ from kbootstrap.model.validation.audit_policy import check_audit_policy
 from kbootstrap.model.validation.ca_checks import check_cas
 from kbootstrap.model.validation.chart_files import chart_problems
 from kbootstrap.model.validation.issue import Issue
+from kbootstrap.model.validation.override_checks import on_each_host
 from kbootstrap.model.validation.server_certificates import (
     UNREADABLE,
     certificate_problems,
@@ -67,11 +68,8 @@ def check_local_files(
     for location, secret in secrets(inventory.addons):
         # Only warnings, because `status` and `open` must work without them. `plan` and `up` have their own check.
         yield from (replace(issue, warning=True) for issue in _check_password(location, secret, paths, environ))
-    for section in SECTIONS:
-        for name, path in getattr(settings, section).secret_files.items():
-            issues = _check_file((section, "secret_files", name), path, Privacy.REQUIRED)
-            yield from (replace(issue, warning=True) for issue in issues)  # as for the add-ons' secrets
-    yield from _check_registries(settings)
+    yield from on_each_host(_check_host_secrets, cluster)
+    yield from _check_registry_users(settings)
     for name, target in settings.backup.targets.items():
         for option, source in target.secrets.items():
             location = ("backup", "targets", name, "secrets", option, "file")
@@ -85,7 +83,7 @@ def check_local_files(
         yield from _check_key(("applications", name, "key"), application)
 
 
-def check_repository_files(settings: Settings, directory: Path, *, local: bool) -> Iterator[Issue]:
+def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) -> Iterator[Issue]:
     """Check the manifests, charts, certificates and backup schedule of the inventory in `directory`.
 
     Unless `local` is set, a file may be absent if it is not expected in a git checkout, e.g. because git ignores it.
@@ -94,17 +92,15 @@ def check_repository_files(settings: Settings, directory: Path, *, local: bool) 
     def is_checked(path: Path) -> bool:
         return local or lexists(path) or (path.is_relative_to(directory) and not _is_ignored(path, directory))
 
+    settings = cluster.settings
     yield from _check_schedule(settings.backup.schedule)
     yield from _check_manifests(settings, is_checked)
-    yield from _check_daemon_files(settings, is_checked)
+    yield from _check_apiserver_files(settings, is_checked)
+    yield from on_each_host(lambda merged: _check_host_files(merged.settings, is_checked, local=local), cluster)
     for name, chart in settings.charts.items():
         for problem in chart_problems(chart, is_checked):
             yield Issue(("charts", name), f"{problem.place}: {problem.message}", problem.hint)
     # Certificates are often kept with their keys, outside of the repository.
-    for name, registry in settings.containerd.registries.items():
-        if registry.ca_file is not None and (local or lexists(registry.ca_file)):
-            # Only a warning: it does no harm if no image is pulled from that registry.
-            yield from _check_ca_file(("containerd", "registries", name, "ca_file"), registry.ca_file, warning=True)
     for name, key, path in files(settings.addons, "ca_file"):
         if local or lexists(path):
             yield from _check_ca_file(("addons", name, key), path)
@@ -150,14 +146,22 @@ def _check_ca_key(where: Location, path: Path, chain: Sequence[x509.Certificate]
         yield Issue(where, message, "use the key that the certificate was requested with")
 
 
-def _check_daemon_files(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Issue]:
-    """Check the issuers' CAs, the audit policy and the files that flags name."""
+def _check_apiserver_files(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Issue]:
+    """Check the issuers' CAs and the audit policy."""
     for name, issuer in settings.authentication.issuers.items():
         if issuer.ca_file is not None and is_checked(issuer.ca_file):
             yield from _check_ca_file(("authentication", "issuers", name, "ca_file"), issuer.ca_file)
     where, policy = ("kube_apiserver", "audit_policy"), settings.kube_apiserver.audit_policy
     if policy is not None and is_checked(policy):
         yield from [*_check_file(where, policy)] or check_audit_policy(where, policy.read_bytes())
+
+
+def _check_host_files(settings: Settings, is_checked: Callable[[Path], bool], *, local: bool) -> Iterator[Issue]:
+    """Check the registries' CAs and the files that flags name."""
+    for name, registry in settings.containerd.registries.items():
+        if registry.ca_file is not None and (local or lexists(registry.ca_file)):
+            # Only a warning: it does no harm if no image is pulled from that registry.
+            yield from _check_ca_file(("containerd", "registries", name, "ca_file"), registry.ca_file, warning=True)
     for section in SECTIONS:
         for name, path in getattr(settings, section).files.items():
             yield from _check_file((section, "files", name), path) if is_checked(path) else ()
@@ -171,12 +175,21 @@ def _is_ignored(path: Path, directory: Path) -> bool:
     return bool(_run_local(git, "-C", str(directory), "check-ignore", "--", str(path), f"{path}/"))
 
 
-def _check_registries(settings: Settings) -> Iterator[Issue]:
-    """Check the password files of external registries and of the built-in one."""
+def _check_host_secrets(cluster: Cluster) -> Iterator[Issue]:
+    """Check the daemons' secret files and the password files of external registries."""
+    settings = cluster.settings
+    for section in SECTIONS:
+        for name, path in getattr(settings, section).secret_files.items():
+            issues = _check_file((section, "secret_files", name), path, Privacy.REQUIRED)
+            yield from (replace(issue, warning=True) for issue in issues)  # as for the add-ons' secrets
     for name, registry in settings.containerd.registries.items():
         if registry.password_file is not None:
             where = ("containerd", "registries", name, "password_file")
             yield from _check_file(where, registry.password_file, Privacy.REQUIRED)
+
+
+def _check_registry_users(settings: Settings) -> Iterator[Issue]:
+    """Check the password files of the built-in registry."""
     for name, login in settings.registry.users.items():
         where, path = ("registry", "users", name, "file"), login.file
         if issues := [*_check_file(where, path, Privacy.REQUIRED)]:

@@ -11,6 +11,7 @@ from pydantic_core import ErrorDetails
 from kbootstrap.errors import Problem
 from kbootstrap.model.reference import schema
 from kbootstrap.model.sections.daemon_configs import KUBE_PROXY, KUBELET, configurations
+from kbootstrap.model.sections.settings import Tuning
 from kbootstrap.model.values.fields import InvalidValue
 from kbootstrap.model.values.units import unit_of
 from kbootstrap.model.yaml.document import Document, Location, is_secret
@@ -144,6 +145,8 @@ def _folded(key: object) -> str:
 def _special_hint(location: Location) -> str | None:
     """Return a hint for a setting that is not an inventory key but can be configured in another way."""
     section, key = tuple(map(str, location[:-1])), _folded(location[-1])
+    if section and schema.is_override(section[:3]):
+        section = section[2:]
     if len(section) == 1 and section[0] in _CONFIGS:
         known = {_folded(name): name for name in configurations()[_CONFIGS[section[0]]].children}
         if key in known:
@@ -205,6 +208,8 @@ def _unknown_key_hint(location: Location) -> str | None:
         return special
     if better := _suggest_key(location):
         return f"did you mean {better!r}?"
+    if location[0] in ("groups", "hosts") and ".".join(map(str, location[2:])) in Tuning.model_fields:
+        return "it applies to the whole cluster: set it at the top level"
     if elsewhere := list(schema.paths_of(str(location[-1]))):
         return f"it belongs at {_either(elsewhere[:_MANY_PLACES])}"
     known = schema.keys_at(location[:-1])

@@ -18,6 +18,7 @@ from kbootstrap.components.node.registries import CERTS, TOML
 from kbootstrap.errors import InvalidInput
 from kbootstrap.grouping import grouped
 from kbootstrap.model.inventory import Inventory
+from kbootstrap.model.reference.schema import is_override
 from kbootstrap.model.resolve import PathResolver
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.charts import Chart
@@ -117,4 +118,5 @@ def _is_on_hosts(keys: _Keys, addon_files: set[tuple[str, str, str]]) -> bool:
 
 
 def _copy(keys: _Keys) -> str | None:
+    keys = keys[2:] if is_override(keys[:3]) else keys
     return next((text.format(*keys) for pattern, text in _COPIES.items() if fnmatchcase(".".join(keys), pattern)), None)

@@ -141,7 +141,7 @@ def _secret(source: StoredPassword, what: str) -> bytes:
 
 def read_inventory_files(cluster: Cluster) -> dict[Path, bytes]:
     """Read the local files that the inventory refers to. Raises InvalidInput."""
-    registries = cluster.settings.containerd.registries.values()
+    registries = [one for settings in cluster.all_settings for one in settings.containerd.registries.values()]
     paths = [path for registry in registries for path in (registry.ca_file, registry.password_file) if path]
     paths += [source.file for source in cluster.settings.registry.users.values()]
     targets = cluster.settings.backup.targets.values()
@@ -157,7 +157,8 @@ def read_inventory_files(cluster: Cluster) -> dict[Path, bytes]:
 def read_daemon_files(cluster: Cluster) -> dict[Path, bytes]:
     """Read the local files of the Kubernetes daemons, which only a plan needs. Raises InvalidInput."""
     settings = cluster.settings
-    paths = [path for section in SECTIONS for path in getattr(settings, section).all_files.values()]
+    daemons = [getattr(variant, section) for variant in cluster.all_settings for section in SECTIONS]
+    paths = [path for daemon in daemons for path in daemon.all_files.values()]
     paths += [settings.kube_apiserver.audit_policy, *(one.ca_file for one in settings.authentication.issuers.values())]
     return {path: _read(path) for path in paths if path}
 

@@ -15,7 +15,7 @@ DNS_FACTS = (Resolver(), Listeners())
 
 def check_dns(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
     """Report a node whose DNS resolver is unreachable from pods and whose upstream DNS servers are unknown."""
-    if not host.is_node or "resolvConf" in cluster.settings.kubelet.config:
+    if not host.is_node or "resolvConf" in cluster.settings_for(host).kubelet.config:
         return
     resolver = facts[Resolver()]
     dns_addresses = {

@@ -74,7 +74,7 @@ def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
     yield from _missing_modules(cluster, host, facts)
     yield from _cgroup(cluster, host, identity)
     yield from _resources(cluster, host, identity)
-    if host.is_node and cluster.settings.host.swap == "refuse":
+    if host.is_node and cluster.settings_for(host).host.swap == "refuse":
         yield from _swap(host, identity, facts)
 
 
@@ -162,7 +162,7 @@ def _missing_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Pre
 
 
 def _cgroup(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
-    allowed = cluster.settings.kubelet.config.get("failCgroupV1") is False
+    allowed = cluster.settings_for(host).kubelet.config.get("failCgroupV1") is False
     if allowed or not host.is_node or identity.cgroup_version != 1:
         return
     version = cluster.kubernetes

@@ -105,7 +105,7 @@ def abbreviate(names: Sequence[str]) -> str:
 
 
 def _name_guards(cluster: Cluster, host: Host) -> dict[str, Succeeds]:
-    if cluster.settings.host.manage_hosts_file:
+    if cluster.settings_for(host).host.manage_hosts_file:
         return {}
     return {peer.name: Succeeds(f"getent ahostsv4 {peer.name}") for peer in (*cluster.control_planes, host)}
 

@@ -305,7 +305,7 @@ def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         ),
         *(_remove_user(name, home) for name, home in ((etcd.USER, etcd.DATA), (replication.USER, replication.DATA))),
     ]
-    if cluster.settings.host.swap == "disable":
+    if cluster.settings_for(host).host.swap == "disable":
         steps.append(
             Command(
                 "allow swap again",

@@ -46,9 +46,9 @@ def test_kube_proxy(host: Remote, cluster: Cluster) -> None:
     assert code == "200", "on the host: journalctl -u kube-proxy"
 
 
-def test_name_servers(host: Remote, cluster: Cluster) -> None:
+def test_name_servers(host: Remote, subject: Host, cluster: Cluster) -> None:
     """Pods are configured with a name server that they can reach."""
-    path = cluster.settings.kubelet.config.get("resolvConf", "/etc/kubernetes/resolv.conf")
+    path = cluster.settings_for(subject).kubelet.config.get("resolvConf", "/etc/kubernetes/resolv.conf")
     lines = [line.split() for line in host.check_output("cat %s", path).splitlines()]
     servers = [words[1] for words in lines if words[:1] == ["nameserver"] and len(words) > 1]
     unusable = [] if any(not is_loopback(server) for server in servers) else servers or ["no server"]

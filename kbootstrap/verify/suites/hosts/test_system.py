@@ -41,9 +41,9 @@ def test_tracked_connections(host: Remote) -> None:
     assert count < MAX_CONNTRACK_USAGE * maximum, hint
 
 
-def test_swap(host: Remote, cluster: Cluster) -> None:
+def test_swap(host: Remote, subject: Host, cluster: Cluster) -> None:
     """Swap is off."""
-    if cluster.settings.host.swap == "allow":
+    if cluster.settings_for(subject).host.swap == "allow":
         pytest.skip("the inventory allows swap")
     swaps = host.check_output("tail --lines=+2 /proc/swaps").splitlines()
     assert swaps == [], "swap is on, so kubelet's memory limits are not enforced"
@@ -54,7 +54,7 @@ def test_names(host: Remote, subject: Host, cluster: Cluster) -> None:
 
     The host's own name is not checked: its distribution may map it to 127.0.1.1, and the daemons use addresses.
     """
-    if not cluster.settings.host.manage_hosts_file:
+    if not cluster.settings_for(subject).host.manage_hosts_file:
         pytest.skip("the inventory disables managing the hosts file")
     wanted = {other.name: str(other.address) for other in cluster.peers(subject)}
     script = f"for name in {' '.join(wanted)}; do echo $name $(getent ahostsv4 $name | head -1); done"
