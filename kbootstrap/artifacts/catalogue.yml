@@ -34,6 +34,11 @@ releases:
       kube-state-metrics: 2.20.0
       victoria-logs: 1.54.0
       vlagent: 1.54.0
+      age: 1.3.2
+      rclone: 1.76.0
+      node-exporter: 1.13.1
+      distribution: 3.1.4
+      syncthing: 1.30.0
   "1.36": {newest: 1.36.4, companions: *companions}
   "1.37": {newest: 1.37.1, companions: *companions}
 
@@ -366,3 +371,83 @@ projects:
       commands:
         vlagent: github.com/VictoriaMetrics/VictoriaLogs/app/vlagent
       stamp: *victoria-metrics-stamp
+
+  age:
+    optional: true
+    licence: BSD-3-Clause
+    download:
+      file: github.com/FiloSottile/age/releases/download/v{version}/age-v{version}-linux-{arch}.tar.gz
+      digest: # upstream publishes no digest file
+        - api.github.com/repos/FiloSottile/age/releases/tags/v{version}
+        - github.com/FiloSottile/age/releases/expanded_assets/v{version}
+      member: age/{name}
+    go:
+      module: filippo.io/age
+      commands:
+        age: filippo.io/age/cmd/age
+      stamp:
+        main.Version: v{version}
+
+  rclone:
+    optional: true
+    licence: MIT
+    download: &rclone
+      file: github.com/rclone/rclone/releases/download/v{version}/rclone-v{version}-linux-{arch}.zip
+      digest: github.com/rclone/rclone/releases/download/v{version}/SHA256SUMS
+      member: rclone-v{version}-linux-{arch}/rclone
+    darwin:
+      <<: *rclone
+      file: github.com/rclone/rclone/releases/download/v{version}/rclone-v{version}-osx-{arch}.zip
+      member: rclone-v{version}-osx-{arch}/rclone
+    go:
+      module: github.com/rclone/rclone
+      commands:
+        rclone: github.com/rclone/rclone
+      stamp:
+        github.com/rclone/rclone/fs.Version: v{version}
+
+  node-exporter:
+    optional: true
+    download:
+      file: github.com/prometheus/node_exporter/releases/download/v{version}/node_exporter-{version}.linux-{arch}.tar.gz
+      digest: github.com/prometheus/node_exporter/releases/download/v{version}/sha256sums.txt
+      member: node_exporter-{version}.linux-{arch}/node_exporter
+    go:
+      module: github.com/prometheus/node_exporter
+      commands:
+        node_exporter: github.com/prometheus/node_exporter
+      stamp:
+        github.com/prometheus/common/version.Version: "{version}"
+
+  distribution:
+    optional: true
+    download:
+      file: github.com/distribution/distribution/releases/download/v{version}/registry_{version}_linux_{arch}.tar.gz
+      digest: "{file}.sha256"
+      member: registry
+    go:
+      module: github.com/distribution/distribution/v3
+      commands:
+        registry: github.com/distribution/distribution/v3/cmd/registry
+      without: # images are stored on disk, and the clouds' SDKs are half of the build
+        - registry/storage/driver/azure
+        - registry/storage/driver/gcs
+        - registry/storage/driver/middleware/cloudfront
+        - registry/storage/driver/s3-aws
+      stamp:
+        github.com/distribution/distribution/v3/version.version: v{version}
+
+  syncthing: # 1.30 is the last release that is a Go module, and reads the index of the distributions' versions
+    optional: true
+    licence: MPL-2.0
+    download:
+      file: github.com/syncthing/syncthing/releases/download/v{version}/syncthing-linux-{arch}-v{version}.tar.gz
+      digest: github.com/syncthing/syncthing/releases/download/v{version}/sha256sum.txt.asc
+      member: syncthing-linux-{arch}-v{version}/syncthing
+    go:
+      module: github.com/syncthing/syncthing
+      commands:
+        syncthing: github.com/syncthing/syncthing/cmd/syncthing
+      tags: [noassets, noupgrade] # upstream generates the web UI, and the module does not contain it
+      stamp:
+        github.com/syncthing/syncthing/lib/build.Version: v{version}

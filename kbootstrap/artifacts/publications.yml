@@ -39,6 +39,18 @@ projects:
       where: "images of this release are in use; the vmutils archive itself was not seen"
   vmalert-tool:
     1.154.0: *vmutils
+  age:
+    1.3.2: &with-digests {evidence: in-use, where: "install scripts download both archives and pin their SHA-256"}
+  rclone:
+    1.76.0: *with-digests
+  node-exporter:
+    1.13.1: *with-digests
+  syncthing:
+    1.30.0: *with-digests
+  distribution:
+    3.1.4:
+      evidence: indirect
+      where: "the Go module, whose release workflow uploads the archives; 3.1.2 is the latest archive that was seen"
   pause:
     3.10.2: &by-digest {evidence: in-use, where: public repositories pin this tag with its digest}
   coredns:

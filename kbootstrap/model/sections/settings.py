@@ -301,6 +301,11 @@ Companion = Literal[
     "agnhost",
     "helm",
     "crane",
+    "age",
+    "rclone",
+    "node-exporter",
+    "distribution",
+    "syncthing",
 ]
 """The components installed alongside Kubernetes, by catalog name."""
 
