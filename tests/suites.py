@@ -67,6 +67,12 @@ SUITES = {
     "hosts": Suite(
         "Minimal and customized hosts; networks that drop VXLAN, VRRP or the VIP", 8, "hosts", stop_at_failure=True
     ),
+    "providers": Suite(
+        "Stand-ins for LXC, /32 addresses, vmxnet3 and cloud-init; a VIP on a second interface",
+        5,
+        "providers",
+        stop_at_failure=True,
+    ),
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(
         "Saved plans, playbooks, the lock, verify, drift, reset and proxies, on five different hosts",

@@ -19,8 +19,8 @@ from benchmarks.simulated.recorded import listening
 from kbootstrap.components.control_plane import etcd, kube_apiserver, kube_controller_manager
 from kbootstrap.components.endpoint import health
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
+from kbootstrap.components.host.hosts_file import HOSTS_FILE
 from kbootstrap.components.host.packages import ALL
-from kbootstrap.components.host.system import HOSTS_FILE
 from kbootstrap.components.node import flannel
 from kbootstrap.components.node.cni_migration import USES_OTHER_CNI
 from kbootstrap.components.node.images import DIGEST_LABEL, PINNED_LABEL, ImportedImages

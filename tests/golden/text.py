@@ -12,6 +12,7 @@ from kbootstrap.components.cluster.node_labels import NodeLabels
 from kbootstrap.components.endpoint.lvs import IpvsTable
 from kbootstrap.components.endpoint.upstreams import RestoreApiservers
 from kbootstrap.components.flag_files import FlagFiles
+from kbootstrap.components.host.hosts_file import TemplateBlock
 from kbootstrap.components.node.images import ImportedImage, UnpinUnusedImages
 from kbootstrap.components.node.name_servers import PodNameServers
 from kbootstrap.components.node.registries import PruneRegistries
@@ -57,6 +58,8 @@ def step_text(step: Step) -> str:
             return f"=== namespaces {' '.join(wanted)}\n"
         case Block(path, marker, content):
             return f"=== block {marker} in {path}\n{content}"
+        case TemplateBlock(block):
+            return f"=== block {block.marker} in {block.path}, if cloud-init uses it\n"
         case Directory(path, mode, owner, group):
             return f"=== directory {path} {mode:04o} {owner}:{group}\n"
         case Link(path, target):

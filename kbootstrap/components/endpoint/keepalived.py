@@ -13,7 +13,7 @@ from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import NETWORK_SANDBOX, NODE_OOM_SCORE, Service, unit_path
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.network.vrrp import VirtualAddress, VrrpStates
-from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.load_balancer import Lvs
@@ -61,12 +61,16 @@ is the reply to Nginx's keepalive after 30 s (nginx.NginxConfig)."""
 
 @dataclass(frozen=True, slots=True)
 class VrrpInstance:
-    """A VRRP instance for one virtual IP. With `preempts`, a recovered host of higher priority takes the VIP back."""
+    """A VRRP instance for one virtual IP. With `preempts`, a recovered host of higher priority takes the VIP back.
+
+    `device` holds the VIP. VRRP always uses the interface with the host's address, and keepalived tracks both.
+    """
 
     name: str
     vip: IPv4Address
     router_id: int
     priority: int
+    device: str
     preempts: bool = False
 
 
@@ -282,7 +286,7 @@ def _config(ctx: HostContext) -> KeepalivedConfig:
         host=ctx.host.name,
         address=ctx.host.address,
         peers=tuple(peer.address for peer in holders if peer != ctx.host),
-        interface=settings.interface or _interface(ctx),
+        interface=_interface(ctx),
         advert_interval=settings.advert_interval,
         instances=tuple(_instances(ctx)),
         looks=tuple(_tracking_scripts(ctx)),
@@ -354,8 +358,28 @@ def _instances(ctx: HostContext) -> Iterator[VrrpInstance]:
             vip=vip,
             router_id=identifier,
             priority=TOP_PRIORITY - step * ((holders.index(ctx.host) - first) % len(holders)),
+            device=_device(ctx, vip),
             preempts=preferred is not None,
         )
+
+
+def interface_in_subnet(identity: HostIdentity, host: Host, vip: IPv4Address) -> Interface | None:
+    """Return an interface whose subnet contains the VIP, preferably the one with the host's address; None if none.
+
+    The VIP itself, which a holder has as a /32, is no subnet.
+    """
+    found = [
+        interface
+        for interface in identity.interfaces
+        if any(vip in address.network and address.ip != vip for address in interface.addresses)
+    ]
+    own = identity.interface_of(host.address)
+    return own if own in found else next(iter(found), None)
+
+
+def _device(ctx: HostContext, vip: IPv4Address) -> str:
+    found = interface_in_subnet(ctx.facts[Identity()], ctx.host, vip)
+    return ctx.cluster.settings.keepalived.interface or (found.name if found else _interface(ctx))
 
 
 def _interface(ctx: HostContext) -> str:

@@ -4,11 +4,11 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LIBEXEC, OPT
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
 from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.steps.block import Block
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.reboot import Reboot
@@ -19,7 +19,6 @@ MODULES_FILE = PurePosixPath("/etc/modules-load.d/kbootstrap.conf")
 SYSCTL_LINK = SYSCTL_FILE.with_name("zz-kbootstrap.conf")
 """Applies the sysctl file again at boot, after the usual 99-*.conf: the last name wins (sysctl.d(5))."""
 JOURNAL_FILE = PurePosixPath("/etc/systemd/journald.conf.d/90-kbootstrap.conf")
-HOSTS_FILE = PurePosixPath("/etc/hosts")
 
 CONFIG_DIR = PurePosixPath("/etc/kbootstrap")
 JOURNAL_STAMP = STATE_DIR / "stamps/journald.conf"
@@ -32,17 +31,21 @@ REGISTRY_STORAGE = PurePosixPath("/var/lib/kube-registry/images")
 # instances runs out at 110 pods. These values are twice the usual ones for nodes.
 _INOTIFY_SYSCTLS = {"fs.inotify.max_user_instances": "16384", "fs.inotify.max_user_watches": "1048576"}
 
+KUBELET_SYSCTLS = {
+    # kubelet sets these itself, or refuses to start with protectKernelDefaults (pkg/kubelet/cm, CIS 4.2).
+    "vm.overcommit_memory": "1",
+    "vm.panic_on_oom": "0",
+    "kernel.panic": "10",
+    "kernel.panic_on_oops": "1",
+}
+
 _NODE_SYSCTLS = {
     # Pod traffic is routed, and bridged packets must pass kube-proxy's rules (kubernetes.io, container runtimes).
     "net.ipv4.ip_forward": "1",
     "net.bridge.bridge-nf-call-iptables": "1",
     "net.bridge.bridge-nf-call-ip6tables": "1",
     **_INOTIFY_SYSCTLS,
-    # kubelet sets these itself, or refuses to start with protectKernelDefaults (pkg/kubelet/cm, CIS 4.2).
-    "vm.overcommit_memory": "1",
-    "vm.panic_on_oom": "0",
-    "kernel.panic": "10",
-    "kernel.panic_on_oops": "1",
+    **KUBELET_SYSCTLS,
 }
 
 MANY_HOSTS = 250
@@ -106,7 +109,7 @@ def host(ctx: HostContext) -> list[Step]:
         *_modules(ctx),
         kernel_parameters(ctx.cluster, ctx.host),
         Link(SYSCTL_LINK, SYSCTL_FILE.name),
-        Block(HOSTS_FILE, "kbootstrap", ctx.cluster.host_lines if settings.manage_hosts_file else ""),
+        *host_entries(ctx.cluster.host_lines if settings.manage_hosts_file else ""),
         *_journal(settings.journal_max_use),
     ]
     if settings.swap != "refuse":

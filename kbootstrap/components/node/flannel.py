@@ -45,6 +45,8 @@ NETWORK = "cbr0"
 CLEAN_CNI_STATE = clean_cni_state(CONFLIST_PATH, NETWORK)
 VXLAN_ID = 1
 LINK = f"flannel.{VXLAN_ID}"
+OFFLOAD_RULE = PurePosixPath("/etc/udev/rules.d/90-kbootstrap-flannel.rules")
+HAS_VMXNET3 = "ls -d /sys/bus/pci/drivers/vmxnet3/*/net >/dev/null 2>&1"
 ADDRESS_SECONDS = 120
 """Timeout for flannel to find its Node object after that was recreated."""
 
@@ -97,12 +99,30 @@ def flannel(ctx: HostContext) -> list[Step]:
         Directory(NETWORK_CONFIG.parent),
         File(NETWORK_CONFIG, _network_config(ctx)),
         File(CNI_SCRIPT, render("flannel/write-cni-config.sh.j2", CniScript()), 0o755),
+        *([disable_checksum_offload()] if ctx.cluster.settings.flannel.backend == "vxlan" else []),
         service.file(UNIT),
         Unit(UNIT, (unit_path(UNIT), *FLANNEL.inputs(ctx), KUBECONFIG, NETWORK_CONFIG, CNI_SCRIPT), wait=False),
         *_remove_former_cidr(ctx),
         # In iptables mode, flannel adds these rules itself.
         *([allow_forwarding(cluster_cidr(ctx))] if _uses_nftables(ctx) else []),
     ]
+
+
+def disable_checksum_offload() -> Command:
+    """Compute the checksums of VXLAN traffic in software on a host with VMware's vmxnet3, whose offload corrupts them.
+
+    A udev rule does it, because flanneld recreates a deleted interface without restarting.
+    """
+    feature, no_link = "tx-checksum-ip-generic", f"[ ! -e /sys/class/net/{LINK} ]"
+    disable = f"/usr/sbin/ethtool -K {LINK} {feature} off"
+    rule = f'ACTION=="add", SUBSYSTEM=="net", KERNEL=="{LINK}", RUN+="{disable}"'
+    is_off = f"ethtool -k {LINK} | grep -q '{feature}: off'"
+    return Command(
+        f"turn off checksum offload on {LINK}, for vmxnet3",
+        f"mkdir -p {OFFLOAD_RULE.parent}\necho '{rule}' >{OFFLOAD_RULE}\n"
+        f"udevadm control --reload 2>/dev/null || true\n{no_link} || {disable} >/dev/null",
+        unless=f"! {HAS_VMXNET3} || {{ grep -qsxF '{rule}' {OFFLOAD_RULE} && {{ {no_link} || {is_off}; }}; }}",
+    )
 
 
 def pod_cidr_fact(host: Host) -> NodePodCidr:
@@ -176,7 +196,7 @@ def uninstall() -> list[Step]:
             f"{delete_tables('flannel-ipv4')}\n{delete_chains('FLANNEL-')}",
             unless=f"[ ! -e {unit_path(UNIT)} ]",
         ),
-        RetiredUnit(unit_path(UNIT), (KUBECONFIG, NETWORK_CONFIG.parent, CNI_SCRIPT, FORWARDING.parent)),
+        RetiredUnit(unit_path(UNIT), (KUBECONFIG, NETWORK_CONFIG.parent, CNI_SCRIPT, FORWARDING.parent, OFFLOAD_RULE)),
     ]
 
 

@@ -67,7 +67,7 @@ class VirtualAddress(CommandFact[IPv4Address | None]):
 
     @property
     def command(self) -> str:
-        return f"sed -n '/^vrrp_instance {self.instance} /,/^}}/s/^ *\\([0-9.]*\\)\\/32$/\\1/p' {self.config}"
+        return f"sed -n '/^vrrp_instance {self.instance} /,/^}}/s/^ *\\([0-9.]*\\)\\/32.*/\\1/p' {self.config}"
 
     def value(self, output: bytes) -> IPv4Address | None:
         text = output.decode().strip()

@@ -143,7 +143,7 @@ class Keepalived(Section):
 
     router_id: Annotated[int, Field(ge=1, le=255)] | None = Field(None, description="default: derived from the VIP")
     advert_interval: Annotated[float, Field(ge=0.05, le=10)] = Field(0.25, description="seconds between advertisements")
-    interface: Interface | None = Field(None, description="default: the interface with the host's address")
+    interface: Interface | None = Field(None, description="holds the VIPs; default: the one in each VIP's subnet")
 
 
 class Network(Section):

@@ -109,7 +109,7 @@ def check_vips(cluster: Cluster) -> Iterator[Issue]:
 def _check_vip(where: Location, address: IPv4Address, cluster: Cluster) -> Iterator[Issue]:
     hosts, allowed = cluster.vip_hosts, cluster.settings.network.hosts
     role = "load-balancer" if hosts == cluster.load_balancers else "control-plane"
-    hint = "set network.hosts: [CIDR, …] if the hosts' subnets do include it"
+    hint = "set network.hosts: [CIDR, …] if the hosts' subnets do include it, also on a second interface"
     if reason := unusable_reason(address):
         yield Issue(where, f"{address} cannot be a VIP: {reason}")
     elif owner := next((host for host in cluster.hosts if host.address == address), None):
@@ -118,6 +118,8 @@ def _check_vip(where: Location, address: IPv4Address, cluster: Cluster) -> Itera
     elif allowed:
         if not any(address in subnet for subnet in allowed):
             yield Issue(where, f"the VIP {address} is outside network.hosts")
+    elif cluster.settings.keepalived.interface:
+        return  # only preflight knows the subnet of that interface
     elif hosts and not _shares_subnet(address, hosts, WIDEST_PREFIX):
         yield Issue(where, f"the VIP {address} is not in the subnet of the {role} hosts ({hosts[0].address} …)", hint)
     elif hosts and not _shares_subnet(address, hosts, LIKELY_PREFIX):

@@ -10,7 +10,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from kbootstrap.components.control_plane.backup import DIRECTORY
-from kbootstrap.components.host.system import HOSTS_FILE
+from kbootstrap.components.host.hosts_file import HOSTS_FILE
 from kbootstrap.errors import CommandFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts

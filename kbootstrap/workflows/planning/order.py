@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from kbootstrap.components.control_plane.etcd import INITIAL_CLUSTER
-from kbootstrap.components.host.system import HOSTS_FILE
+from kbootstrap.components.host.hosts_file import HOSTS_FILE
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.order import HostOrder
 from kbootstrap.model.cluster import Cluster

@@ -14,6 +14,7 @@ from kbootstrap.workflows.preflight.disks import check_disks, disk_facts
 from kbootstrap.workflows.preflight.dns import DNS_FACTS, check_dns
 from kbootstrap.workflows.preflight.finding import HostCheck, PreflightFinding
 from kbootstrap.workflows.preflight.firewalls import FIREWALL_FACTS, check_firewalls
+from kbootstrap.workflows.preflight.kernel import check_kernel, kernel_facts
 from kbootstrap.workflows.preflight.machine import check_machine, machine_facts
 from kbootstrap.workflows.preflight.network import check_network, check_uniqueness, network_facts
 from kbootstrap.workflows.preflight.software import SOFTWARE_FACTS, check_software
@@ -21,6 +22,7 @@ from kbootstrap.workflows.preflight.sysctls import check_sysctls
 
 HOST_CHECKS: tuple[HostCheck, ...] = (
     check_machine,
+    check_kernel,
     check_disks,
     check_network,
     check_dns,
@@ -34,6 +36,7 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that the preflight checks need in addition to the host's identity."""
     return [
         *machine_facts(cluster, host),
+        *kernel_facts(host),
         *disk_facts(host),
         *network_facts(cluster, host),
         *(DNS_FACTS if host.is_node else ()),

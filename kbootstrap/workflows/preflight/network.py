@@ -10,7 +10,7 @@ from kbootstrap.components.node.flannel import LINK
 from kbootstrap.components.node.other_networks import BRIDGE
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.neighbours import Neighbour
-from kbootstrap.facts.system.identity import HostIdentity, Identity
+from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
 from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster, Host
@@ -36,7 +36,7 @@ def _neighbor_fact(vip: IPv4Address) -> Neighbour:
 
 
 def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
-    """Check that the host has its address, and that the VIPs are in the same subnet."""
+    """Check that the host has its address, and an interface in the subnet of each VIP that it may hold."""
     identity = facts[Identity()]
     if host.is_node:
         yield from _shadowed_routes(cluster, host, identity, new=not facts[IS_MANAGED])
@@ -50,15 +50,48 @@ def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
             f" that differs: {host.name}: {{address: …, ssh_address: …}}",
         )
         return
-    subnets = ", ".join(str(address.network) for address in own.addresses)
+    named = cluster.settings.keepalived.interface
+    chosen = next((interface for interface in identity.interfaces if interface.name == named), None)
+    if named and chosen is None and host in cluster.vip_hosts:
+        yield PreflightFinding(
+            host.name,
+            "network",
+            f"has no interface {named} for the VIP; it has {_addresses(identity)}",
+            "remove `keepalived.interface`: by default, each host uses its interface in the VIP's subnet",
+        )
+        return
     for vip in _vips_of(cluster, host):
-        if not any(vip in address.network for address in own.addresses):
+        suitable = keepalived.interface_in_subnet(identity, host, vip)
+        interface = chosen or suitable or own
+        if not any(vip in address.network for address in interface.addresses):
+            subnets = ", ".join(str(address.network) for address in interface.addresses) or "no address"
             yield PreflightFinding(
                 host.name,
                 "network",
-                f"the VIP {vip} is outside the subnet of {own.name} ({subnets}), the interface that would hold it",
-                "choose a free address in that subnet as the VIP",
+                f"the VIP {vip} is outside the subnet of {interface.name} ({subnets}), which would hold it",
+                _subnet_hint(cluster, interface, suitable),
+                # Earlier releases accepted any interface for a VIP in the subnet of the host's address.
+                fatal=not (facts[IS_MANAGED] and suitable == own),
             )
+
+
+def _subnet_hint(cluster: Cluster, interface: Interface, suitable: Interface | None) -> str:
+    if suitable is not None:
+        return f"remove `keepalived.interface`, and {suitable.name} will hold the VIP"
+    if not interface.addresses:
+        return f"on the host: give {interface.name} an address in the VIP's subnet"
+    if all(address.network.num_addresses == 1 for address in interface.addresses):
+        return f"a network of /32 addresses (GCP, Hetzner Cloud) cannot carry a VIP: {_without_vip(cluster)}"
+    return "choose a free address in that subnet as the VIP"
+
+
+def _without_vip(cluster: Cluster) -> str:
+    """The inventory edit that builds the cluster without a VIP."""
+    balancers = "remove the load-balancer hosts and their settings, and " if cluster.load_balancers else ""
+    return (
+        f"{balancers}replace the endpoint with cluster: {{endpoint: {{mode: local}}}},"
+        " or with the provider's load balancer, cluster: {endpoint: {address: …}}"
+    )
 
 
 def _shadowed_routes(cluster: Cluster, host: Host, identity: HostIdentity, *, new: bool) -> Iterator[PreflightFinding]:
@@ -127,7 +160,8 @@ def _foreign_vip(
                 host.name,
                 "network",
                 f"another machine ({mac}) responds for the VIP {vip}",
-                "choose a free address as the VIP, or remove it from that machine",
+                "choose a free address as the VIP, or remove it from that machine; a network that responds for every"
+                f" address (Azure) cannot carry a VIP: {_without_vip(cluster)}",
             )
 
 

@@ -18,6 +18,7 @@ from kbootstrap.components.endpoint.handover import TABLE as HANDOVER_TABLE
 from kbootstrap.components.endpoint.keepalived import MASQUERADE_TABLE
 from kbootstrap.components.footprint import ALL_UNITS
 from kbootstrap.components.host import system as host_files
+from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import PRESET
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet
 from kbootstrap.components.node.network_policies import delete_ipsets, list_ipsets
@@ -40,7 +41,6 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
 from kbootstrap.steps.apt import WAIT_FOR_LOCK
-from kbootstrap.steps.block import Block
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import REPLACED, Step, quote
@@ -295,9 +295,10 @@ def programs(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
 
 def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
     """Return the steps that revert /etc/hosts, kernel and journal settings, system users, swap and OS packages."""
-    files = (host_files.MODULES_FILE, host_files.SYSCTL_LINK, SYSCTL_FILE, host_files.JOURNAL_FILE, edge.ROTATION)
+    kernel = (host_files.MODULES_FILE, host_files.SYSCTL_LINK, SYSCTL_FILE, flannel.OFFLOAD_RULE)
+    files = (*kernel, host_files.JOURNAL_FILE, edge.ROTATION)
     steps: list[Step] = [
-        Block(host_files.HOSTS_FILE, "kbootstrap", ""),
+        *host_entries(""),
         _run_if_found(
             "remove kernel and journal settings",
             f"rm -f {_joined(files)}\nsystemctl restart systemd-journald",

@@ -148,5 +148,5 @@ def _path_advice(settings: Settings, *, remote: bool) -> str:
         return "look for a firewall or a NetworkPolicy that drops traffic between pods"
     return (
         f"open UDP port {settings.flannel.port} between all nodes (`kbootstrap preflight` tests it);"
-        " on VMware, on each node: ethtool -K flannel.1 tx-checksum-ip-generic off"
+        " VMware NSX drops VXLAN on port 8472, so choose another there: flannel: {port: 8473}"
     )

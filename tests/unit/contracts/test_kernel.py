@@ -1,4 +1,4 @@
-"""How the kernel treats file capabilities: the binary in the published CoreDNS image has one."""
+"""How the kernel treats file capabilities, as in the published CoreDNS image, and the restrictions of containers."""
 
 import os
 import shutil
@@ -9,9 +9,35 @@ import pytest
 
 from kbootstrap.components.cluster.core_addons import coredns
 from kbootstrap.components.cluster.manifests import Manifests
+from kbootstrap.workflows.preflight.kernel import IN_INITIAL_USER_NAMESPACE, READS_KERNEL_LOG, can_have
 from tests.golden.contexts import TOPOLOGIES, ctx
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0 or shutil.which("setcap") is None, reason="needs root and libcap2-bin")
+
+LXC = """\
+set -e
+mount --bind -o nodev /dev/kmsg /dev/kmsg
+zero=$(mktemp); echo 0 >"$zero"; mount --bind -o ro "$zero" /proc/sys/vm/overcommit_memory; rm "$zero"
+"""
+"""Imitates an LXC container in the current mount namespace."""
+UNDO_LXC = "umount --lazy /dev/kmsg /proc/sys/vm/overcommit_memory"
+
+
+def succeeds(script: str, *namespaces: str) -> bool:
+    return subprocess.run(["unshare", "--mount", *namespaces, "sh", "-c", script], check=False).returncode == 0
+
+
+@pytest.mark.skipif(not Path("/dev/kmsg").exists(), reason="needs /dev/kmsg")
+def test_preflight_detects_the_restrictions_of_an_lxc_container() -> None:
+    overcommit = can_have("vm.overcommit_memory", "1").command
+    assert succeeds(f"{LXC}! ({READS_KERNEL_LOG.command}) && ! ({overcommit})")
+    assert succeeds(f"{LXC}{can_have('vm.overcommit_memory', '0').command}")
+    assert succeeds(f"{LXC}{UNDO_LXC}\n{READS_KERNEL_LOG.command}\n{overcommit}")
+
+
+def test_preflight_detects_a_user_namespace() -> None:
+    assert succeeds(IN_INITIAL_USER_NAMESPACE.command)
+    assert succeeds(f"! ({IN_INITIAL_USER_NAMESPACE.command})", "--map-root-user")
 
 
 def test_the_published_coredns_can_be_executed_in_its_pod(tmp_path: Path) -> None:

@@ -7,7 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.components.control_plane.etcd import initial_cluster
-from kbootstrap.components.host.system import HOSTS_FILE, host
+from kbootstrap.components.host.hosts_file import HOSTS_FILE
+from kbootstrap.components.host.system import host
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.order import HostOrder
 from kbootstrap.steps.block import Block

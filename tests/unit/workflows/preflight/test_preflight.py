@@ -232,6 +232,7 @@ def neighbour(name: str) -> Neighbour:
 def test_a_vip_held_by_another_machine() -> None:
     [problem] = errors_of("cp1", {neighbour("cp1"): "06:9b:10:59:5c:49"})
     assert "another machine (06:9b:10:59:5c:49) responds for the VIP 198.18.0.100" in problem.message
+    assert "{endpoint: {mode: local}}" in str(problem.hint)
 
 
 def test_a_vip_held_by_the_cluster_passes() -> None:
