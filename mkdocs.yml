@@ -17,6 +17,7 @@ nav:
   - Tutorial: tutorial.md
   - How-to guides:
       - Install:
+          - how-to/install.md
           - how-to/ssh.md
           - how-to/offline.md
           - how-to/proxy.md

@@ -63,6 +63,14 @@ SUITES = {
         versions=(NEWER,),
         stop_at_failure=True,
     ),
+    "laptop": Suite(
+        "A stand-in for a Mac as the control machine, without root",
+        5,
+        "laptop",
+        versions=(NEWER,),
+        artifacts=("helm",),
+        stop_at_failure=True,
+    ),
     "lab": Suite("The lab itself, with up to 50 hosts", 6, "lab"),
     "hosts": Suite(
         "Minimal and customized hosts; networks that drop VXLAN, VRRP or the VIP", 8, "hosts", stop_at_failure=True

@@ -9,7 +9,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
@@ -19,20 +18,18 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.rehearsal.apiserver import Api, start_apiserver
-from kbootstrap.workflows.rehearsal.etcd import NAME, Binaries, Member, _credentials, _is_healthy
+from kbootstrap.workflows.rehearsal.etcd import ETCD_BINARIES, NAME, Member, _credentials, _is_healthy
 from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, LocalScratch, free_ports, wait_until_ready
 from tests.unit.workflows.restore.backups import CLUSTER, BackupFactory
 
 KUBERNETES = "1.36.4"
 
 
-def programs() -> tuple[Binaries, str]:
+def programs() -> tuple[dict[str, Path], str]:
     """Return the real binaries and the etcd version."""
     release = load_catalogue().release(Version.parse(KUBERNETES))
-    names = {"etcd": "etcd", "etcdctl": "etcdctl", "etcdutl": "etcdutl", "apiserver": "kube-apiserver"}
-    wanted: dict[str, ArtifactRef] = {field: release.ref(name) for field, name in names.items()}
-    found = get_artifacts(list(wanted.values()), SourceSettings(), default_cache())
-    return Binaries(**{field: found[ref].path for field, ref in wanted.items()}), release.etcd
+    found = get_artifacts([*map(release.ref, (*ETCD_BINARIES, "kube-apiserver"))], SourceSettings(), default_cache())
+    return {ref.name: artifact.path for ref, artifact in found.items()}, release.etcd
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +37,7 @@ class SmallCluster:
     """A control plane without hosts."""
 
     scratch: LocalScratch
-    programs: Binaries
+    programs: dict[str, Path]
     etcd: str
     maker: BackupFactory
     member: Member
@@ -63,7 +60,7 @@ class SmallCluster:
         snapshot.unlink(missing_ok=True)
         self.member.run_etcdctl(self.scratch, "snapshot", "save", str(snapshot))
         output = self.scratch.run(
-            (self.programs.etcdutl, "snapshot", "status", snapshot, "--write-out=json"), seconds=60
+            (self.programs["etcdutl"], "snapshot", "status", snapshot, "--write-out=json"), seconds=60
         )
         status = json.loads(output)
         hashed = json.loads(self.member.run_etcdctl(self.scratch, "endpoint", "hashkv", f"--rev={status['revision']}"))
@@ -99,10 +96,10 @@ def small_cluster(directory: Path) -> Iterator[SmallCluster]:
     with private_dir() as place:
         scratch = _WithWebhooks(place)
         client, peer = (f"https://{LOOPBACK}:{port}" for port in free_ports(2))
-        member = _credentials(scratch, pki, client, tools.etcdctl)
+        member = _credentials(scratch, pki, client, tools["etcdctl"])
         scratch.start(
             "etcd",
-            (tools.etcd, f"--name={NAME}", f"--data-dir={place}/data", f"--listen-client-urls={client}",
+            (tools["etcd"], f"--name={NAME}", f"--data-dir={place}/data", f"--listen-client-urls={client}",
              f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}",
              f"--initial-advertise-peer-urls={peer}", f"--initial-cluster={NAME}={peer}",
              f"--cert-file={member.certificate}", f"--key-file={member.key}",
@@ -110,7 +107,7 @@ def small_cluster(directory: Path) -> Iterator[SmallCluster]:
              f"--peer-key-file={member.key}", f"--peer-trusted-ca-file={member.ca}", "--unsafe-no-fsync"),
         )  # fmt: skip
         wait_until_ready(scratch, "etcd", lambda: _is_healthy(scratch, member), seconds=60)
-        api = start_apiserver(scratch, tools.apiserver, keys, pki, member)
+        api = start_apiserver(scratch, tools["kube-apiserver"], keys, pki, member)
         try:
             yield SmallCluster(scratch, tools, etcd, BackupFactory(directory, pki=pki), member, api)
         finally:

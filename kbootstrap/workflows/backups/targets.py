@@ -1,4 +1,4 @@
-"""Access backup targets with this machine's rclone, which works even if every host of the cluster is lost."""
+"""Access backup targets with rclone on this machine, which works even if every host of the cluster is lost."""
 
 import json
 import os
@@ -10,16 +10,17 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.components.control_plane.backup import rclone_config, remote_path
-from kbootstrap.errors import CommandFailed
+from kbootstrap.errors import ArtifactError, CommandFailed
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.facts.installed.changes import CHANGES
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
-from kbootstrap.workflows.planning.artifacts import read_inventory_files
+from kbootstrap.workflows.planning.artifacts import read_inventory_files, release_of
+from kbootstrap.workflows.planning.local_commands import local_binary
 
 LIST_SECONDS = 60.0
 COPY_SECONDS = 3600.0
-_RCLONE = ("rclone", "--contimeout=10s", "--timeout=60s", "--retries=2", "--low-level-retries=2")
+_OPTIONS = ("--contimeout=10s", "--timeout=60s", "--retries=2", "--low-level-retries=2")
 _NO_SUCH_DIRECTORY = 3
 """rclone's exit code for a missing directory, and also for a missing bucket."""
 
@@ -31,6 +32,7 @@ class TargetDirectory:
     name: str
     path: str
     config: Path
+    binary: str = "rclone"
 
     def names(self) -> Sequence[str]:
         """List the file names; empty if the directory does not exist."""
@@ -88,7 +90,7 @@ class TargetDirectory:
     def _rclone(
         self, *arguments: str, stdin: bytes = b"", timeout: float = COPY_SECONDS
     ) -> subprocess.CompletedProcess[bytes]:
-        command = [*_RCLONE, "--config", str(self.config), *arguments]
+        command = [self.binary, *_OPTIONS, "--config", str(self.config), *arguments]
         # Without the variables that could select other accounts than those in the inventory.
         env = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_"))}
         try:
@@ -105,12 +107,16 @@ class TargetDirectory:
 
 @contextmanager
 def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[TargetDirectory, ...]]:
-    """Yield the inventory's backup targets, except directories on hosts. Empty if this machine has no rclone."""
+    """Yield the inventory's backup targets, except directories on hosts. Empty if rclone is unavailable."""
     settings = cluster.settings.backup
     remote = {name: target for name, target in settings.targets.items() if target.type != "local"}
-    if remote and shutil.which("rclone") is None:
-        emit(Note("this machine has no rclone: the targets cannot be queried from here", level="warning"))
-        remote = {}
+    rclone = shutil.which("rclone") or ""  # first, so that a recovery does not depend on a download
+    if remote and not rclone:
+        try:
+            rclone = str(local_binary(cluster, release_of(cluster).ref("rclone"), emit))
+        except ArtifactError as error:
+            emit(Note(f"{error.message}; without rclone, the targets cannot be queried from here", level="warning"))
+            remote = {}
     with private_dir() as directory:
         config = directory / "rclone.conf"
         config.touch(mode=0o600)
@@ -121,5 +127,6 @@ def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[Targ
                 emit(Note(message, level="warning"))
         config.write_bytes(rclone_config(settings, read_inventory_files(cluster), known_hosts) if remote else b"")
         yield tuple(
-            TargetDirectory(name, remote_path(name, target, cluster.name), config) for name, target in remote.items()
+            TargetDirectory(name, remote_path(name, target, cluster.name), config, rclone)
+            for name, target in remote.items()
         )

@@ -36,7 +36,8 @@ from kbootstrap.workflows.planning.artifacts import (
     with_artifact_settings,
 )
 from kbootstrap.workflows.planning.charts import ChartPlanner
-from kbootstrap.workflows.planning.helm import Helm
+from kbootstrap.workflows.planning.helm import local_helm
+from kbootstrap.workflows.planning.local_commands import local_binary
 from kbootstrap.workflows.planning.manifests import load_user_objects
 from kbootstrap.workflows.planning.registry_images import user_images
 from kbootstrap.workflows.planning.remote_charts import fetch_chart
@@ -123,10 +124,9 @@ def _fetch_all(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]
         ref.name: artifact
         for ref, artifact in fetch_artifacts(cluster, wanted_artifacts(cluster, *tools), emit).items()
     }
-    proxy = cluster_proxy(cluster)
     planning = None
     if charts:
-        helm = Helm(found["helm"].path, proxy.environment if proxy else {})
+        helm = local_helm(cluster, emit)
         yield from (fetch_chart(chart, cluster, helm, cache) for chart in charts if chart.is_remote)
         planning = ChartPlanner(cluster, (), None, helm, cache=cache, addon_charts=of_addons)
         found |= addon_images(cluster, helm, cache, emit)
@@ -136,9 +136,11 @@ def _fetch_all(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]
     )
     if cluster.settings.registry.on:
         emit(Progress("images of manifests and charts", 0, None, "steps"))
-        manifests = load_user_objects(cluster, found["kubectl"].path, cache)
+        manifests = load_user_objects(cluster, cache, emit)
         sent = [artifact.reference for artifact in found.values() if artifact.reference]
-        images = user_images(cluster, manifests, planning, sent, cache, found["crane"].path)
+        images = user_images(
+            cluster, manifests, planning, sent, cache, local_binary(cluster, release.ref("crane"), emit)
+        )
         yield from (image.archive for image in images)
         emit(Progress("images of manifests and charts", 1, 1, "steps"))
     elif cluster.settings.manifests or cluster.settings.charts:

@@ -4,7 +4,6 @@ import base64
 import json
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -13,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
-from kbootstrap.errors import CommandFailed, InvalidInput
+from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.ca import CA
@@ -26,10 +25,10 @@ from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.objects.api import Key, Listing, ObjectApi
 from kbootstrap.workflows.objects.kinds import TRANSIENT
 from kbootstrap.workflows.objects.scope import Scope
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts
+from kbootstrap.workflows.planning.local_commands import local_binary
 from kbootstrap.workflows.rehearsal.apiserver import READER
 from kbootstrap.workflows.rehearsal.etcd import CERTIFICATE_DAYS
-from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, START_SECONDS, LocalScratch
+from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, LocalScratch
 from kbootstrap.workflows.rehearsal.serve import scratch_apiserver, scratch_etcd
 
 _OTHER_SERVER = re.compile(r"--(kubeconfig|server|context|cluster)(=|$)|-s")
@@ -82,15 +81,8 @@ def require_kubectl_arguments(arguments: Sequence[str]) -> None:
 
 
 def find_kubectl(cluster: Cluster, backup: OpenBackup, emit: Sink) -> Path:
-    """Return the kubectl of the backup's release or, if this machine cannot run it, the one in PATH."""
-    ref = ArtifactRef("kubectl", backup.archive.manifest.kubernetes)
-    binary = fetch_artifacts(cluster, [ref], emit)[ref].path
-    with private_dir() as directory, suppress(CommandFailed):
-        LocalScratch(directory).run((binary, "version", "--client"), seconds=START_SECONDS)
-        return binary
-    if found := shutil.which("kubectl"):
-        return Path(found)
-    raise CommandFailed(f"this machine cannot run {binary}, and has no kubectl in PATH", hint="install kubectl")
+    """Return the kubectl of the backup's release for this machine. Raises ArtifactError."""
+    return local_binary(cluster, ArtifactRef("kubectl", backup.archive.manifest.kubernetes), emit)
 
 
 def run_kubectl(binary: Path, arguments: Sequence[str], port: int, ca: CA) -> int:

@@ -3,16 +3,17 @@
 import json
 import os
 import shlex
-import shutil
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from kbootstrap.errors import CommandFailed
+from kbootstrap.events import Sink
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.charts import OCI, Chart
 from kbootstrap.model.sections.registries import Registry
-from kbootstrap.workflows.planning.local_commands import run_local
+from kbootstrap.workflows.planning.artifacts import cluster_proxy, release_of
+from kbootstrap.workflows.planning.local_commands import local_binary, run_local
 
 _PLAIN_HTTP_ERROR = "server gave HTTP response to HTTPS client"
 _MISSING_DEPENDENCIES_ERROR = "missing in charts/ directory"
@@ -20,7 +21,7 @@ _MISSING_DEPENDENCIES_ERROR = "missing in charts/ directory"
 
 @dataclass(frozen=True, slots=True)
 class Helm:
-    """Runs Helm on this machine: the binary fetched for the hosts or, if that cannot run here, the user's own.
+    """Runs a Helm binary on this machine.
 
     `environment` holds the HTTP proxy variables, which are added to the user's environment.
     """
@@ -75,14 +76,13 @@ class Helm:
 
     def _run(self, command: str, *arguments: str, hint: str | None = None) -> str:
         environment = {**os.environ, **self.environment}
-        for program in filter(None, (str(self.binary), shutil.which("helm"))):
-            with suppress(OSError):
-                line = [program, command, *arguments]
-                return run_local(f"helm {command}", line, environment=environment, hint=hint)
-        raise CommandFailed(
-            f"cannot run `helm {command}`: the Helm binary fetched for the hosts does not run on this machine",
-            hint="install Helm on this machine",
-        )
+        return run_local(f"helm {command}", [str(self.binary), command, *arguments], environment=environment, hint=hint)
+
+
+def local_helm(cluster: Cluster, emit: Sink) -> Helm:
+    """Return Helm for this machine, with the inventory's HTTP proxy. Raises ArtifactError."""
+    proxy = cluster_proxy(cluster)
+    return Helm(local_binary(cluster, release_of(cluster).ref("helm"), emit), proxy.environment if proxy else {})
 
 
 def _tls_options(registry: Registry | None) -> Iterator[str]:

@@ -35,9 +35,9 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.leaders import leaders_last
 from kbootstrap.workflows.hosts.parallel import on_all, on_all_streamed
 from kbootstrap.workflows.planning.addon_images import addon_images
-from kbootstrap.workflows.planning.artifacts import ClusterArtifacts, fetch_cluster_artifacts
+from kbootstrap.workflows.planning.artifacts import ClusterArtifacts, fetch_cluster_artifacts, release_of
 from kbootstrap.workflows.planning.charts import ChartPlanner, needs_helm
-from kbootstrap.workflows.planning.helm import Helm
+from kbootstrap.workflows.planning.helm import Helm, local_helm
 from kbootstrap.workflows.planning.manifests import load_user_objects
 from kbootstrap.workflows.planning.order import RECORDED_ORDER, in_recorded_order
 from kbootstrap.workflows.planning.registry_images import user_images
@@ -139,12 +139,12 @@ def build_plan(
     extra_binaries = [*(["helm"] if needs_helm(cluster, facts) else []), *(["crane"] if has_images else [])]
     artifacts = fetch_cluster_artifacts(cluster, facts, connections, emit, more=extra_binaries)
     components = {name for phase in playbook.phases for name in phase.components}
-    kubectl = artifacts.artifacts["kubectl"].path if INVENTORY_OBJECTS in components else None
-    manifests = load_user_objects(cluster, kubectl, default_cache()) if kubectl else {}
-    planning = _chart_planner(cluster, facts, connections, artifacts, playbook) if CHARTS in components else None
+    manifests = load_user_objects(cluster, default_cache(), emit) if INVENTORY_OBJECTS in components else {}
+    helm = local_helm(cluster, emit) if "helm" in extra_binaries and components & {CHARTS, NODE_IMAGES} else None
+    planning = _chart_planner(cluster, facts, connections, helm, playbook) if helm and CHARTS in components else None
     charts = planning.steps() if planning else ()
-    if NODE_IMAGES in components and "helm" in artifacts.artifacts:
-        of_addons = addon_images(cluster, _helm(artifacts), default_cache(), emit)
+    if helm and NODE_IMAGES in components:
+        of_addons = addon_images(cluster, helm, default_cache(), emit)
         artifacts = replace(artifacts, artifacts={**artifacts.artifacts, **of_addons})
     if has_images and REGISTRY_IMAGES in components:
         sent = [artifact.reference for artifact in artifacts.artifacts.values() if artifact.reference]
@@ -205,22 +205,16 @@ def _chart_planner(
     cluster: Cluster,
     facts: Mapping[str, Facts],
     connections: Mapping[str, Connection],
-    artifacts: ClusterArtifacts,
+    helm: Helm,
     playbook: Playbook,
 ) -> ChartPlanner | None:
     """Return the chart planner, if the run includes the host that charts are installed from."""
-    if "helm" not in artifacts.artifacts or cluster.first_control_plane.name not in connections:
+    if cluster.first_control_plane.name not in connections:
         return None
     api_hosts = (connection for name, connection in connections.items() if facts[name].get(RELEASES, None) is not None)
     known, is_new_version = known_releases(facts), playbook.name in VERSION_PLAYBOOKS
-    added = addon_files.charts(cluster, artifacts.release)
-    return ChartPlanner(
-        cluster, known, next(api_hosts, None), _helm(artifacts), is_new_version=is_new_version, addon_charts=added
-    )
-
-
-def _helm(artifacts: ClusterArtifacts) -> Helm:
-    return Helm(artifacts.artifacts["helm"].path, artifacts.http_proxy.environment if artifacts.http_proxy else {})
+    added = addon_files.charts(cluster, release_of(cluster))
+    return ChartPlanner(cluster, known, next(api_hosts, None), helm, is_new_version=is_new_version, addon_charts=added)
 
 
 def _steps(

@@ -16,6 +16,7 @@ from kbootstrap.workflows.archives.manifest import Manifest
 from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, Rejected, ScratchEnvironment, wait_until_ready
 
 NAME = "rehearsal"
+ETCD_BINARIES = ("etcd", "etcdctl", "etcdutl")
 CERTIFICATE_DAYS = 1
 QUOTA_BYTES = 16 * 2**30
 """Twice etcd's recommended maximum, so that a database that had reached its quota still starts."""
@@ -25,20 +26,6 @@ REQUEST_BYTES = 32 * 2**20
 READ_SECONDS = 300.0
 START_SECONDS = 120.0
 COMMAND_SECONDS = 60.0
-
-
-@dataclass(frozen=True, slots=True)
-class Binaries:
-    """The paths of the etcd and kube-apiserver binaries that a backup is tested with."""
-
-    etcd: Path
-    etcdctl: Path
-    etcdutl: Path
-    apiserver: Path
-
-    def copy_to(self, place: ScratchEnvironment) -> "Binaries":
-        """Make the binaries available in a scratch environment, and return their paths there."""
-        return Binaries(*(place.add_file(file) for file in (self.etcd, self.etcdctl, self.etcdutl, self.apiserver)))
 
 
 def require_snapshot(scratch: ScratchEnvironment, etcdutl: Path, database: Path, manifest: Manifest) -> None:
@@ -89,19 +76,24 @@ class Member:
 
 
 def start_member(
-    scratch: ScratchEnvironment, binaries: Binaries, database: Path, manifest: Manifest, pki: Pki, bump: int = 0
+    scratch: ScratchEnvironment,
+    binaries: Mapping[str, Path],
+    database: Path,
+    manifest: Manifest,
+    pki: Pki,
+    bump: int = 0,
 ) -> Member:
     """Restore the snapshot in the scratch environment, and return a one-member etcd running on it. Raises Unproven.
 
     `bump` is added to its revision.
     """
     client, peer = (f"https://{LOOPBACK}:{port}" for port in scratch.ports(2))
-    member = _credentials(scratch, pki, client, binaries.etcdctl)
+    member = _credentials(scratch, pki, client, binaries["etcdctl"])
     cluster = (f"--name={NAME}", f"--initial-cluster={NAME}={peer}", f"--initial-advertise-peer-urls={peer}")
     data = scratch.path("data")
     try:
         scratch.run(
-            (binaries.etcdutl, "snapshot", "restore", database, f"--data-dir={data}", *cluster,
+            (binaries["etcdutl"], "snapshot", "restore", database, f"--data-dir={data}", *cluster,
              f"--initial-cluster-token={manifest.id}-{NAME}",
              *((f"--bump-revision={bump}", "--mark-compacted") if bump else ())),
             seconds=READ_SECONDS,
@@ -126,7 +118,7 @@ def start_member(
         "unsafe-no-fsync": "true",  # the data is discarded
         "log-level": "warn",
     }
-    scratch.start("etcd", (binaries.etcd, *cluster, *(f"--{name}={value}" for name, value in arguments.items())))
+    scratch.start("etcd", (binaries["etcd"], *cluster, *(f"--{name}={value}" for name, value in arguments.items())))
     wait_until_ready(scratch, "etcd", lambda: _is_healthy(scratch, member), seconds=START_SECONDS)
     return member
 

@@ -55,7 +55,7 @@ def host_scratch(connection: Connection, needed_bytes: int, parent: str = PARENT
 
 @dataclass(slots=True)
 class HostScratch:
-    """A temporary directory on a host for testing a backup. Its processes run at the lowest CPU priority."""
+    """A temporary directory on a host for testing a backup. Its processes get CPU last, and OOM kills first."""
 
     connection: Connection
     directory: Path
@@ -87,7 +87,7 @@ class HostScratch:
 
     def start(self, name: str, argv: Sequence[object]) -> None:
         command = " ".join(quote(word) for word in argv)
-        process = f"echo $$ >{name}.pid; exec nice -n 19 {command}"
+        process = f"echo $$ >{name}.pid; echo 1000 >/proc/self/oom_score_adj; exec nice -n 19 {command}"
         begin = f"sh -c {quote(process)}; echo $? >{name}.exit"
         self.connection.run(
             f"cd {self.directory} && umask 077 && setsid sh -c {quote(begin)} >{name}.log 2>&1 </dev/null &"

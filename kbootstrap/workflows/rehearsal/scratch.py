@@ -49,7 +49,7 @@ def command_error(code: int, command: str, output: str, host: str | None = None)
 
 
 def why_not_runnable(scratch: "ScratchEnvironment", etcdutl: Path) -> str:
-    """Why the environment cannot run the hosts' binaries (another architecture, a noexec mount); empty if it can."""
+    """Why the environment cannot run its binaries, as on a noexec mount; empty if it can."""
     try:
         scratch.run((etcdutl, "version"), seconds=START_SECONDS)
     except CommandFailed as error:

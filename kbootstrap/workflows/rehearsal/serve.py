@@ -1,37 +1,37 @@
 """Serve a backup from a scratch etcd and API server, on this machine or on a host."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.ca import Pki
-from kbootstrap.private import private_dir
+from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.backup_keys import backup_pki
 from kbootstrap.workflows.archives.errors import Unproven
 from kbootstrap.workflows.archives.manifest import Manifest
 from kbootstrap.workflows.archives.opening import OpenBackup
 from kbootstrap.workflows.converge.phases import reported_phase
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts
+from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
 from kbootstrap.workflows.rehearsal.apiserver import Api, start_apiserver
 from kbootstrap.workflows.rehearsal.etcd import (
-    Binaries,
+    ETCD_BINARIES,
     Member,
     count_keys,
     require_contents,
     require_snapshot,
     start_member,
 )
-from kbootstrap.workflows.rehearsal.on_host import host_scratch
+from kbootstrap.workflows.rehearsal.placement import Equipped, NotRunnableHere, scratch_here, scratch_on
 from kbootstrap.workflows.rehearsal.replay import replay
-from kbootstrap.workflows.rehearsal.scratch import INCONCLUSIVE, LocalScratch, ScratchEnvironment, why_not_runnable
+from kbootstrap.workflows.rehearsal.scratch import ScratchEnvironment
 
-SPARE_BYTES = 512 * 2**20
-"""Space needed on a host for the binaries and etcd's WAL, in addition to two copies of the database."""
+SPARE_BYTES = 256 * 2**20
+"""Space needed on a host for etcd's WAL, in addition to the binaries and two copies of the database."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class ScratchEtcd:
     """A scratch etcd with a backup's data. `keys` counts its keys; `hash_compared` is about the snapshot's hash."""
 
     scratch: ScratchEnvironment
-    binaries: Binaries
+    binaries: Mapping[str, Path]
     member: Member
     pki: Pki
     keys: int
@@ -50,19 +50,15 @@ class ScratchEtcd:
 def scratch_etcd(cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | None = None) -> Iterator[ScratchEtcd]:
     """Verify a backup's snapshot, start an etcd on it and replay the backup's changes. Raises BackupUnusable.
 
-    `on` names the host to run it on; the default is this machine, if it can run the hosts' binaries.
+    `on` names the host to run it on; the default is this machine, or a control-plane host if it cannot run here.
     """
     manifest, pki = backup.archive.manifest, backup_pki(backup.archive.keys, cluster.name)
     with ExitStack() as stack:
         with reported_phase(emit, "programs"):
-            local = _fetch_binaries(cluster, manifest, emit)
-            on = on or _fallback_host(cluster, local, emit)
-            scratch = stack.enter_context(_open_scratch(cluster, on, manifest))
-            binaries, database = local.copy_to(scratch), scratch.add_file(backup.archive.database)
-            if on and (reason := why_not_runnable(scratch, binaries.etcdutl)):
-                raise CommandFailed(reason, host=on, hint=INCONCLUSIVE)
+            scratch, binaries = _open_scratch(stack, cluster, on, manifest, emit)
+            database = scratch.add_file(backup.archive.database)
         with reported_phase(emit, "snapshot"):
-            require_snapshot(scratch, binaries.etcdutl, database, manifest)
+            require_snapshot(scratch, binaries["etcdutl"], database, manifest)
         with reported_phase(emit, "etcd"):
             member = start_member(scratch, binaries, database, manifest, pki)
             hash_compared = require_contents(scratch, member, manifest)
@@ -75,19 +71,8 @@ def scratch_etcd(cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | Non
 def scratch_apiserver(etcd: ScratchEtcd, backup: OpenBackup, emit: Sink) -> Api:
     """Start an API server on a scratch etcd; it stops with that etcd. Raises Unproven."""
     with reported_phase(emit, "apiserver"), kms_aware(etcd.pki):
-        keys = backup.archive.keys
-        return start_apiserver(etcd.scratch, etcd.binaries.apiserver, keys, etcd.pki, etcd.member, read_only=True)
-
-
-def _fallback_host(cluster: Cluster, binaries: Binaries, emit: Sink) -> str | None:
-    """The host to rehearse on, a worker if there is one; None if this machine can run the binaries."""
-    with private_dir() as directory:
-        reason = why_not_runnable(LocalScratch(directory), binaries.etcdutl)
-    if not reason:
-        return None
-    host = next((host for host in cluster.hosts if host.is_only_worker), cluster.control_planes[-1])
-    emit(Note(f"{reason}; rehearsing on {host.name} instead (--on names another host)", level="warning"))
-    return host.name
+        keys, binary = backup.archive.keys, etcd.binaries["kube-apiserver"]
+        return start_apiserver(etcd.scratch, binary, keys, etcd.pki, etcd.member, read_only=True)
 
 
 @contextmanager
@@ -102,25 +87,34 @@ def kms_aware(pki: Pki) -> Iterator[None]:
         raise CommandFailed(error.message, output=error.output, hint=hint) from error
 
 
-@contextmanager
-def _open_scratch(cluster: Cluster, on: str | None, manifest: Manifest) -> Iterator[ScratchEnvironment]:
-    """Open a scratch environment on this machine or on a host. Raises InvalidInput for an unknown host."""
+def _open_scratch(stack: ExitStack, cluster: Cluster, on: str | None, manifest: Manifest, emit: Sink) -> Equipped:
+    """Open a scratch environment until `stack` is closed. Raises InvalidInput for an unknown host."""
+    wanted = [ArtifactRef(name, manifest.etcd) for name in ETCD_BINARIES]
+    wanted.append(ArtifactRef("kube-apiserver", manifest.kubernetes))
     if on is None:
-        with private_dir() as directory, ExitStack() as stack:
-            scratch = LocalScratch(directory)
-            stack.callback(scratch.stop)
-            yield scratch
-        return
-    host = next((host for host in cluster.hosts if host.name == on), None)
-    if host is None:
+        try:
+            return stack.enter_context(scratch_here(cluster, wanted, emit))
+        except NotRunnableHere as error:
+            connection = _fallback_host(stack, cluster, error.message, emit)
+    elif hosts := [host for host in cluster.hosts if host.name == on]:
+        connection = stack.enter_context(connect_hosts(cluster, hosts))[on]
+    else:
         raise InvalidInput(f"--on: there is no host named {on} in the inventory")
-    needed = 2 * manifest.db_bytes + SPARE_BYTES
-    with connect_hosts(cluster, [host]) as connections, host_scratch(connections[on], needed) as remote:
-        yield remote
+    return stack.enter_context(scratch_on(cluster, connection, wanted, 2 * manifest.db_bytes + SPARE_BYTES, emit))
 
 
-def _fetch_binaries(cluster: Cluster, manifest: Manifest, emit: Sink) -> Binaries:
-    refs = [ArtifactRef(name, manifest.etcd) for name in ("etcd", "etcdctl", "etcdutl")]
-    refs.append(ArtifactRef("kube-apiserver", manifest.kubernetes))
-    artifacts = fetch_artifacts(cluster, refs, emit)
-    return Binaries(*(artifacts[ref].path for ref in refs))
+def _fallback_host(stack: ExitStack, cluster: Cluster, reason: str, emit: Sink) -> Connection:
+    """Connect to the last reachable control-plane host; never to a worker, which must not get the cluster's keys.
+
+    Raises CommandFailed if there is none.
+    """
+    connections, failures = stack.enter_context(connect_reachable(cluster, cluster.control_planes))
+    if not connections:
+        raise CommandFailed(
+            f"{reason}, and no control-plane host can be reached to read the backup on",
+            output="\n".join(f"{name}: {error.message}" for name, error in failures.items()),
+            hint="run this on a Linux machine; `backup rehearse` can use any host, with --on",
+        )
+    name, connection = list(connections.items())[-1]
+    emit(Note(f"{reason}; rehearsing on {name} instead"))
+    return connection

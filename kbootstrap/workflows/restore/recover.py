@@ -38,9 +38,11 @@ from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.deletion import delete_nodes
 from kbootstrap.workflows.nodes.remaining import cluster_without
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts, release_of
+from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.planning.planner import InitialFacts
+from kbootstrap.workflows.rehearsal.etcd import ETCD_BINARIES
 from kbootstrap.workflows.rehearsal.on_host import HostScratch, host_scratch
+from kbootstrap.workflows.rehearsal.placement import binaries_for_host
 from kbootstrap.workflows.restore import survivors
 from kbootstrap.workflows.restore.liveness import require_lost, require_no_quorum
 from kbootstrap.workflows.restore.newer_backups import newer_backups
@@ -65,7 +67,6 @@ from kbootstrap.workflows.restore.validation import (
 )
 from kbootstrap.workflows.status.status import read_basic_status
 
-_PROGRAMS = ("etcd", "etcdctl", "etcdutl")
 _HAS_APISERVER = Succeeds(f"[ -e {STAMPS / kube_apiserver.UNIT} ]")
 
 
@@ -222,10 +223,9 @@ def _etcd_binaries(ready: PreparedRecovery, scratch: HostScratch) -> PurePath:
     installed = ETCD.path().parent
     if scratch.connection.run(f"cd {installed} && ./etcd --version && ./etcdctl version && ./etcdutl version").ok:
         return installed
-    wanted = {name: release_of(ready.cluster).ref(name) for name in _PROGRAMS}
-    found = fetch_artifacts(ready.cluster, list(wanted.values()), ready.run.emit)
-    for name, ref in wanted.items():
-        scratch.connection.put_file(str(found[ref].path), str(scratch.path(name)), mode=0o700)
+    wanted = [release_of(ready.cluster).ref(name) for name in ETCD_BINARIES]
+    for name, file in binaries_for_host(ready.cluster, scratch.connection, wanted, ready.run.emit).items():
+        scratch.connection.put_file(str(file), str(scratch.path(name)), mode=0o700)
     return scratch.directory
 
 

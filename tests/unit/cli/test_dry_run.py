@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -119,10 +120,7 @@ class World:
                 "_require_quorum": nothing,
                 "gather_pki": lambda *_: "keys",
             },
-            database: {
-                "_binaries": lambda _cluster, _emit, *names: [directory / "key" for _ in names],
-                "why_not_runnable": lambda *_: "this machine cannot run etcdutl",
-            },
+            database: {"scratch_here": Mock(side_effect=database.NotRunnableHere("this machine cannot run etcdutl"))},
             restore: {
                 "open_backup": lambda *_: nullcontext(backup),
                 "_unfinished_restore": nothing,

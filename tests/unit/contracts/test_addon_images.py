@@ -75,6 +75,7 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
 ) -> None:
     ref = ArtifactRef("helm", "4.0.0")
     monkeypatch.setattr(create, "fetch_artifacts", lambda *_: {ref: Artifact(ref, "", 0, helm.binary)})
+    monkeypatch.setattr(create, "local_helm", lambda *_: helm)
     references = {f"{registry.host}/{part}:v1" for part in PARTS}
     assert {one.reference for one in create._fetch_all(cluster(), cache, ignore) if one.reference} == references
 

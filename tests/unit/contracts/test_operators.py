@@ -16,6 +16,7 @@ from kbootstrap.components.cluster import webhooks
 from kbootstrap.components.cluster.additions import custom_objects, inventory_objects
 from kbootstrap.components.cluster.chart_drift import ReleaseDrift
 from kbootstrap.components.cluster.charts import Release, Uninstall, charts
+from kbootstrap.events import ignore
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.api import is_builtin
 from kbootstrap.facts.kubernetes.api_requests import Resources
@@ -44,7 +45,7 @@ def steps_of(api: Loopback, **sections: object) -> list[Step]:
         ctx,
         facts=facts,
         artifacts={**ctx.artifacts, "helm": ctx.artifacts["kubectl"]},
-        manifests=load_user_objects(cluster, program("kubectl"), cache),
+        manifests=load_user_objects(cluster, cache, ignore),
         charts=due,
     )
     releases = [step for step in charts(ctx) if isinstance(step, Release | Uninstall | ReleaseDrift)]

@@ -6,11 +6,13 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from threading import Thread
+from unittest.mock import patch
 
 import pytest
 
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import InvalidInput
+from kbootstrap.events import ignore
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.workflows.planning.manifests import load_user_objects
 from tests.golden import contexts
@@ -20,7 +22,8 @@ ONE = "{apiVersion: v1, kind: ConfigMap, metadata: {name: one}}"
 
 def objects_of(manifests: Mapping[str, object], program: Path, **sections: object) -> dict[str, tuple[Object, ...]]:
     cluster = contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"manifests": manifests, **sections})
-    return load_user_objects(cluster, program, Cache(program.parent / "cache"))
+    with patch("kbootstrap.workflows.planning.manifests.local_binary", return_value=program):
+        return load_user_objects(cluster, Cache(program.parent / "cache"), ignore)
 
 
 def kubectl(directory: Path, script: str) -> Path:
@@ -61,7 +64,7 @@ def test_a_kubectl_for_another_architecture(tmp_path: Path) -> None:
     with pytest.raises(InvalidInput) as caught:
         objects_of({"shop": kustomization(tmp_path)}, program)
     [problem] = caught.value.problems
-    assert problem.message == "kubectl does not run on this machine: Exec format error"
+    assert problem.message == "`kubectl kustomize` does not run on this machine: Exec format error"
 
 
 def test_a_kustomization_that_builds_nothing_is_an_error(tmp_path: Path) -> None:

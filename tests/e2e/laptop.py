@@ -1,0 +1,115 @@
+"""A stand-in for a Mac as the control machine: a Linux user without root who cannot execute the hosts' binaries.
+
+Python reports the platform darwin/arm64, the cached binaries are on a noexec mount, and PATH has no apt, systemd or Go.
+The "macOS builds" come from a mirror: they are scripts that run the Linux builds from another mount. The kernel and the
+C library stay those of Linux.
+"""
+
+import hashlib
+import os
+import shutil
+import tarfile
+import zipfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from kbootstrap.artifacts.archive import add_member
+from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.obtain import get_artifacts
+from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
+from tests.e2e.bed import Bed
+
+CHECKOUT = Path(__file__).parents[2]
+NOBODY = 65534
+COMMANDS = ("sh", "cat", "rm", "sleep", "ssh")
+"""All that is in PATH. macOS has each of them."""
+
+_MAIN = """\
+import os, platform
+from kbootstrap.cli.main import main
+if __name__ == "__main__":
+    if not os.environ.get("REAL_PLATFORM"):
+        platform.system, platform.machine = lambda: "Darwin", lambda: "arm64"
+    main()
+"""
+
+# The mounts also make what is below root's home directory readable.
+_LAUNCH = """\
+#!/usr/bin/env -S unshare --mount sh -eu
+cd {top}
+mount --bind -o ro,noexec {cached} hosts
+mount --bind -o ro {cached} native
+mount --bind -o ro {checkout} checkout
+mount --bind -o ro {python} python
+cd home
+ulimit -S -n 256
+exec setpriv --reuid={user} --regid={user} --clear-groups env --ignore-environment HOME={top}/home PATH={top}/bin \\
+  LANG=C.UTF-8 COLUMNS=200 NO_COLOR=1 PYTHONPATH={top}/checkout PYTHONPYCACHEPREFIX={top}/home/bytecode \\
+  REAL_PLATFORM="${{REAL_PLATFORM:-}}" {top}/python/bin/python {top}/main.py "$@"
+"""
+
+
+def publish_for_macos(mirror: Path, release: ReleaseSet, content: Callable[[ArtifactRef], bytes]) -> None:
+    """Write kubectl, Helm and etcd to a mirror, under the names and in the formats of upstream's darwin/arm64 files."""
+
+    def place(address: str) -> Path:
+        (mirror / address).parent.mkdir(parents=True, exist_ok=True)
+        return mirror / address
+
+    def list_digest(file: Path, name: str) -> None:
+        file.with_name(name).write_text(f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n")
+
+    kubectl = place(f"dl.k8s.io/release/v{release.kubernetes}/bin/darwin/arm64/kubectl")
+    kubectl.write_bytes(content(release.ref("kubectl")))
+    list_digest(kubectl, "kubectl.sha256")
+
+    helm = place(f"get.helm.sh/helm-v{release.ref('helm').version}-darwin-arm64.tar.gz")
+    with tarfile.open(helm, "w:gz") as tar:
+        add_member(tar, "darwin-arm64/helm", content(release.ref("helm")))
+    list_digest(helm, f"{helm.name}.sha256sum")
+
+    etcd = place(f"github.com/etcd-io/etcd/releases/download/v{release.etcd}/etcd-v{release.etcd}-darwin-arm64.zip")
+    with zipfile.ZipFile(etcd, "w") as archive:
+        for name in ("etcd", "etcdctl", "etcdutl"):
+            archive.writestr(f"{etcd.stem}/{name}", content(release.ref(name)))
+    list_digest(etcd, "SHA256SUMS")
+
+
+@contextmanager
+def laptop(bed: Bed, *releases: ReleaseSet) -> Iterator[Bed]:
+    """Yield the bed as the stand-in operates it, with a copy of the inventory in the user's home directory."""
+    with TemporaryDirectory(prefix="kbootstrap-laptop-") as name:
+        top, cached = Path(name), default_cache().root / "sha256"
+        top.chmod(0o755)
+        for directory in ("hosts", "native", "checkout", "python", "bin", "home"):
+            (top / directory).mkdir()
+        for command in COMMANDS:
+            (top / "bin" / command).symlink_to(shutil.which(command) or command)
+
+        def script(ref: ArtifactRef) -> bytes:
+            digest = get_artifacts([ref], SourceSettings(), default_cache())[ref].sha256
+            return f'#!/bin/sh\nexec {top}/native/{digest} "$@"\n'.encode()
+
+        for release in releases:
+            publish_for_macos(top / "mirror", release, script)
+        own = top / "home/.cache/kbootstrap/artifacts"
+        (own / "sha256").mkdir(parents=True)
+        shutil.copy(cached.with_name("index.json"), own)
+        for file in cached.iterdir():
+            (own / "sha256" / file.name).symlink_to(top / "hosts" / file.name)
+        shutil.copytree(bed.lab.user_dir, top / "home" / bed.lab.user_dir.relative_to(Path.home()))
+
+        (top / "main.py").write_text(_MAIN)
+        program, python = top / "kbootstrap", bed.program.parents[1]
+        program.write_text(_LAUNCH.format(top=top, cached=cached, checkout=CHECKOUT, python=python, user=NOBODY))
+        program.chmod(0o755)
+        users = replace(bed, directory=top / "home", program=program)
+        users.write({"artifacts": {"mirror": (top / "mirror").as_uri()}})
+        for path in (users.directory, *users.directory.rglob("*")):
+            os.lchown(path, NOBODY, NOBODY)
+        yield users

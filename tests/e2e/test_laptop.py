@@ -1,0 +1,86 @@
+"""A user without root operates a cluster from a machine that cannot execute its binaries (see laptop.py).
+
+Each test continues from the one before.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from ipaddress import IPv4Network
+
+import pyrage  # type: ignore[import-untyped]
+import pytest
+
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.lab.spec import standard
+from kbootstrap.model.versions import Version
+from tests.e2e.bed import Bed, Outcome
+from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.laptop import laptop
+from tests.e2e.versions import DEFAULT, NEWER
+
+KEY = pyrage.x25519.Identity.generate()
+IDENTITY = ("--identity", "backup.key")
+FILES = {
+    "backup.key": f"{KEY}\n",
+    "shop/kustomization.yaml": "namespace: default\nconfigMapGenerator:\n"
+    "- {name: built, literals: [by=kustomize], options: {disableNameSuffixHash: true}}\n",
+    "chart/Chart.yaml": "{apiVersion: v2, name: chart, version: 1.0.0}\n",
+    "chart/templates/one.yaml": "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: rendered}\ndata: {by: helm}\n",
+}
+PACKAGES = "{name: packages, description: the packages alone, phases: [{phase: packages, components: [packages]}]}"
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Iterator[Bed]:
+    spec = standard(name=f"{PREFIX}laptop", subnet=IPv4Network("198.18.187.0/24"), control_planes=1, workers=0)
+    roots = beds(spec, {"backup": {"recipients": [str(KEY.to_public())]}, "timeouts": {"scale": 4}})
+    # Real hosts install these themselves. A lab host has no package sources, and the stand-in no apt.
+    (roots.directory / "packages.yml").write_text(PACKAGES)
+    roots.run("playbook", "run", "packages.yml").expect()
+    with laptop(roots, *(load_catalogue().release(Version.parse(one)) for one in (DEFAULT, NEWER))) as users:
+        for name, text in FILES.items():
+            (users.directory / name).parent.mkdir(parents=True, exist_ok=True)
+            (users.directory / name).write_text(text)
+        users.change({"manifests": {"shop": "shop"}, "charts": {"shop": {"chart": "chart", "namespace": "default"}}})
+        yield users
+
+
+def words(outcome: Outcome) -> str:
+    return " ".join(outcome.text.split())
+
+
+def objects(bed: Bed) -> list[str]:
+    return bed.kubectl("get configmaps built rendered --output=jsonpath={.items[*].data.by}").split()
+
+
+def test_the_hosts_binaries_cannot_be_executed(bed: Bed) -> None:
+    refused = replace(bed, environment={"REAL_PLATFORM": "yes"}).run("plan")
+    assert "cannot be executed" in words(refused), refused.text
+    assert refused.code not in (0, 2)
+
+
+def test_up_runs_kustomize_and_helm(bed: Bed) -> None:
+    bed.run("up").expect(0, "is ready")
+    assert objects(bed) == ["kustomize", "helm"]
+
+
+def test_a_backup_is_rehearsed_on_the_control_plane(bed: Bed) -> None:
+    bed.kubectl("create secret generic kept --from-literal=value=kept")
+    bed.run("backup", "run").expect()
+    rehearsed = bed.run("backup", "rehearse", *IDENTITY).expect(0, "proven")
+    assert "is not published for darwin/arm64; rehearsing on cp1" in words(rehearsed)
+    assert bed.ssh("cp1", "ls -d /var/lib/kbootstrap/rehearsal.*", check=False) == ""
+
+
+def test_restore_checks_the_snapshot_locally(bed: Bed) -> None:
+    bed.kubectl("delete secret kept")
+    restored = bed.run("restore", *IDENTITY, "--yes").expect()
+    assert "checking the snapshot on" not in words(restored)
+    assert bed.kubectl("get secret kept --output=name") == "secret/kept"
+
+
+def test_upgrade(bed: Bed) -> None:
+    bed.run("upgrade", "--to", NEWER).expect()
+    assert f"v{NEWER}" in bed.kubectl("get nodes")
+    assert objects(bed) == ["kustomize", "helm"]
+    bed.require_converged()
