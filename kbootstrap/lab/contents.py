@@ -40,6 +40,8 @@ def contents(spec: LabSpec, name: str, machine_id: str, authorized_key: str) -> 
         yield HostFile(
             _ETC / "systemd/system/nftables.service.d/lab.conf", "[Service]\nExecStop=\nExecStop=/bin/true\n"
         )
+    if spec.like(name) == "rhel":
+        yield from _network_manager_and_firewalld(spec, name)
     if spec.hosts[name].ufw:  # enable it as an administrator would: allow SSH first
         yield HostFile(
             _ETC / "systemd/system/ufw.service.d/lab.conf",
@@ -53,6 +55,19 @@ def units(spec: LabSpec, name: str) -> Iterator[tuple[str, str]]:
         yield "nftables.service", "sysinit.target"
     if spec.resolver(name):
         yield f"{spec.resolver(name)}.service", "multi-user.target"
+
+
+def _network_manager_and_firewalld(spec: LabSpec, name: str) -> Iterator[HostFile]:
+    """Yield NetworkManager's profile of eth0, and the SSH port for firewalld."""
+    route = "route1=0.0.0.0/0\n" if spec.default_route(name) == "eth0" else ""
+    yield HostFile(
+        _ETC / "NetworkManager/system-connections/eth0.nmconnection",
+        "[connection]\nid=eth0\ntype=ethernet\ninterface-name=eth0\n[ipv6]\nmethod=ignore\n[ipv4]\nmethod=manual\n"
+        f"address1={spec.hosts[name].address}/{spec.subnet.prefixlen}\ndns={spec.control_machine}\n{route}",
+        mode=0o600,
+    )
+    port = f'<port protocol="tcp" port="{spec.ssh_port(name)}"/>'
+    yield HostFile(_ETC / "firewalld/services/ssh.xml", f"<service>{port}</service>\n")
 
 
 def _names(spec: LabSpec, name: str) -> tuple[str, ...]:

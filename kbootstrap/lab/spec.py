@@ -26,8 +26,8 @@ VIP = 100
 Login = Literal["root", "admin", "deploy"]
 """The SSH user: `root`, `admin` (passwordless sudo), or `deploy` (whose password is its name)."""
 
-Like = Literal["clean", "cloud", "installer", "used"]
-"""The kind of host to imitate: a clean one, a cloud image, a Debian installer setup, or a previously used host."""
+Like = Literal["clean", "cloud", "installer", "used", "rhel"]
+"""The kind of host to imitate: clean, a cloud image, a Debian installer setup, a used host, or Rocky Linux."""
 
 Resolver = Literal["systemd-resolved", "dnsmasq"]
 """The local DNS resolver of a cloud-like host."""

@@ -1,1 +1,1 @@
-"""Lab hosts that imitate real ones: cloud images, installer setups and previously used hosts."""
+"""Lab hosts that imitate real ones: cloud images, installer setups, used hosts and Rocky Linux."""
