@@ -16,11 +16,11 @@ from benchmarks.bed import Bed, run
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.delivery import serve_artifacts
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 

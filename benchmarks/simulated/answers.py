@@ -24,6 +24,7 @@ from kbootstrap.components.host.packages import ALL
 from kbootstrap.components.node import flannel
 from kbootstrap.components.node.cni_migration import USES_OTHER_CNI
 from kbootstrap.components.node.images import DIGEST_LABEL, PINNED_LABEL, ImportedImages
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.journal import HOST_JOURNAL
 from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.installed.certificates import CERTIFICATE_DIRS, CertificateFiles
@@ -34,7 +35,6 @@ from kbootstrap.facts.network.ports import Listeners
 from kbootstrap.facts.network.proxies import ProxyUpstreams
 from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.facts.system.paths import ABSENT
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.workflows.converge.etcd_join import IS_JOINING
@@ -186,7 +186,7 @@ def _flannel(machine: Machine) -> str:
 
 
 def _packages(_machine: Machine) -> str:
-    return "".join(f"ii {name} 1.0-1\n" for name in (*ALL, *(f"package-{number}" for number in range(OTHER_PACKAGES))))
+    return "".join(f"{name} 1.0-1\n" for name in (*ALL, *(f"package-{number}" for number in range(OTHER_PACKAGES))))
 
 
 def _versions(fact: VersionsInUse) -> Callable[[Machine], str]:

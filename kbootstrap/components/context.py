@@ -8,7 +8,10 @@ from pathlib import Path
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.distros.catalogue import distro_of
+from kbootstrap.distros.distro import Distro
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving
@@ -58,6 +61,11 @@ class HostContext:
     def settings(self) -> Settings:
         """The host's settings, with the overrides of its groups and its own."""
         return self.cluster.settings_for(self.host)
+
+    @property
+    def distro(self) -> Distro:
+        """The host's family of distributions."""
+        return distro_of(self.facts[Identity()])
 
 
 Component = Callable[[HostContext], list[Step]]

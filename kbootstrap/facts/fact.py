@@ -33,7 +33,9 @@ With autogrouping, Linux groups processes by session, and only the nice value of
 
 _SCALE = "KBOOTSTRAP_SCALE"
 
-_WITHOUT_SECRETS = re.compile(r"kbootstrap\.facts\.(network\.\w+|system\.(?!paths)\w+|installed\.(health|versions))")
+_WITHOUT_SECRETS = re.compile(
+    r"kbootstrap\.(distros\.facts|facts\.(network\.\w+|system\.(?!paths)\w+|installed\.(health|versions)))"
+)
 """Matches the modules whose facts read no key files and no API objects. `--debug` logs only these facts' output."""
 
 

@@ -5,10 +5,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.distros.debian import DEBIAN, NO_SOURCES, install_script
+from kbootstrap.distros.distro import LOCK_WAIT, Distro
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.system.packages import InstalledPackages
+from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.updates import Update, Updates
-from kbootstrap.steps.apt import LOCK_WAIT, NO_SOURCES, export_script, install_script, install_updates_script
 from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint, quote
 
 DIRECTORY = "/var/cache/kbootstrap/packages"
@@ -36,7 +38,8 @@ class Packages:
     debs: tuple[Artifact, ...] | None = None
     services: Mapping[str, str] = field(default_factory=dict)
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """Environment for apt, which uses `http_proxy` and similar variables if the host configures no proxy."""
+    """The package manager uses `http_proxy` and similar variables if the host configures no proxy."""
+    distro: Distro = field(default=DEBIAN, repr=False)
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (InstalledPackages(),)
@@ -50,7 +53,10 @@ class Packages:
         names = " ".join(map(quote, dict.fromkeys((*missing, *dependencies))))
         # Record the packages first, so that an interrupted run does not lose them.
         record = f"mkdir -p {INSTALLED.rpartition('/')[0]}\nprintf '%s\\n' {names} >>{INSTALLED}\n"
-        installation = install_script(missing) if self.debs is None else self._from_artifact_server(missing, self.debs)
+        if self.debs is None:
+            installation = self.distro.install_script(missing)
+        else:
+            installation = self._from_artifact_server(missing, self.debs)
         return Change(
             title=f"install {' '.join(missing)}",
             script=export_script(self.environment) + record + self._without_services(missing, installation),
@@ -78,10 +84,33 @@ class Packages:
 
 
 @dataclass(frozen=True, slots=True)
+class InstallModules:
+    """Runs a distribution's `script` that installs kernel modules, if the running kernel lacks one of `names`."""
+
+    names: tuple[str, ...]
+    script: str
+    environment: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+    @property
+    def _present(self) -> Succeeds:
+        return Succeeds(f"systemd-detect-virt --quiet --container || modprobe --dry-run --all {' '.join(self.names)}")
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return (self._present,)
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        if seen[self._present]:
+            return None
+        script = export_script(self.environment) + self.script
+        return Change("install the kernel's extra modules", script, fingerprint("modules"), extra_seconds=LOCK_WAIT)
+
+
+@dataclass(frozen=True, slots=True)
 class InstallUpdates(ServingStep):
     """Installs updates whose files are on the host already."""
 
     updates: Updates
+    distro: Distro = field(default=DEBIAN, repr=False)
 
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
@@ -96,12 +125,17 @@ class InstallUpdates(ServingStep):
         packages = self.updates.packages
         return Change(
             title="install updates" if packages else "complete the interrupted installation of packages",
-            script=install_updates_script(),
+            script=self.distro.install_updates_script(self.updates),
             fingerprint=fingerprint("updates", *packages),
             diff="\n".join(map(_describe, packages)),
             disrupts=True,
             extra_seconds=2 * LOCK_WAIT + UPDATE_SECONDS * len(packages),
         )
+
+
+def export_script(environment: Mapping[str, str]) -> str:
+    """Return shell code that exports variables, such as `http_proxy`."""
+    return "".join(f"export {name}={quote(value)}\n" for name, value in environment.items())
 
 
 def _describe(update: Update) -> str:

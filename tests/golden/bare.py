@@ -8,6 +8,7 @@ from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.flag_files import DirectoryEntries
 from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.components.node.registries import RegistryFiles
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import NOT_DELIVERED, DeliveredState
 from kbootstrap.facts.kubernetes.api_requests import Request, Response
@@ -15,7 +16,6 @@ from kbootstrap.facts.network.ipvs import VirtualServers
 from kbootstrap.facts.network.proxies import ProxyUpstreams
 from kbootstrap.facts.network.resolver import Resolver, ResolverLists
 from kbootstrap.facts.system.command import Succeeds
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue
 from kbootstrap.facts.system.units import NO_UNIT, UnitState

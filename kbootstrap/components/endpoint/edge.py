@@ -10,7 +10,6 @@ from pathlib import Path, PurePosixPath
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint.nginx import http_service
-from kbootstrap.components.host.packages import NGINX_USER
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR
 from kbootstrap.model.cluster import Cluster, has_application_proxy
@@ -91,8 +90,8 @@ class EdgeConfig:
     alive: str
     open_files: int
     connections: int
-    module: str = "modules/ngx_stream_module.so"
-    user: str = NGINX_USER
+    module: str
+    user: str
     runtime: PurePosixPath = RUNTIME
     log: PurePosixPath = LOG
     ciphers: tuple[str, ...] = CIPHERS
@@ -126,17 +125,19 @@ def edge(ctx: HostContext) -> list[Step]:
         alive=f"127.0.0.1:{ports.EDGE_HEALTH}",
         open_files=limit,
         connections=min(MAX_CONNECTIONS, limit // 2),
+        module=ctx.distro.nginx_stream_module,
+        user=ctx.distro.nginx_user,
         sorted_timeout=2 * max(one.timeout_seconds for one in applications.values()),
     )
     service = http_service("What clients outside reach of the cluster's applications", CONFIG, RUNTIME, limit)
     certificates = [file for name, one in applications.items() for file in _certificate(name, one, ctx.files)]
     rotation = render_file(
-        "edge/logrotate.j2", user=NGINX_USER, log=LOG, pidfile=RUNTIME / "nginx.pid", most="100M", kept=14
+        "edge/logrotate.j2", user=config.user, log=LOG, pidfile=RUNTIME / "nginx.pid", most="100M", kept=14
     )
     return [
         Directory(DIRECTORY),
         Directory(LOGS, group="adm"),
-        _create_log(),
+        _create_log(config.user),
         *certificates,
         _remove_unused(tuple(file.path for file in certificates)),
         File(CONFIG, render("edge/nginx.conf.j2", config)),
@@ -192,15 +193,15 @@ def _certificate(name: str, application: Application, files: Mapping[Path, bytes
         yield File(_path(name, "key"), files[application.key], 0o600, secret=True)
 
 
-def _create_log() -> Step:
+def _create_log(user: str) -> Step:
     """Create the access log, which nginx itself would make world-readable.
 
     Its workers reopen it after each rotation, so their user needs access.
     """
     return Command(
         f"let nginx and the group adm use {LOG}",
-        f"touch {LOG}\nchown {NGINX_USER}:adm {LOG}\nchmod 0640 {LOG}",
-        unless=f'[ "$(stat --format=%U:%G:%a {LOG} 2>/dev/null)" = {NGINX_USER}:adm:640 ]',
+        f"touch {LOG}\nchown {user}:adm {LOG}\nchmod 0640 {LOG}",
+        unless=f'[ "$(stat --format=%U:%G:%a {LOG} 2>/dev/null)" = {user}:adm:640 ]',
     )
 
 

@@ -6,7 +6,6 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.host.packages import NGINX_USER
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Service
 from kbootstrap.model.cluster import Cluster, has_proxy
@@ -59,11 +58,11 @@ class EndpointScript:
 
     nginx: tuple[str, ...]
     pidfile: PurePosixPath
+    user: str
     servers: PurePosixPath = SERVERS
     directory: PurePosixPath = DIRECTORY
     list: PurePosixPath = UPSTREAM_LIST
     ca: PurePosixPath = paths.CA_CERTIFICATE
-    user: str = NGINX_USER
     check_timeout: int = 1
     certain: int = 4
     failures: int = 2
@@ -96,9 +95,9 @@ class Servers:
     fail_timeout: str = "2s"
 
 
-def script_file(nginx: tuple[str, ...], pidfile: PurePosixPath) -> File:
+def script_file(nginx: tuple[str, ...], pidfile: PurePosixPath, user: str) -> File:
     """Write the `kube-endpoint` apiserver health-check script, for an nginx that is run with the command `nginx`."""
-    return File(SCRIPT, render("nginx/kube-endpoint.sh.j2", EndpointScript(nginx, pidfile)), 0o755)
+    return File(SCRIPT, render("nginx/kube-endpoint.sh.j2", EndpointScript(nginx, pidfile, user)), 0o755)
 
 
 def servers(cluster: Cluster) -> File:

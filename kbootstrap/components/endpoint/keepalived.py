@@ -126,6 +126,7 @@ class KeepalivedConfig:
     instances: tuple[VrrpInstance, ...]
     looks: tuple[TrackingScript, ...]
     lvs: "LvsConfig | None"
+    script_group: str
     scale: float = 1.0
     """The factor for `rt_microseconds`; at least 1."""
     rt_priority: int = 50
@@ -291,6 +292,7 @@ def _config(ctx: HostContext) -> KeepalivedConfig:
         instances=tuple(_instances(ctx)),
         looks=tuple(_tracking_scripts(ctx)),
         lvs=_lvs(ctx.cluster, ctx.cluster.lvs),
+        script_group=ctx.distro.nobody_group,
         preempt_delay=SYNCED_PREEMPT_DELAY_SECONDS
         if ctx.cluster.lvs and ctx.cluster.lvs.connection_sync
         else PREEMPT_DELAY_SECONDS,

@@ -8,7 +8,6 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint import health as endpoint
-from kbootstrap.components.host.packages import NGINX_USER
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import NETWORK_SANDBOX, Service, unit_path
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
@@ -39,10 +38,10 @@ class NginxConfig:
     alive: str
     open_files: int
     connections: int
+    module: str
+    user: str
     registry: "RegistryProxy | None" = None
-    module: str = "modules/ngx_stream_module.so"
     workers: int = 2
-    user: str = NGINX_USER
     runtime: PurePosixPath = RUNTIME
     list: PurePosixPath = endpoint.UPSTREAM_LIST
     connect_timeout: str = "1s"
@@ -82,6 +81,8 @@ def nginx(ctx: HostContext) -> list[Step]:
         registry=_registry_proxy(ctx.cluster, ctx.host),
         open_files=limit,
         connections=min(MAX_CONNECTIONS, limit // 2),
+        module=ctx.distro.nginx_stream_module,
+        user=ctx.distro.nginx_user,
     )
     command = (PROGRAM, "-c", str(CONFIG))
     service = Service(
@@ -97,7 +98,7 @@ def nginx(ctx: HostContext) -> list[Step]:
     servers = endpoint.servers(ctx.cluster)
     return [
         # The unit comes before the configuration: after a reboot between the two, the old configuration needs no list.
-        endpoint.script_file(command, RUNTIME / "nginx.pid"),
+        endpoint.script_file(command, RUNTIME / "nginx.pid", config.user),
         servers,
         service.file(UNIT),
         File(CONFIG, render("nginx/nginx.conf.j2", config)),

@@ -1,8 +1,17 @@
-"""Operating system packages, for software that is better taken from the distribution than delivered as a binary."""
+"""Operating system packages, for software that is better taken from the distribution than delivered as a binary.
+
+The names here are Debian's; other distributions rename them.
+"""
 
 from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.distros.catalogue import distro_of
+from kbootstrap.distros.debian import DEBIAN
+from kbootstrap.distros.distro import Distro
+from kbootstrap.distros.facts import InstalledPackages
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes, has_application_proxy, has_proxy, has_registry
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.model.sections.addons import packages as of_addons
@@ -37,10 +46,6 @@ _SERVICES = {
     "prometheus-node-exporter": "prometheus-node-exporter.service",
 }
 """The units that these packages ship. kbootstrap runs its own units, with other names and configurations."""
-NGINX_USER = "www-data"
-"""The user of Debian's nginx workers. It identifies connections that come from a proxy."""
-
-
 PRESET = PurePosixPath("/etc/systemd/system-preset/50-kbootstrap.preset")
 """Debian packages consult this before they enable a unit (systemd.preset(5)), some only at their next upgrade."""
 
@@ -52,13 +57,13 @@ _START_DBUS = Command("start D-Bus", "systemctl start dbus.service", unless="[ -
 def packages(ctx: HostContext) -> list[Step]:
     """Install the packages for the host's roles."""
     environment = ctx.http_proxy.environment if ctx.http_proxy else {}
-    wanted = wanted_packages(ctx.cluster, ctx.host)
+    wanted = wanted_packages(ctx.cluster, ctx.host, ctx.distro)
     services = {name: unit for name, unit in _SERVICES.items() if name in wanted}
     steps: list[Step] = [disable_package_unit(name, unit) for name, unit in services.items()]
     if services:
         disabled = "".join(f"disable {unit}\n" for unit in services.values())
         steps += [Directory(PRESET.parent), File(PRESET, disabled.encode())]
-    return [*steps, Packages(wanted, ctx.packages, services, environment), _START_DBUS]
+    return [*steps, Packages(wanted, ctx.packages, services, environment, ctx.distro), _START_DBUS]
 
 
 def disable_package_unit(name: str, unit: str) -> Command:
@@ -76,9 +81,15 @@ def disable_package_unit(name: str, unit: str) -> Command:
     )
 
 
-def wanted_packages(cluster: Cluster, host: Host) -> tuple[str, ...]:
-    """The names of all packages that a host needs, sorted."""
-    wanted = set(_BASE)
+def missing_packages(cluster: Cluster, host: Host, facts: Facts) -> list[str]:
+    """The names of the packages that a host needs and does not have."""
+    wanted = wanted_packages(cluster, host, distro_of(facts[Identity()]))
+    return [name for name in wanted if name not in facts[InstalledPackages()]]
+
+
+def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tuple[str, ...]:
+    """The names in `distro` of all packages that a host needs, sorted."""
+    wanted = {*_BASE, *distro.base_packages}
     if host.is_node:
         wanted.update(_NODE)
         if cluster.settings.kube_proxy.mode == "ipvs":
@@ -102,4 +113,4 @@ def wanted_packages(cluster: Cluster, host: Host) -> tuple[str, ...]:
     if "rclone" in wanted and any(target.has_host_key for target in cluster.settings.backup.targets.values()):
         wanted.update(_SFTP)
     wanted.update(of_addons(cluster.settings.addons))
-    return tuple(sorted(wanted))
+    return distro.package_names(wanted)

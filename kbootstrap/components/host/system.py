@@ -4,6 +4,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LIBEXEC, OPT
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.host.distro import prepare_distro
 from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
@@ -106,6 +107,7 @@ def host(ctx: HostContext) -> list[Step]:
     directories = (CONFIG_DIR, STATE_DIR, OPT, LIBEXEC)
     steps: list[Step] = [
         *map(Directory, directories),
+        *prepare_distro(ctx, modules(ctx.cluster, ctx.host)),
         *_modules(ctx),
         kernel_parameters(ctx.cluster, ctx.host),
         Link(SYSCTL_LINK, SYSCTL_FILE.name),

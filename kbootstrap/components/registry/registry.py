@@ -12,7 +12,6 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.kube_apiserver import SERVING
 from kbootstrap.components.endpoint.edge import CIPHERS
 from kbootstrap.components.endpoint.nginx import http_service
-from kbootstrap.components.host.packages import NGINX_USER
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE, system_user
 from kbootstrap.components.registry.replication import DATA, DISK_FULL_MARKER, USER, replication
 from kbootstrap.components.registry.replication import PROGRAM as COPIES_PROGRAM
@@ -56,6 +55,7 @@ class _Nginx:
     listen: str
     own_names: tuple[str, ...]
     open_files: int
+    user: str
     certificate: PurePosixPath = CERTIFICATE
     key: PurePosixPath = KEY
     ca: PurePosixPath = paths.CA_CERTIFICATE
@@ -64,7 +64,6 @@ class _Nginx:
     closed: PurePosixPath = READ_ONLY_MARKER
     full: PurePosixPath = DISK_FULL_MARKER
     runtime: PurePosixPath = NGINX_RUNTIME
-    user: str = NGINX_USER
     ciphers: tuple[str, ...] = CIPHERS
     connections: int = 4096
     timeout: str = "15m"
@@ -80,8 +79,8 @@ def registry(ctx: HostContext) -> list[Step]:
         return []
     return [
         system_user(USER, DATA),
-        Directory(DATA, 0o750, USER, NGINX_USER),
-        Directory(REGISTRY_STORAGE, 0o750, USER, NGINX_USER),
+        Directory(DATA, 0o750, USER, ctx.distro.nginx_user),
+        Directory(REGISTRY_STORAGE, 0o750, USER, ctx.distro.nginx_user),
         Directory(DIRECTORY),
         *_storage(ctx),
         *replication(ctx),
@@ -103,7 +102,7 @@ def _storage(ctx: HostContext) -> list[Step]:
         options={
             **STRICT_SANDBOX,
             "User": USER,
-            "Group": NGINX_USER,  # so that only Nginx can reach the socket
+            "Group": ctx.distro.nginx_user,  # so that only Nginx can reach the socket
             "UMask": "0007",
             "RuntimeDirectory": RUNTIME.name,
             "RuntimeDirectoryMode": "0750",
@@ -121,6 +120,7 @@ def _nginx(ctx: HostContext) -> list[Step]:
         listen=f"{ctx.host.address}:{cluster.settings.registry.port}",
         own_names=cluster.registry_names,
         open_files=limit,
+        user=ctx.distro.nginx_user,
     )
     service = http_service(
         "What clients reach of the image registry",
@@ -136,7 +136,7 @@ def _nginx(ctx: HostContext) -> list[Step]:
     }
     users = "".join(htpasswd(ctx.pki, name, password) for name, password in logins.items())
     return [
-        File(USERS, users.encode(), 0o640, group=NGINX_USER, secret=True),
+        File(USERS, users.encode(), 0o640, group=ctx.distro.nginx_user, secret=True),
         File(NGINX_CONFIG, render("registry/nginx.conf.j2", config)),
         service.file(NGINX_UNIT),
         Unit(

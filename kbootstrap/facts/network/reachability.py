@@ -38,6 +38,14 @@ while (my @batch = splice(@peers, 0, $at_once)) {
 }
 """
 
+# For a host of the RHEL family before `up` has installed Perl. It takes two processes for each port.
+_CONNECT_WITH_BASH = """\
+seconds=$1 at_once=$2; shift 2
+printf '%s\\n' "$@" | xargs -r -n 1 -P "$at_once" timeout "$seconds" bash -c '
+  error=$({ true <>"/dev/tcp/${0/://}"; } 2>&1) && echo "$0 open" && exit
+  [[ $error != *refused* ]] || echo "$0 closed"'
+"""
+
 
 @dataclass(frozen=True, slots=True)
 class PeerPort:
@@ -60,7 +68,10 @@ class PeerPorts(CommandFact[Mapping[PeerPort, PortState]]):
 
     @property
     def command(self) -> str:
-        return f"perl -e '{_CONNECT}' {scaled(CONNECT_SECONDS)} {MAX_PARALLEL} {' '.join(map(str, self.peers))}"
+        return f"""\
+set -- {scaled(CONNECT_SECONDS)} {MAX_PARALLEL} {" ".join(map(str, self.peers))}
+perl -e '{_CONNECT}' "$@" || {{
+{_CONNECT_WITH_BASH}}}"""
 
     def value(self, output: bytes) -> Mapping[PeerPort, PortState]:
         lines = set(output.decode(errors="replace").splitlines())

@@ -13,6 +13,7 @@ _MEMORY = ("MemTotal:", "SwapTotal:")
 _SCRIPT = """\
 . /etc/os-release
 echo "os=$ID"
+echo "os_like=${ID_LIKE:-}"
 echo "os_version=${VERSION_ID:-}"
 echo "codename=${VERSION_CODENAME:-}"
 set -- $(uname -nrm)
@@ -35,7 +36,7 @@ set -- $ends
 echo "ssh_client=${1:-}"
 echo "ssh_port=${4:-}"
 ! grep -qsE '^(deb |URIs:)' /etc/apt/sources.list /etc/apt/sources.list.d/* || echo sources=yes
-for tool in tar base64 sha256sum systemctl apt-get modprobe ip sysctl; do
+for tool in tar cmp base64 sha256sum systemctl apt-get modprobe ip sysctl; do
   command -v $tool >/dev/null || echo "missing=$tool"
 done
 echo "addresses=$(ip -json address)"
@@ -84,9 +85,12 @@ class HostIdentity:
     ssh_port: int
     """The port that sshd listens on, which may differ from a forwarded port used to reach it; 0 if unknown."""
     has_package_sources: bool
+    """Whether apt has any."""
     missing_tools: tuple[str, ...]
     interfaces: tuple[Interface, ...]
     routes: tuple[Route, ...] = ()
+    os_like: tuple[str, ...] = ()
+    """The distributions that `os` derives from."""
 
     def interface_of(self, address: IPv4Address) -> Interface | None:
         """Return the network interface that has this IP address, or None."""
@@ -106,6 +110,7 @@ class Identity(CommandFact[HostIdentity]):
         memory = {line.split()[0]: int(line.split()[1]) * KIB for line in lines if line.startswith(_MEMORY)}
         return HostIdentity(
             os=values.get("os", ""),
+            os_like=tuple(values.get("os_like", "").split()),
             os_version=values.get("os_version", ""),
             codename=values.get("codename", ""),
             arch=values.get("arch", ""),

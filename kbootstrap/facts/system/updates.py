@@ -1,57 +1,15 @@
-"""The updates that a host's package manager would install. This module reads apt; steps/apt.py changes it."""
+"""The updates that a host's package manager would install."""
 
 import re
 from dataclasses import dataclass
-
-from kbootstrap.facts.fact import CommandFact, scaled
-
-LISTS = "/var/lib/apt/lists"
-REFRESHED = "/var/lib/apt/periodic/update-success-stamp"
-"""Touched after a successful refresh of the lists, also by Ubuntu. Lists that were current keep their own times."""
 
 MAX_LIST_AGE = 3 * 24 * 3600
 """Seconds after which package lists are too old to say that a host needs no update."""
 
 QUERY_SECONDS = 5
-"""How long `status` waits for apt, which usually needs a second."""
-
-DPKG_STATUS = "dpkg-query --status"
-"""Prints the package database, including the changes that a killed dpkg has left in its journal."""
+"""How long `status` waits for the package manager, which usually needs a second."""
 
 _INSTALL = re.compile(r"^Inst (\S+) (?:\[(\S+)\] )?\((\S+) .*?\[([\w-]+)\]\)", re.MULTILINE)
-
-_QUERY = """\
-simulate() {{
-  plan=$(apt-get {options} -o Dir::Log::Planner= {mode} --verbose-versions --fix-broken --no-remove "$@" 2>&1) && return
-  printf '%s\\n' "$plan" | sed 's/^/error /'
-  exit 0
-}}
-section() {{ printf '%s\\n' "$plan" | awk -v title="$1" '/^[^ ]/ {{ listed = $0 ~ title; next }} listed'; }}
-simulate upgrade --with-new-pkgs
-held=$(section 'kept back|due to phasing' | awk '{{ print $1 }}')
-installed=$(section 'will be upgraded' | awk '{{ print $1 }}')
-security() {{
-  [ $# = 0 ] || apt-cache {options} policy "$@" | awk '
-    /^[^ ]/ {{ name = substr($1, 1, length($1) - 1); newer = 1 }}
-    /^ \\*\\*\\* / {{ newer = 0 }}
-    newer && $3 ~ /-security(\\/|$)/ {{ print name; newer = 0 }}'
-}}
-fixes=$(security $installed $held)
-if {security_only}; then
-  held=$(printf '%s\\n' $held | grep -xF "$fixes" || :)
-  simulate install $(printf '%s\\n' $installed | grep -xF "$fixes" || :)
-fi
-printf '%s\\n' "$plan" | grep '^Inst ' ||
-  section 'will be upgraded' | tr -d '()' | awk '{{ print "Inst", $1, "[" $2 "] (" $4, "[unknown])" }}'
-echo security $fixes
-echo held $held
-"""
-"""An update fixes a vulnerability if any newer version is in a security suite: a later one may have superseded it."""
-
-REPORT_INTERRUPTED = """\
-if dpkg-query --show --showformat='${db:Status-Abbrev}\\n' | grep -q '^.[HUFWt]\\|^..R'; then echo interrupted; fi
-"""
-"""Shell code that tells `parse_updates` of an unfinished installation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +29,7 @@ class Updates:
 
     packages: tuple[Update, ...] = ()
     held: tuple[str, ...] = ()
-    """Packages with an update that apt keeps back: on hold, phased, or in need of another package's removal."""
+    """Packages with an update that is kept back: on hold, phased, or in need of another package's removal."""
     interrupted: bool = False
     """Whether an installation is unfinished."""
     list_age: int | None = None
@@ -89,17 +47,12 @@ class Updates:
         return bool(self.packages) or self.interrupted
 
 
-def query_script(options: str = "", *, security_only: bool = False, quick: bool = False) -> str:
-    """Return shell code that prints the updates for `parse_updates`, from the current lists. `options` are apt's.
-
-    A `quick` query omits new packages and architectures, since a simulation costs 20 ms for each package.
-    """
-    mode = "--print-uris" if quick else "--simulate"
-    return _QUERY.format(options=options, mode=mode, security_only=str(security_only).lower())
-
-
 def parse_updates(text: str) -> Updates:
-    """Parse the output of `query_script`."""
+    """Parse the output of a distribution's query.
+
+    It has a line `Inst NAME [OLD] (NEW [ARCH])` for each package, as apt prints it, and lines that start with `error`,
+    `age`, `interrupted`, `security` and, last of all, `held`.
+    """
     lines = text.splitlines()
     values = {key: rest.split() for key, _, rest in (line.partition(" ") for line in lines)}
     errors = "\n".join(line.removeprefix("error ") for line in lines if line.startswith("error "))
@@ -111,27 +64,5 @@ def parse_updates(text: str) -> Updates:
         held=tuple(values.get("held", ())),
         interrupted="interrupted" in values,
         list_age=int(values["age"][0]) if "age" in values else None,
-        error=errors or ("" if "held" in values else "apt did not respond in time"),
+        error=errors or ("" if "held" in values else "the package manager did not respond in time"),
     )
-
-
-@dataclass(frozen=True, slots=True)
-class PendingUpdates(CommandFact[Updates]):
-    """The updates in the host's package lists, and the age of these lists. They are not refreshed."""
-
-    concurrent = True
-
-    @property
-    def command(self) -> str:
-        return f"""\
-lists=$(find {LISTS} -maxdepth 1 -name '*_Packages*')
-[ -n "$lists" ] || {{ echo 'error no package lists'; exit; }}
-refreshed=$(stat --format=%Z $lists {LISTS}/*Release {REFRESHED} | sort -n | tail -n 1)
-echo "age $(($(date +%s) - refreshed))"
-{REPORT_INTERRUPTED}
-timeout {scaled(QUERY_SECONDS)} sh <<'END_OF_QUERY'
-{query_script("-o Dir::Cache::pkgcache=", quick=True)}
-END_OF_QUERY"""
-
-    def value(self, output: bytes) -> Updates:
-        return parse_updates(output.decode(errors="replace"))

@@ -32,6 +32,9 @@ class HostPreparation(Section):
     swap: Literal["refuse", "disable", "allow"] = Field(
         "refuse", description="what to do on a host that has swap enabled"
     )
+    selinux: Literal["refuse", "permissive", "allow"] = Field(
+        "refuse", description="what to do on a host of the RHEL family where SELinux is enforcing"
+    )
     journal_max_use: Annotated[str, Field(pattern=r"^\d+[KMGT]?$"), BeforeValidator(short_size)] = Field(
         "1G", description="size limit of the systemd journal"
     )

@@ -12,7 +12,7 @@ MAX_NAMES = 5
 """The number of names to try; one that resolves is enough."""
 
 _LOOKUP = """\
-sources=$(grep -ohsE 'https?://[^]/":@ ]+' /etc/apt/sources.list /etc/apt/sources.list.d/* \
+sources=$(grep -ohsE 'https?://[^]/":@ ]+' /etc/apt/sources.list /etc/apt/sources.list.d/* /etc/yum.repos.d/* \
 /etc/containerd/certs.d/*/hosts.toml | sed 's,.*//,,' | sort -u)
 for name in $(printf '%s\\n' {names} $sources | head -n {tried}); do
   ! timeout {seconds} getent -s dns ahostsv4 "$name." >/dev/null || echo "found $name" &

@@ -18,7 +18,7 @@ from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.hooks import Hook
-from kbootstrap.steps.apt import export_script
+from kbootstrap.steps.package import export_script
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as

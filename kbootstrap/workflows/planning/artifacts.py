@@ -14,12 +14,13 @@ from kbootstrap.artifacts.obtain import get_artifacts, get_local_binaries
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
-from kbootstrap.components.host.packages import wanted_packages
-from kbootstrap.errors import InvalidInput
+from kbootstrap.components.host.packages import missing_packages
+from kbootstrap.distros.catalogue import distro_of
+from kbootstrap.distros.facts import InstalledPackages, SourcesReachable
+from kbootstrap.errors import InvalidInput, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.facts.system.packages import InstalledPackages, SourcesReachable
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.proxy_config import ProxyConfig, http_proxy
 from kbootstrap.model.sections.addons import files as files_of_addons
@@ -179,12 +180,9 @@ def _fetch_packages(
 ) -> dict[str, tuple[Artifact, ...]]:
     """Fetch the missing packages of every host that cannot use its own package sources."""
     settings = cluster.settings.artifacts
-    missing = {
-        name: [package for package in wanted_packages(cluster, cluster.host(name)) if package not in installed]
-        for name, installed in ((name, seen[InstalledPackages()]) for name, seen in facts.items())
-    }
+    missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
     probed = {name: host for name, host in connections.items() if missing.get(name)}
-    from_here = hosts_supplied_from_here(cluster, facts, probed, http_proxy, emit)
+    from_here = hosts_supplied_from_here(cluster, facts, probed, http_proxy, emit, missing)
 
     def resolve(name: str) -> tuple[Artifact, ...]:
         identity = facts[name][Identity()]
@@ -208,22 +206,35 @@ def hosts_supplied_from_here(
     probed: Mapping[str, Connection],
     http_proxy: ProxyConfig | None,
     emit: Sink,
+    missing: Mapping[str, Sequence[str]] | None = None,
 ) -> set[str]:
-    """Return the hosts that get their packages from this machine. The sources of the `probed` hosts are tested."""
-    if (source := cluster.settings.artifacts.packages) != "auto":
-        return set(facts) if source == "depot" else set()
-    with_sources = {name for name, seen in facts.items() if seen[Identity()].has_package_sources}
-    probed = {name: host for name, host in probed.items() if name in with_sources}
-    return (set(facts) - with_sources) | _hosts_without_sources(probed, http_proxy, emit)
+    """Return the hosts that get their packages from this machine. The sources of the `probed` hosts are tested.
+
+    Raises PreflightFailed, with their `missing` packages, if it cannot supply one of those.
+    """
+    source = cluster.settings.artifacts.packages
+    takers = {name for name, seen in facts.items() if distro_of(seen[Identity()]).takes_debs}
+    supplied = set(facts) if source == "depot" else set()
+    if source == "auto":
+        supplied = {name for name in takers if not facts[name][Identity()].has_package_sources}
+        unreachable = _hosts_without_sources({name: probed[name] for name in probed.keys() - supplied}, http_proxy)
+        for name in sorted(unreachable & takers):
+            emit(Note("none of its package sources is reachable: it gets packages from this machine", host=name))
+        supplied |= unreachable
+    if refused := sorted((supplied & probed.keys()) - takers):
+        why = "its package sources do not respond" if source == "auto" else "`artifacts.packages` rules out its sources"
+        needs = {name: f", and it needs {' '.join(packages)}" for name, packages in (missing or {}).items()}
+        raise PreflightFailed(
+            "this machine and bundles supply packages only to Debian and Ubuntu; nothing was changed",
+            [Problem(f"{name}: {why}{needs.get(name, '')}") for name in refused],
+            hint="give the hosts a repository (a mirror, or the installation image) and use"
+            " `artifacts: {packages: auto}`, or install the packages by hand",
+        )
+    return supplied & takers
 
 
-def _hosts_without_sources(
-    connections: Mapping[str, Connection], http_proxy: ProxyConfig | None, emit: Sink
-) -> set[str]:
-    """Return the hosts that cannot reach any of their package sources."""
+def _hosts_without_sources(connections: Mapping[str, Connection], http_proxy: ProxyConfig | None) -> set[str]:
+    """Return the hosts that cannot reach their package sources."""
     fact = SourcesReachable(tuple(http_proxy.environment.items()) if http_proxy else ())
     results = on_all(connections, lambda _name, connection: read_facts(connection, (fact,))[fact])
-    offline = {name for name, reachable in results.items() if not reachable}
-    for name in sorted(offline):
-        emit(Note("none of its package sources is reachable: it gets packages from this machine", host=name))
-    return offline
+    return {name for name, reachable in results.items() if not reachable}

@@ -13,6 +13,7 @@ from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.flannel import pod_cidr_fact
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import is_selected
@@ -22,7 +23,6 @@ from kbootstrap.facts.installed.pki import gather_pki, key_files, pki_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES, known_releases
 from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.pki.ca import Pki
@@ -224,7 +224,7 @@ def _steps(
         if not is_selected(phase.hosts, ctx.cluster, ctx.host):
             return None
         generic = [
-            to_step(step, f"{playbook.name}-{phase.phase}-{number}", directory, ctx.cluster, ctx.host)
+            to_step(step, f"{playbook.name}-{phase.phase}-{number}", directory, ctx.cluster, ctx.host, ctx.distro)
             for number, step in enumerate(phase.steps)
         ]
         of_components = [step for name in phase.components for step in COMPONENTS[name](ctx)]

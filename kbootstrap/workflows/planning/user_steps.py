@@ -2,6 +2,7 @@
 
 from pathlib import Path, PurePosixPath
 
+from kbootstrap.distros.distro import Distro
 from kbootstrap.engine.user_steps import FileStep, TemplateStep, UserStep
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster, Host
@@ -16,7 +17,7 @@ from kbootstrap.steps.unit import Unit, UnitAbsent
 SYSCTL_DIR = PurePosixPath("/etc/sysctl.d")
 
 
-def to_step(generic: UserStep, name: str, directory: Path, cluster: Cluster, host: Host) -> Step:
+def to_step(generic: UserStep, name: str, directory: Path, cluster: Cluster, host: Host, distro: Distro) -> Step:
     """Convert a user playbook's step to a Step. `name` is unique in the playbook; `directory` holds its local files."""
     if (file := generic.file) is not None:
         return _file(file, (file.content or "").encode() if file.source is None else _read(directory / file.source))
@@ -24,7 +25,7 @@ def to_step(generic: UserStep, name: str, directory: Path, cluster: Cluster, hos
         text = _read(directory / generic.template.source).decode(errors="replace")
         return _file(generic.template, render_text(text, str(generic.template.source), cluster=cluster, host=host))
     if generic.package is not None:
-        return Packages(generic.package.names)
+        return Packages(generic.package.names, distro=distro)
     if (unit := generic.unit) is not None:
         return Unit(unit.name, unit.inputs) if unit.running else UnitAbsent(unit.name)
     if generic.sysctl is not None:

@@ -11,6 +11,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.planning.planner import InitialFacts
 from kbootstrap.workflows.preflight.clocks import Clock, check_clocks
 from kbootstrap.workflows.preflight.disks import check_disks, disk_facts
+from kbootstrap.workflows.preflight.distro import DISTRO_FACTS, check_distro
 from kbootstrap.workflows.preflight.dns import DNS_FACTS, check_dns
 from kbootstrap.workflows.preflight.finding import HostCheck, PreflightFinding
 from kbootstrap.workflows.preflight.firewalls import FIREWALL_FACTS, check_firewalls
@@ -21,6 +22,7 @@ from kbootstrap.workflows.preflight.software import SOFTWARE_FACTS, check_softwa
 from kbootstrap.workflows.preflight.sysctls import check_sysctls
 
 HOST_CHECKS: tuple[HostCheck, ...] = (
+    check_distro,
     check_machine,
     check_kernel,
     check_disks,
@@ -35,6 +37,7 @@ HOST_CHECKS: tuple[HostCheck, ...] = (
 def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that the preflight checks need in addition to the host's identity."""
     return [
+        *DISTRO_FACTS,
         *machine_facts(cluster, host),
         *kernel_facts(host),
         *disk_facts(host),

@@ -8,7 +8,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.issue import CLOCK_SKEW
 from kbootstrap.workflows.preflight.finding import PreflightFinding
 
-_SYNC_HINT = "on the host: run a time service (apt-get install chrony), then `chronyc makestep`; see `timedatectl`"
+_SYNC_HINT = "on the host: run a time service (the package chrony), then `chronyc makestep`; see `timedatectl`"
 
 WARNING_OFFSET_SECONDS = 30.0
 """The offset in seconds between this machine and the hosts above which it is reported."""

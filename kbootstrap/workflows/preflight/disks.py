@@ -6,10 +6,11 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any
 
-from kbootstrap.components.host.packages import wanted_packages
+from kbootstrap.components.host.packages import missing_packages
+from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
-from kbootstrap.facts.system.packages import InstalledPackages
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.preflight.finding import PreflightFinding
@@ -74,9 +75,8 @@ def check_disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefligh
 
 def _noexec_mounts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
     """Report noexec mounts. dpkg's directory, where it runs package scripts, matters only if packages are missing."""
-    installed = facts[InstalledPackages()]
     executables = {_BINARIES: "kbootstrap's binaries"}
-    if any(name not in installed for name in wanted_packages(cluster, host)):
+    if distro_of(facts[Identity()]).takes_debs and missing_packages(cluster, host, facts):
         executables[_SCRIPTS] = "the installation scripts of packages"
     for fact, what in executables.items():
         if facts[fact].no_exec:

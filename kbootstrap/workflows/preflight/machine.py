@@ -1,26 +1,24 @@
 """Check a host's operating system, kernel, tools and memory."""
 
-import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
 from kbootstrap.components.host.system import modules
+from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.facts.system.swap import SERVICES, SwapAtBoot
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy
+from kbootstrap.workflows.preflight.distro import release_number
 from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 
 ARCHITECTURES = ("x86_64",)
 """The architectures that the artifacts are built for."""
 
-SUPPORTED = {"debian": (12,), "ubuntu": (22, 4)}
-"""The oldest releases that kbootstrap is written for."""
 FIRST_UBUNTU_WITH_EDGE = (24, 4)
 """The first Ubuntu release whose Nginx has `ssl_reject_handshake` (1.19.4). Ubuntu 22.04 has 1.18."""
-SUPPORTED_TEXT = "Debian 12 and later, Ubuntu 22.04 and later"
 
 OLDEST_KERNEL = (5, 4)
 """The first long-term kernel after 5.2; runc advises against older ones, whose freezer is unreliable
@@ -42,6 +40,7 @@ FIRST_WITHOUT_CGROUP_V1 = (1, 35)
 TOOL_PACKAGES = {
     "base64": "coreutils",
     "sha256sum": "coreutils",
+    "cmp": "diffutils",
     "modprobe": "kmod",
     "ip": "iproute2",
     "sysctl": "procps",
@@ -87,33 +86,19 @@ def _system(host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
             f"kbootstrap supports {', '.join(ARCHITECTURES)}: use another machine",
         )
     missing = set(identity.missing_tools)
-    os = f"{identity.os or 'an unknown system'} {identity.os_version}".strip()
-    if "apt-get" in missing:
-        yield PreflightFinding(
-            host.name,
-            "system",
-            f"runs {os}, which has no apt",
-            f"kbootstrap supports {SUPPORTED_TEXT}: install one of them",
-        )
-    elif identity.os not in SUPPORTED or _version(identity.os_version) < SUPPORTED[identity.os]:
-        yield PreflightFinding(
-            host.name, "system", f"runs {os}, which is not supported", f"use {SUPPORTED_TEXT}", fatal=False
-        )
     if not identity.has_systemd or "systemctl" in missing:
         yield PreflightFinding(host.name, "system", "systemd is not running", "boot it with systemd as its init system")
     lacking = sorted(missing - {"apt-get", "systemctl"})
     if lacking:
-        packages = sorted({TOOL_PACKAGES.get(tool, tool) for tool in lacking})
-        yield PreflightFinding(
-            host.name, "system", f"lacks {', '.join(lacking)}", f"on the host: apt-get install {' '.join(packages)}"
-        )
+        hint = distro_of(identity).install_hint(*(TOOL_PACKAGES.get(tool, tool) for tool in lacking))
+        yield PreflightFinding(host.name, "system", f"lacks {', '.join(lacking)}", hint)
 
 
 def _edge(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
     if (
         has_application_proxy(cluster, host)
         and identity.os == "ubuntu"
-        and _version(identity.os_version) < FIRST_UBUNTU_WITH_EDGE
+        and release_number(identity.os_version) < FIRST_UBUNTU_WITH_EDGE
     ):
         yield PreflightFinding(
             host.name,
@@ -123,18 +108,16 @@ def _edge(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Pref
         )
 
 
-def _version(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in re.findall(r"\d+", version)[:2])
-
-
 def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
     nftables = host.is_node and cluster.settings.kube_proxy.mode == "nftables"
     oldest = OLDEST_NFTABLES_KERNEL if nftables else OLDEST_KERNEL
-    if _version(identity.kernel) >= oldest:
+    if release_number(identity.kernel) >= oldest:
         return
     wanted = ".".join(str(number) for number in oldest)
     reason = ", which kube-proxy's nftables mode needs" if nftables else ""
-    other = ", or set kube_proxy: {mode: iptables}" if nftables and _version(identity.kernel) >= OLDEST_KERNEL else ""
+    other = (
+        ", or set kube_proxy: {mode: iptables}" if nftables and release_number(identity.kernel) >= OLDEST_KERNEL else ""
+    )
     yield PreflightFinding(
         host.name,
         "system",
@@ -149,8 +132,12 @@ def _module_guard(name: str) -> Succeeds:
 
 
 def _missing_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
-    for name in modules(cluster, host):
-        if not facts[_module_guard(name)]:
+    missing = [name for name in modules(cluster, host) if not facts[_module_guard(name)]]
+    if missing and distro_of(facts[Identity()]).install_modules_script():
+        hint = "`up` installs the package with the running kernel's extra modules"
+        yield PreflightFinding(host.name, "system", f"its kernel has no {', '.join(missing)} yet", hint, fatal=False)
+    else:
+        for name in missing:
             without = {"ip_vs": _WITHOUT_LVS if host.is_load_balancer else _WITHOUT_IPVS, "ipip": _WITHOUT_TUNNEL}
             other = next((hint for prefix, hint in without.items() if name.startswith(prefix)), "")
             yield PreflightFinding(

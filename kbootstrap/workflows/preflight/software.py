@@ -5,10 +5,12 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.footprint import ALL_UNITS, expected_units
 from kbootstrap.components.host.packages import disable_package_unit
+from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.network.ports import PODS, Listener, Listeners
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.services import EnabledUnits, RunningServices
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy
 from kbootstrap.model.reference.ports import listening_ports
@@ -67,7 +69,7 @@ def check_software(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefl
             fatal=False,
         )
     if not (facts[IN_CONTAINER] or any(service.unit in TIME_SERVICES for service in facts[RUNNING])):
-        hint = "on the host: apt-get install chrony (or systemd-timesyncd)"
+        hint = f"{distro_of(facts[Identity()]).install_hint('chrony')} (or systemd-timesyncd)"
         yield PreflightFinding(host.name, "clock", "runs no time service", hint, fatal=False)
 
 
@@ -131,6 +133,6 @@ def _other_installations(cluster: Cluster, host: Host, facts: Facts) -> Iterator
             host.name,
             "services",
             "runs Docker, whose firewall rules drop forwarded packets, including pod traffic",
-            "on the host: apt-get purge docker-ce docker.io, or use another host",
+            "on the host: uninstall it (docker-ce or docker.io), or use another host",
             fatal=False,
         )

@@ -18,6 +18,7 @@ from kbootstrap.components.endpoint.handover import TABLE as HANDOVER_TABLE
 from kbootstrap.components.endpoint.keepalived import MASQUERADE_TABLE
 from kbootstrap.components.footprint import ALL_UNITS
 from kbootstrap.components.host import system as host_files
+from kbootstrap.components.host.distro import NETWORK_MANAGER_FILE, RELOAD_NETWORK_MANAGER, RESTORE_SELINUX
 from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import PRESET
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet
@@ -33,6 +34,7 @@ from kbootstrap.components.node.other_networks import (
 from kbootstrap.components.node.registries import CERTS
 from kbootstrap.components.registry import replication
 from kbootstrap.components.service import UNIT_DIRECTORY
+from kbootstrap.distros.catalogue import for_own_distro
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
@@ -40,7 +42,6 @@ from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
-from kbootstrap.steps.apt import WAIT_FOR_LOCK
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import REPLACED, Step, quote
@@ -304,6 +305,12 @@ def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
             f"rm -f {_joined(files)}\nsystemctl restart systemd-journald",
             f"ls -d {_joined(files)}",
         ),
+        _run_if_found(
+            "remove NetworkManager's settings",
+            f"rm {NETWORK_MANAGER_FILE}\n{RELOAD_NETWORK_MANAGER}",
+            f"ls {NETWORK_MANAGER_FILE}",
+        ),
+        RESTORE_SELINUX,
         *(_remove_user(name, home) for name, home in ((etcd.USER, etcd.DATA), (replication.USER, replication.DATA))),
     ]
     if cluster.settings_for(host).host.swap == "disable":
@@ -315,11 +322,11 @@ def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
             )
         )
     if removal.packages:
+        remove = for_own_distro(lambda distro: distro.remove_script(INSTALLED))
         steps.append(
             _run_if_found(
                 "remove the packages that kbootstrap installed",
-                f"{WAIT_FOR_LOCK}patiently dpkg --purge $(sort -u {INSTALLED})\nrm -f {INSTALLED} {PRESET}\n"
-                f"rmdir {PRESET.parent} 2>/dev/null || true",
+                f"{remove}\nrm -f {INSTALLED} {PRESET}\nrmdir {PRESET.parent} 2>/dev/null || true",
                 f"ls {INSTALLED}",
             )
         )

@@ -11,6 +11,7 @@ from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
+from kbootstrap.distros.facts import PendingUpdates
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import LockOwner, parse_owner_file
 from kbootstrap.errors import KbootstrapError
@@ -30,7 +31,7 @@ from kbootstrap.facts.system.boot import RebootDue
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.units import UnitState
-from kbootstrap.facts.system.updates import PendingUpdates, Updates
+from kbootstrap.facts.system.updates import Updates
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.policy.membership import divergent_hosts
 from kbootstrap.model.sections.addons import enabled_addons

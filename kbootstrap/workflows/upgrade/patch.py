@@ -86,4 +86,4 @@ class Patch:
         if not phase.rolling:
             return [_RESUME_KEEPALIVED] if phase.phase == "returns" and ctx.host in ctx.cluster.vip_hosts else []
         updates = self.updates[ctx.host.name]
-        return [InstallUpdates(updates), *([RebootIfNeeded(updates.is_due)] if self.options.reboot else [])]
+        return [InstallUpdates(updates, ctx.distro), *([RebootIfNeeded(updates.is_due)] if self.options.reboot else [])]

@@ -14,15 +14,18 @@ from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact
 from kbootstrap.artifacts.deb.apt import Apt, Deb
 from kbootstrap.artifacts.deb.packages import collect_debs, private_apts
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.distros.catalogue import distro_of
+from kbootstrap.distros.debian import DPKG_STATUS, REPORT_INTERRUPTED, UPDATES, query_script
+from kbootstrap.distros.distro import Distro
 from kbootstrap.engine.script import parse_message, task_script
 from kbootstrap.errors import ArtifactError, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.facts.system.updates import DPKG_STATUS, REPORT_INTERRUPTED, Updates, parse_updates, query_script
+from kbootstrap.facts.system.updates import Updates, parse_updates
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.steps import apt
+from kbootstrap.steps.package import export_script
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
@@ -47,9 +50,12 @@ class UpdateFinder:
         """Return the updates of each host. Raises an error if those of any host are unknown, or do not fit on it."""
         facts = on_all(hosts, lambda _name, host: read_facts(host, (Identity(),)))
         supplied = hosts_supplied_from_here(self.cluster, facts, hosts, cluster_proxy(self.cluster), self.emit)
+        distros = {name: distro_of(seen[Identity()]) for name, seen in facts.items()}
         if not self.dry_run:
-            on_all(hosts, lambda _name, host: self._run(host, "wait for other package managers", apt.WAIT_UNTIL_IDLE))
-        found = on_all({name: host for name, host in hosts.items() if name not in supplied}, self._find_on_host)
+            action = "wait for other package managers"
+            on_all(hosts, lambda name, host: self._run(host, action, distros[name].wait_until_idle))
+        with_sources = {name: host for name, host in hosts.items() if name not in supplied}
+        found = on_all(with_sources, lambda name, host: self._find_on_host(host, distros[name]))
         files: dict[str, Sequence[Artifact]] = {}
         identities = {name: facts[name][Identity()] for name in hosts if name in supplied}
         for (release, arch), names in grouped(
@@ -58,7 +64,9 @@ class UpdateFinder:
             for name, (updates, debs) in self._find_here(release, arch, {name: hosts[name] for name in names}).items():
                 found[name], files[name] = updates, debs
         if problems := [Problem(f"{name}: {updates.error}") for name, updates in found.items() if updates.error]:
-            hint = "repair the packages on the host, starting with `apt-get --fix-broken install`"
+            commands = dict.fromkeys(f"`{distros[name].repair_command}`" for name in found if found[name].error)
+            hint = f"repair the packages on the host, starting with {' or '.join(commands)}"
+            hint += "; or omit --security-only" if self.security_only else ""
             raise PreflightFailed("the updates cannot be determined; nothing was installed", problems, hint=hint)
         for held, names in grouped(found, lambda name: found[name].held).items():
             if held:
@@ -66,16 +74,17 @@ class UpdateFinder:
                 self.emit(Note(f"not updated on {named(names)} ({why}): {' '.join(held)}", level="warning"))
         if not self.dry_run:
             due = {name: host for name, host in hosts.items() if found[name].is_due}
-            on_all(due, lambda name, host: self._download(host, found[name], files.get(name)))
+            on_all(due, lambda name, host: self._download(host, distros[name], found[name], files.get(name)))
         return {name: found[name] for name in hosts}
 
     @property
     def _environment(self) -> Mapping[str, str]:
         return proxy.environment if (proxy := cluster_proxy(self.cluster)) else {}
 
-    def _find_on_host(self, _name: str, host: Connection) -> Updates:
-        script = apt.find_updates_script(security_only=self.security_only, dry_run=self.dry_run)
-        hint = "fix or remove the failing package source; `artifacts: {packages: control-machine}` uses this machine's"
+    def _find_on_host(self, host: Connection, distro: Distro) -> Updates:
+        script = distro.find_updates_script(security_only=self.security_only, dry_run=self.dry_run)
+        hint = "fix or remove the failing package source"
+        hint += "; `artifacts: {packages: control-machine}` uses this machine's" if distro.takes_debs else ""
         return parse_updates(self._run(host, "refresh the package lists", script, hint))
 
     def _find_here(
@@ -118,23 +127,23 @@ class UpdateFinder:
             self.emit(Note("updates come from loaded bundles, which have only some packages", level="warning"))
         return first
 
-    def _download(self, host: Connection, updates: Updates, files: Sequence[Artifact] | None) -> None:
+    def _download(self, host: Connection, distro: Distro, updates: Updates, files: Sequence[Artifact] | None) -> None:
         """Put the files of the updates on a host: `files`, or else from its sources. A failure leaves none there."""
         try:
-            self._run(host, "create the directory for updates", apt.CLEAR_UPDATES)
+            self._run(host, "create the directory for updates", distro.clear_updates)
             if files is None and updates.packages:
-                self._run(host, "download the updates", apt.download_script(updates.packages))
+                self._run(host, "download the updates", distro.download_script(updates.packages))
             for deb in files or ():
-                host.put_file(str(deb.path), f"{apt.UPDATES}/{deb.ref.name}_{deb.sha256[:12]}.deb")
-            self._run(host, "find space for the updates", apt.require_space_script())
+                host.put_file(str(deb.path), f"{UPDATES}/{deb.ref.name}_{deb.sha256[:12]}.deb")
+            self._run(host, "find space for the updates", distro.require_space_script(updates.packages))
         except KbootstrapError:
             with suppress(KbootstrapError):
-                host.run(apt.CLEAR_UPDATES)
+                host.run(distro.clear_updates)
             raise
 
     def _run(self, host: Connection, action: str, script: str, hint: str = "fix the cause, then try again") -> str:
         """Run a script as a change is run, and return its output. Raises CommandFailed, naming the `action`."""
-        change = Change(action, apt.export_script(self._environment) + script, "")
+        change = Change(action, export_script(self._environment) + script, "")
         task = task_script([change], "", secrets.token_hex(8), scale=host.scale)
 
         def on_line(line: str) -> None:

@@ -110,6 +110,7 @@ class World:
         own = EndpointScript(
             self.nginx or (f"{self.directory}/bin/nginx",),
             self.path("pid"),
+            "www-data",
             self.path("servers"),
             self.path("run"),
             self.path("run/apiservers.conf"),

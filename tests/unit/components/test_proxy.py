@@ -5,8 +5,8 @@ from dataclasses import replace
 from kbootstrap.components.host.packages import packages
 from kbootstrap.components.node.containerd import PROXY, UNIT, containerd
 from kbootstrap.components.service import unit_path
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.package import Packages
 from kbootstrap.steps.unit import Unit

@@ -118,7 +118,7 @@ def _run(at: Path, of, member: Host, programs: Path, stack: ExitStack) -> Regist
         str(component.RUNTIME): f"{at}/run",
         str(component.DIRECTORY): f"{at}/config",
         str(replication.DATA): f"{at}/data",
-        f"user {component.NGINX_USER};": f"user {user};",
+        "user www-data;": f"user {user};",
         f"owner={replication.USER}": f"owner={user}",
     }
     for name in ("config/copies", "data/images", "run", "nginx", "syncthing"):

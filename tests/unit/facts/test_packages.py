@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from kbootstrap.facts.system.packages import InstalledPackages, SourcesReachable
+from kbootstrap.distros.facts import InstalledPackages, SourcesReachable
 
 SHOWN = b"""\
 ii adduser 3.134
@@ -18,7 +18,9 @@ it libc-bin 2.36-9+deb12u14
 
 
 def test_only_fully_installed_packages_are_listed() -> None:
-    assert InstalledPackages().value(SHOWN) == {"adduser": "3.134", "kubelet": "1.2-3"}
+    script = f"dpkg-query() {{ cat; }}\n{InstalledPackages().command}"
+    output = subprocess.run(["bash", "-c", script], input=SHOWN, capture_output=True, check=True).stdout
+    assert InstalledPackages().value(output) == {"adduser": "3.134", "kubelet": "1.2-3"}
 
 
 def test_a_host_without_dpkg_has_none() -> None:

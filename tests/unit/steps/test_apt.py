@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.steps.apt import install_script
+from kbootstrap.distros.debian import install_script
 from tests.unit.steps.dpkg_world import PackageWorld
 
 pytestmark = pytest.mark.slow

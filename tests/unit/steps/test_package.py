@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.steps.package import INSTALLED, Packages
 from tests.unit.steps.dpkg_world import PackageWorld
 

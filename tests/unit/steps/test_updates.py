@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.facts.system.updates import LISTS, REFRESHED, PendingUpdates, Update, Updates, parse_updates
-from kbootstrap.steps import apt
+from kbootstrap.distros.debian import DEBIAN, LISTS, REFRESHED, UPDATES
+from kbootstrap.distros.distro import UPDATE_LOG
+from kbootstrap.distros.facts import PendingUpdates
+from kbootstrap.facts.system.updates import Update, Updates, parse_updates
 from tests.unit.steps.dpkg_world import PackageWorld
 from tests.unit.steps.test_apt import PRELUDE
 
@@ -21,7 +23,7 @@ class Host(PackageWorld):
     """A system on which the scripts of `patch` run."""
 
     def confined(self, script: str) -> str:
-        for path in (LISTS, REFRESHED.rpartition("/")[0], apt.UPDATES, apt.UPDATE_LOG.rpartition("/")[0], "/boot"):
+        for path in (LISTS, REFRESHED.rpartition("/")[0], UPDATES, UPDATE_LOG.rpartition("/")[0], "/boot"):
             script = script.replace(path, f"{self.root}{path}")
         return PRELUDE + script
 
@@ -34,14 +36,14 @@ class Host(PackageWorld):
         self.output(f"dpkg --install {' '.join(map(str, files))}")
 
     def find(self, *, security_only: bool = False, dry_run: bool = False) -> Updates:
-        return parse_updates(self.output(apt.find_updates_script(security_only=security_only, dry_run=dry_run)))
+        return parse_updates(self.output(DEBIAN.find_updates_script(security_only=security_only, dry_run=dry_run)))
 
     def download(self, updates: Updates) -> None:
-        self.output(apt.CLEAR_UPDATES + (apt.download_script(updates.packages) if updates.packages else ""))
+        self.output(DEBIAN.clear_updates + (DEBIAN.download_script(updates.packages) if updates.packages else ""))
 
     def patch(self) -> str:
         self.download(self.find())
-        return self.output(apt.require_space_script() + apt.install_updates_script())
+        return self.output(DEBIAN.require_space_script(()) + DEBIAN.install_updates_script(Updates()))
 
     def status(self) -> Updates:
         return parse_updates(self.output(f"set +eu\n{PendingUpdates().command}"))
@@ -98,7 +100,7 @@ def test_status_reads_the_lists_as_they_are(outdated: Host) -> None:
 
 
 def test_a_query_that_was_cut_off_is_not_taken_for_no_updates() -> None:
-    assert parse_updates("age 5\n").error == "apt did not respond in time"
+    assert parse_updates("age 5\n").error == "the package manager did not respond in time"
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
@@ -106,7 +108,7 @@ def test_a_source_that_cannot_be_read_is_an_error(host: Host, dry_run: bool) -> 
     (host.root / "etc/apt/sources.list").write_text("deb [trusted=yes] http://127.0.0.1:1/debian old main\n")
     with (host.root / "apt.conf").open("a") as settings:
         settings.write('Acquire::Retries "0"; Acquire::http::Proxy "DIRECT";\n')
-    done = host.run(host.confined(apt.find_updates_script(security_only=False, dry_run=dry_run)))
+    done = host.run(host.confined(DEBIAN.find_updates_script(security_only=False, dry_run=dry_run)))
     assert done.returncode != 0
     assert "127.0.0.1:1" in done.stderr
 
@@ -136,13 +138,13 @@ def test_dpkg_survives_the_session_and_is_waited_for(host: Host) -> None:
     host.add(host.package("some"))
     host.publish("old", host.package("some", version=2, script='touch "$DPKG_ROOT/began"; sleep 1.5'))
     host.download(host.find())
-    script = host.confined(apt.install_updates_script())
+    script = host.confined(DEBIAN.install_updates_script(Updates()))
     with subprocess.Popen(["sh", "-euc", script], env=host.environment, start_new_session=True) as session:
         while not (host.root / "began").exists():
             assert session.poll() is None
             time.sleep(0.02)
         os.killpg(session.pid, signal.SIGKILL)
-    assert "message: another package manager is running" in host.output(apt.WAIT_UNTIL_IDLE)
+    assert "message: another package manager is running" in host.output(DEBIAN.wait_until_idle)
     assert host.find() == Updates()
 
 
@@ -163,15 +165,15 @@ def test_broken_dependencies_are_an_error(host: Host) -> None:
 def test_a_full_file_system_is_refused(host: Host, name: str, full: str, message: str) -> None:
     (host.root / "boot").mkdir()
     (host.root / "boot/initrd.img-6.1.0-8-amd64").write_bytes(os.urandom(2**21))
-    host.output(f"{apt.CLEAR_UPDATES}cp {host.package(name)} {apt.UPDATES}")
+    host.output(f"{DEBIAN.clear_updates}cp {host.package(name)} {UPDATES}")
     df = f'df() {{ echo; case $2 in {full}) echo "- - - 100" ;; *) echo "- - - 9999999" ;; esac; }}\n'
-    done = host.run(df + host.confined(apt.require_space_script()))
+    done = host.run(df + host.confined(DEBIAN.require_space_script(())))
     assert (done.returncode, message in done.stderr) == (1 if message else 0, True), done.stderr
 
 
 def test_a_package_manager_that_never_ends_is_an_error(host: Host) -> None:
     with host.locked("var/lib/dpkg/lock-frontend"):
-        done = host.run(host.confined(f"KBOOTSTRAP_SCALE=1\n{apt.WAIT_UNTIL_IDLE}"))
+        done = host.run(host.confined(f"KBOOTSTRAP_SCALE=1\n{DEBIAN.wait_until_idle}"))
     assert (done.returncode, f"ps -fp {os.getpid()}" in done.stderr) == (1, True)
 
 

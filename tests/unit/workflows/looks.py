@@ -6,6 +6,7 @@ from ipaddress import IPv4Address, IPv4Interface
 from typing import Any
 
 from kbootstrap.components.host.packages import wanted_packages
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.neighbours import Neighbour
@@ -15,7 +16,6 @@ from kbootstrap.facts.network.ufw import Ufw
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.facts.system.services import EnabledUnits, RunningServices, Service
 from kbootstrap.facts.system.swap import SwapAtBoot
 from kbootstrap.facts.system.sysctls import SysctlSettings

@@ -1,8 +1,13 @@
 """The operating system: packages, modules, kernel parameters, swap and name resolution."""
 
+from collections.abc import Mapping
+
 import pytest
 from testinfra.host import Host as Remote
 
+from kbootstrap.distros.catalogue import PRINT_IDS, distro_with
+from kbootstrap.distros.distro import Distro
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.layout import Sysctl
 
@@ -11,9 +16,23 @@ MAX_CONNTRACK_USAGE = 0.8
 """The maximum usage of the conntrack table. When it is full, the kernel drops new connections."""
 
 
-def test_package(host: Remote, package: str) -> None:
+@pytest.fixture(scope="session")
+def distro(host: Remote) -> Distro:
+    """The host's family of distributions."""
+    return distro_with(host.check_output(PRINT_IDS).split())
+
+
+@pytest.fixture(scope="session")
+def installed(host: Remote, distro: Distro) -> Mapping[str, str]:
+    """The host's packages."""
+    return InstalledPackages().value(host.run(distro.list_packages).stdout_bytes)
+
+
+def test_package(distro: Distro, installed: Mapping[str, str], package: str) -> None:
     """The package is installed."""
-    assert host.package(package).is_installed, f"{package} is not installed; `kbootstrap up` installs it"
+    [name] = distro.package_names([package])
+    if name not in installed:
+        pytest.fail(f"{name} is not installed; `kbootstrap up` installs it")
 
 
 def test_module(host: Remote, module: str) -> None:

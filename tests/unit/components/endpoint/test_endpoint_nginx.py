@@ -57,7 +57,7 @@ def proxied(tmp_path: Path) -> Iterator[tuple[World, int]]:
     world = World(tmp_path, addresses=(A, B, C), nginx=(NGINX, "-c", f"{tmp_path}/nginx.conf"))
     lines = [f"server {address}:{own} max_fails=1 fail_timeout=2s;" for address, (own, _) in served.items()]
     world.write("servers", "\n".join(lines) + "\n")
-    config = NginxConfig((f"{LISTEN}:{port}",), f"{LISTEN}:{alive}", 1024, 512, module=str(STREAM))
+    config = NginxConfig((f"{LISTEN}:{port}",), f"{LISTEN}:{alive}", 1024, 512, module=str(STREAM), user="www-data")
     text = render(
         "nginx/nginx.conf.j2", replace(config, runtime=world.path("."), list=world.path("run/apiservers.conf"))
     )

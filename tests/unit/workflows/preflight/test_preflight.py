@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.components.footprint import ALL_UNITS
+from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Fact
@@ -19,7 +20,6 @@ from kbootstrap.facts.network.resolver import NameServers, Resolver, ResolverLis
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Interface, Route
-from kbootstrap.facts.system.packages import InstalledPackages
 from kbootstrap.facts.system.services import Service
 from kbootstrap.facts.system.swap import SwapAtBoot
 from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Network, Settings

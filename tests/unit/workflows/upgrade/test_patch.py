@@ -69,7 +69,7 @@ def test_an_air_gapped_host_gets_updates_from_a_bundle(tmp_path: Path, monkeypat
     loaded.parent.mkdir(parents=True)
     (system.root / "repository").rename(loaded)
     (loaded / "dists/old/main/binary-amd64/Packages").rename(loaded / "Packages")
-    identity = SimpleNamespace(codename="old", arch="x86_64", has_package_sources=False)
+    identity = SimpleNamespace(os="debian", os_like=(), codename="old", arch="x86_64", has_package_sources=False)
     monkeypatch.setattr(updates, "read_facts", lambda _host, facts: dict.fromkeys(facts, identity))
     monkeypatch.setattr(updates, "default_cache", lambda: cache)
     events: list[Event] = []

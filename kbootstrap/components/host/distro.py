@@ -1,0 +1,63 @@
+"""What only some distributions need: separately packaged kernel modules, NetworkManager and SELinux."""
+
+from collections.abc import Sequence
+from pathlib import PurePosixPath
+
+from kbootstrap.components.context import HostContext
+from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.steps.command import Command
+from kbootstrap.steps.file import Directory, File
+from kbootstrap.steps.package import InstallModules
+from kbootstrap.steps.step import Step
+
+NETWORK_MANAGER_FILE = PurePosixPath("/etc/NetworkManager/conf.d/90-kbootstrap.conf")
+RELOAD_NETWORK_MANAGER = "! systemctl is-active --quiet NetworkManager || nmcli general reload conf"
+_NETWORK_MANAGER_STAMP = STATE_DIR / "stamps/NetworkManager.conf"
+_UNMANAGED = ("cni0", "flannel.*", "veth????????", "kube-ipvs0", "tunl0")
+"""NetworkManager would put these into firewalld's default zone, and may run DHCP on them."""
+
+SELINUX_CONFIG = PurePosixPath("/etc/selinux/config")
+SELINUX_ENFORCES = (
+    f"case $(getenforce) in Enforcing) ;; Permissive) grep -qi '^SELINUX=.\\?enforcing' {SELINUX_CONFIG} ;; "
+    "*) false ;; esac"
+)
+"""Shell test for whether SELinux is enforcing, or will be after the next boot."""
+_SELINUX_BACKUP = STATE_DIR / "selinux-mode"
+"""The configured mode before kbootstrap changed it."""
+
+RESTORE_SELINUX = Command(
+    "restore SELinux's mode",
+    f"sed -i --follow-symlinks -e '/^SELINUX=/{{ r {_SELINUX_BACKUP}' -e 'd; }}' {SELINUX_CONFIG}\n"
+    f"! {{ {SELINUX_ENFORCES}; }} || setenforce 1\nrm {_SELINUX_BACKUP}",
+    unless=f"[ ! -e {_SELINUX_BACKUP} ]",
+)
+"""Part of `reset`. `up` never makes a running cluster's host enforcing."""
+
+_SET_PERMISSIVE = Command(
+    "make SELinux permissive",
+    f"[ -s {_SELINUX_BACKUP} ] || grep '^SELINUX=' {SELINUX_CONFIG} >{_SELINUX_BACKUP}\n"
+    f"sed -i --follow-symlinks 's/^SELINUX=.*/SELINUX=permissive/' {SELINUX_CONFIG}\nsetenforce 0",
+    unless=f"! {{ {SELINUX_ENFORCES}; }}",
+)
+
+
+def prepare_distro(ctx: HostContext, modules: Sequence[str]) -> list[Step]:
+    """Prepare a host as its distribution requires, before the kernel `modules` are loaded."""
+    steps: list[Step] = []
+    if ctx.distro.has_selinux and ctx.cluster.settings.host.selinux == "permissive":
+        steps.append(_SET_PERMISSIVE)
+    if modules and (script := ctx.distro.install_modules_script()):
+        steps.append(InstallModules(tuple(modules), script, ctx.http_proxy.environment if ctx.http_proxy else {}))
+    if ctx.distro.has_network_manager and ctx.host.is_node:
+        devices = ";".join(f"interface-name:{name}" for name in _UNMANAGED)
+        steps += [
+            Directory(NETWORK_MANAGER_FILE.parent),
+            File(NETWORK_MANAGER_FILE, f"[keyfile]\nunmanaged-devices+={devices}\n".encode()),
+            Command(
+                "reload NetworkManager's configuration",
+                f"{RELOAD_NETWORK_MANAGER}\ninstall -D -m 644 {NETWORK_MANAGER_FILE} {_NETWORK_MANAGER_STAMP}",
+                unless=f"cmp -s {NETWORK_MANAGER_FILE} {_NETWORK_MANAGER_STAMP}",
+                inputs=(NETWORK_MANAGER_FILE,),
+            ),
+        ]
+    return steps

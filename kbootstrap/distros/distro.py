@@ -1,0 +1,154 @@
+"""The interface of a family of distributions, and the shell code that package managers share."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping, Sequence
+from types import MappingProxyType
+
+from kbootstrap.facts.fact import scaled
+from kbootstrap.facts.system.updates import Update, Updates
+
+LOCK_WAIT = 600
+"""Seconds to wait for other package manager runs. The upgrades after a machine's first boot can take this long."""
+_RETRY_SECONDS = 5
+
+UPDATE_LOG = "/run/kbootstrap/updates.log"
+"""The package manager's output. It is in memory, so that it can report a full disk."""
+
+DETACHED = f"""\
+detached() {{
+  setsid --wait "$@" >{UPDATE_LOG} 2>&1 || {{ tail -n 30 {UPDATE_LOG} >&2; return 1; }}
+}}
+mkdir -p {UPDATE_LOG.rpartition("/")[0]}
+"""
+"""Shell function that runs a command in its own session, so that it survives the loss of the SSH connection."""
+
+
+class Distro(ABC):
+    """A family of distributions: its names and paths, and POSIX shell code for its package manager.
+
+    Components use Debian's package names. Scripts that change a host run with `set -eu`, and can call `tell`.
+    """
+
+    ids: tuple[str, ...]
+    """A host belongs to the family if one of these is its ID, or in its ID_LIKE (os-release(5))."""
+    oldest: Mapping[str, tuple[int, ...]]
+    """The oldest supported release, by ID."""
+    supported: str
+    """The same, for messages."""
+    experimental: bool = False
+    """Whether the family is tested only with a stand-in."""
+
+    package_manager: str
+    """The command that takes `install NAME` and `remove NAME`."""
+    repair_command: str
+    """The first thing to try on a host with broken packages."""
+    renamed: Mapping[str, str] = MappingProxyType({})
+    """The family's names for Debian's packages, where they differ."""
+    base_packages: tuple[str, ...] = ()
+    """What every host needs, and every Debian host has anyway."""
+    third_party: Mapping[str, str] = MappingProxyType({})
+    """The repository of each package that the distribution itself lacks."""
+    takes_debs: bool = False
+    """Whether the control machine can supply packages, from its own sources or from a bundle."""
+
+    nginx_user: str
+    """The user of nginx's workers, and its group. It identifies connections that come from a proxy."""
+    nginx_stream_module: str
+    nobody_group: str
+    has_selinux: bool = False
+    has_network_manager: bool = False
+    conflicting_units: Mapping[str, str] = MappingProxyType({})
+    """Units that are known to break Kubernetes, each with what it does."""
+
+    list_packages: str
+    """Prints `NAME VERSION` for each fully installed package."""
+    probe_sources: str
+    """Prints something if the host can use its package sources. It changes nothing."""
+    pending_updates: str
+    """Prints the updates for `parse_updates`, and the age of the package lists, without refreshing them."""
+    wait_until_idle: str
+    """Waits for other package manager runs, such as the one that a killed `patch` has left running.
+
+    It fails only if they do not end: broken packages are repaired later.
+    """
+    clear_updates: str
+    """Deletes downloaded updates."""
+
+    def package_names(self, debian_names: Iterable[str]) -> tuple[str, ...]:
+        """Return the family's names for Debian's packages, sorted."""
+        return tuple(sorted({self.renamed.get(name, name) for name in debian_names}))
+
+    def install_hint(self, *debian_names: str) -> str:
+        """Return the advice to install packages by hand."""
+        return f"on the host: {self.package_manager} install {' '.join(self.package_names(debian_names))}"
+
+    def install_modules_script(self) -> str | None:
+        """Return shell code that installs the kernel modules that images leave out; None if they come with a kernel."""
+        return None
+
+    @abstractmethod
+    def install_script(self, names: Sequence[str]) -> str:
+        """Return shell code that installs packages from the host's sources, and removes none."""
+
+    @abstractmethod
+    def remove_script(self, list_file: str) -> str:
+        """Return shell code that removes the packages named in a file, but none that other software needs."""
+
+    @abstractmethod
+    def find_updates_script(self, *, security_only: bool, dry_run: bool) -> str:
+        """Return shell code that refreshes the package lists, and prints the updates for `parse_updates`.
+
+        It fails if any source cannot be read. A dry run refreshes a temporary copy of the lists.
+        """
+
+    @abstractmethod
+    def download_script(self, updates: Sequence[Update]) -> str:
+        """Return shell code that downloads updates from the host's sources."""
+
+    @abstractmethod
+    def require_space_script(self, updates: Sequence[Update]) -> str:
+        """Return shell code that fails unless there is space to install the downloaded updates."""
+
+    @abstractmethod
+    def install_updates_script(self, updates: Updates) -> str:
+        """Return shell code that completes an interrupted installation, and installs the downloaded updates."""
+
+
+def wait_for_lock(manager: str, *messages: str) -> str:
+    """Return the shell function `patiently`, which runs a command again while it fails with one of `messages`.
+
+    It names the lock's holder if the error does, and otherwise the `manager`.
+    """
+    locked = " | ".join(f'*"{message}"*' for message in messages)
+    return f"""\
+waited=0 holder=
+patiently() {{
+  while :; do
+    code=0
+    {{ errors=$("$@" 2>&1 >&3 3>&-) || code=$?; }} 3>&1
+    case "$code $errors" in
+      0\\ *) break ;;
+      {locked}) ;;
+      *) break ;;
+    esac
+    pid=$(printf '%s\\n' "$errors" |
+      sed -n 's/.*\\(by process\\|with pid\\|locked by\\) \\([0-9]\\+\\).*/\\2/p' | head -n 1)
+    if [ $waited -ge {scaled(LOCK_WAIT)} ]; then
+      errors="$errors
+it did not finish within $((waited / 60)) min: inspect it with ps -fp ${{pid:-PID}}"
+      break
+    fi
+    if [ "${{pid:=unknown}}" != "$holder" ]; then
+      holder=$pid
+      who=$(ps -o comm= -p "$pid" 2>/dev/null) &&
+        who="$who (pid $pid, running for $(ps -o etime= -p "$pid" | tr -d ' '))"
+      tell "another package manager is running: ${{who:-{manager}}}; waiting for it," \\
+        "$(( ({scaled(LOCK_WAIT)} - waited) / 60 )) min at most"
+    fi
+    sleep {_RETRY_SECONDS}
+    waited=$((waited + {_RETRY_SECONDS}))
+  done
+  [ -z "$errors" ] || printf '%s\\n' "$errors" >&2
+  return $code
+}}
+"""

@@ -1,0 +1,223 @@
+"""RHEL 9 and 10, their rebuilds, and openEuler: dnf 4 and rpm."""
+
+import shlex
+from collections.abc import Sequence
+from types import MappingProxyType
+
+from kbootstrap.distros.distro import DETACHED, UPDATE_LOG, Distro, wait_for_lock
+from kbootstrap.facts.fact import scaled
+from kbootstrap.facts.system.boot import REQUIRED
+from kbootstrap.facts.system.updates import QUERY_SECONDS, Update, Updates
+
+_CACHE = "/var/cache/dnf"
+_TRANSACTION_LOCK = "/var/lib/dnf/rpmdb_lock.pid"
+_PROBE_SECONDS = 15
+"""A dnf that has not failed by then is downloading."""
+
+_DNF = "dnf --assumeyes --setopt=exit_on_lock=True"
+"""By itself, dnf waits for a lock without a deadline."""
+_WAIT_FOR_LOCK = wait_for_lock("dnf or rpm", "already locked by", "can't create transaction lock")
+_TEMPORARY_CACHE = """\
+cache=$(mktemp -d -p /var/tmp kbootstrap.XXXXXX)
+trap 'rm -rf "$cache"' EXIT; trap 'exit 1' HUP INT PIPE TERM
+"""
+
+_QUERY = """\
+import os, sys, time
+import dnf, hawkey
+
+cache, mode = sys.argv[1:]
+
+def query(base):
+    base.conf.read()
+    base.conf.substitutions.update_from_etc("/")
+    base.conf.cachedir = cache
+    base.init_plugins(disabled_glob=["subscription-manager", "product-id", "upload-profile"])  # they use the network
+    base.pre_configure_plugins()
+    base.read_all_repos()
+    base.configure_plugins()
+    repos = list(base.repos.iter_enabled())
+    for repo in repos:
+        repo.skip_if_unavailable = False
+    try:
+        base.fill_sack_from_repos_in_cache()
+    except dnf.exceptions.RepoError:
+        repos = []
+    if not repos:
+        raise dnf.exceptions.Error("no package lists")
+    if mode == "status":
+        print("age", int(time.time() - min(os.path.getmtime(repo.get_metadata_path("primary")) for repo in repos)))
+    installed = base.sack.query().installed()
+    if set(installed.duplicated()) - set(installed.filter(provides=base.conf.installonlypkgs)):
+        print("interrupted")
+    current = {package.name: package for package in installed.latest()}
+    newer = {package.name for package in base.sack.query(flags=hawkey.IGNORE_REGULAR_EXCLUDES).upgrades()}
+    if newer and mode != "all" and not any(repo.get_metadata_path("updateinfo") for repo in repos):
+        raise dnf.exceptions.Error("its repositories do not say which updates are security updates")
+    fixes = {
+        name for name in newer & set(current)
+        if any(one.type == hawkey.ADVISORY_SECURITY for one in current[name].get_advisories(hawkey.GT))
+    }
+    if mode == "security":
+        newer = fixes
+        for name in fixes:
+            base.upgrade(name)
+    else:
+        base.upgrade_all()
+    base.resolve()
+    planned = sorted(base.transaction.install_set)
+    for new in planned:
+        old = "[%s] " % current[new.name].evr if new.name in current else ""
+        print("Inst %s %s(%s [%s])" % (new.name, old, new.evr, new.arch))
+    print("security", *sorted(fixes))
+    print("held", *sorted(newer - {new.name for new in planned}))
+
+try:
+    query(dnf.Base())
+except Exception as error:
+    for line in (str(error) or repr(error)).splitlines():
+        print("error", line)
+"""
+"""A script for dnf's Python API that prints the updates in a cache. The command prints a transaction only as a table.
+
+A killed transaction leaves two versions of a package. Kernels are meant to have several.
+"""
+
+
+def _query_command(cache: str, mode: str) -> str:
+    """Return the command that prints updates. `mode` is `all`, `security`, or `status` for all and the lists' age."""
+    return f"/usr/bin/python3 -I -c {shlex.quote(_QUERY)} {cache} {mode}"
+
+
+def _upgrade_arguments(updates: Sequence[Update]) -> str:
+    """Return dnf's arguments for exactly these updates. It skips the new packages, and adds them as dependencies."""
+    return shlex.join(("upgrade", *(f"{one.name}-{one.version}.{one.arch}" for one in updates)))
+
+
+class Rhel(Distro):
+    """The RHEL family."""
+
+    ids = ("rhel", "centos", "openEuler")
+    oldest = MappingProxyType({"rhel": (9,), "rocky": (9,), "almalinux": (9,), "centos": (9,), "openEuler": (24, 3)})
+    supported = "RHEL, Rocky Linux, AlmaLinux and CentOS Stream 9 and later, openEuler 24.03 and later"
+    experimental = True
+
+    package_manager = "dnf"
+    repair_command = "dnf check"
+    renamed = MappingProxyType(
+        {
+            "conntrack": "conntrack-tools",
+            "iproute2": "iproute",
+            "iptables": "iptables-nft",  # EPEL's iptables-legacy provides `iptables` too
+            "libnginx-mod-stream": "nginx-mod-stream",
+            "mount": "util-linux",
+            "openssh-client": "openssh-clients",
+            "procps": "procps-ng",
+        }
+    )
+    base_packages = ("perl-Errno", "perl-IO", "perl-Socket", "perl-interpreter")
+    third_party = MappingProxyType({"restic": "EPEL"})
+
+    nginx_user = "nginx"
+    nginx_stream_module = "/usr/lib64/nginx/modules/ngx_stream_module.so"
+    nobody_group = "nobody"
+    has_selinux = True
+    has_network_manager = True
+    conflicting_units = MappingProxyType(
+        {
+            "fapolicyd.service": "denies binaries that no package has installed",
+            "nm-cloud-setup.service": "adds routing rules that bypass the routes to pods",
+        }
+    )
+
+    # What a package provides counts as installed: curl-minimal provides curl, and conflicts with it.
+    list_packages = "rpm --query --all --queryformat='[%{PROVIDENAME} %{PROVIDEVERSION}\\n]' | grep -v '^[^ ]*('"
+    probe_sources = f"""\
+{_TEMPORARY_CACHE}timeout --kill-after=1 {scaled(_PROBE_SECONDS)} dnf --quiet --setopt=cachedir="$cache" \\
+  --setopt=timeout=5 --setopt=retries=1 makecache >/dev/null
+[ $? = 1 ] || echo yes"""
+    pending_updates = f"timeout {scaled(QUERY_SECONDS)} {_query_command(_CACHE, 'status')}"
+    wait_until_idle = f"""\
+{_WAIT_FOR_LOCK}
+is_idle() {{
+  owner=$(cat {_TRANSACTION_LOCK} 2>/dev/null) && [ -d "/proc/${{owner:-none}}" ] || return 0
+  echo "the package database is already locked by $owner" >&2
+  return 1
+}}
+patiently is_idle
+"""
+    clear_updates = f"rm -f {_CACHE}/*/packages/*.rpm\n"
+
+    def install_script(self, names: Sequence[str]) -> str:
+        return _install(shlex.join(names))
+
+    def install_modules_script(self) -> str:
+        """The bare name would install the modules of the newest kernel in the repositories, along with that kernel.
+
+        So name the running kernel, and the newest installed one, which boots next. A release such as
+        6.12.0-55.el10.aarch64+64k belongs to kernel-64k.
+        """
+        return f"""\
+releases=$(ls /lib/modules/*/vmlinuz 2>/dev/null | cut -d/ -f4 | sort -V | tail -n 1; uname -r)
+packages=$(echo "$releases" |
+  sed -E 's/^([^+]*)$/kernel-modules-extra-\\1/; s/(.*)[+](.*)/kernel-\\2-modules-extra-\\1/')
+{_install("$packages")} || {{
+  echo "if the repositories no longer have this kernel, run on the host:" \\
+    "dnf upgrade kernel && dnf install kernel-modules-extra && reboot" >&2
+  exit 1
+}}"""
+
+    def remove_script(self, list_file: str) -> str:
+        """`dnf remove` would also remove all that depends on them. So remove what becomes unneeded without them."""
+        return f"""\
+{_WAIT_FOR_LOCK}
+ours=$(rpm --query --whatprovides --queryformat='%{{NAME}}\\n' $(sort -u {list_file}) | grep -v ' ' || :)
+unneeded_if() {{
+  patiently {_DNF} --quiet --disablerepo='*' mark "$1" $ours
+  dnf --quiet --disablerepo='*' repoquery --unneeded --queryformat='%{{name}}-%{{evr}}.%{{arch}}'
+}}
+if [ -n "$ours" ]; then
+  before=$(unneeded_if install)
+  after=$(unneeded_if remove)
+  set -- $(echo "$after" | grep -vxF "$before")
+  [ $# = 0 ] || patiently rpm --erase "$@"
+fi"""
+
+    def find_updates_script(self, *, security_only: bool, dry_run: bool) -> str:
+        copy = f'{_TEMPORARY_CACHE}cp -a {_CACHE}/. "$cache" 2>/dev/null || :; rm -f "$cache"/*.pid'
+        return f"""\
+{_WAIT_FOR_LOCK}{copy if dry_run else f"cache={_CACHE}"}
+patiently {_DNF} --quiet --setopt=cachedir="$cache" --setopt='*.skip_if_unavailable=False' --refresh makecache
+{_query_command('"$cache"', "security" if security_only else "all")}"""
+
+    def download_script(self, updates: Sequence[Update]) -> str:
+        return f"{_WAIT_FOR_LOCK}patiently {_DNF} --quiet --downloadonly {_upgrade_arguments(updates)}"
+
+    def require_space_script(self, updates: Sequence[Update]) -> str:
+        """rpm's test of a transaction covers every file system."""
+        test = "--cacheonly --setopt=tsflags=test --setopt=keepcache=True"
+        return f"{_WAIT_FOR_LOCK}patiently {_DNF} --quiet {test} {_upgrade_arguments(updates)}" if updates else ":"
+
+    def install_updates_script(self, updates: Updates) -> str:
+        """dnf's plugin needs-restarting, if installed, knows of updates that no process shows, such as microcode."""
+        repair = f"patiently detached {_DNF} --setopt=keepcache=True remove --duplicates"
+        upgrade = f"patiently detached {_DNF} --cacheonly {_upgrade_arguments(updates.packages)}"
+        return f"""\
+{_WAIT_FOR_LOCK}{DETACHED}
+{repair if updates.interrupted else ""}
+{upgrade if updates.packages else ""}
+sed -n 's/.*warning: \\(.*\\) created as .*[.]rpmnew$/\\1/p' {UPDATE_LOG} | while read -r file; do
+  tell "kept the modified $file; the package's new version is $file.rpmnew"
+done
+case $(dnf --disablerepo='*' needs-restarting --reboothint 2>/dev/null) in
+  *"Reboot is required"*) touch {REQUIRED} ;;
+esac"""
+
+
+def _install(arguments: str) -> str:
+    """Return shell code that installs packages. Cached lists may name files that the mirrors no longer have."""
+    command = f"patiently {_DNF} --quiet --setopt=install_weak_deps=False install {arguments}"
+    return f"{_WAIT_FOR_LOCK}{command} 2>/dev/null || {command} --refresh"
+
+
+RHEL = Rhel()
