@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.cli.commands.status import show_status
 from kbootstrap.cli.terminal.output import Output
@@ -38,7 +39,7 @@ def test_patch_has_the_guards_and_gates_of_reboot(reboot: bool, monkeypatch: pyt
     for own, theirs in zip(goal.playbook.phases, builtin_playbook("reboot").phases, strict=True):
         assert (own.guards, own.gates, own.checks) == (theirs.guards, theirs.gates, theirs.checks)
         assert "reboot" not in own.components
-        steps = goal.extra_steps(own, SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host("w1")))
+        steps = goal.extra_steps(own, SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host("w1"), distro=DEBIAN))
         wanted = [InstallUpdates(Updates((FIX,))), *([RebootIfNeeded(updating=True)] if reboot else [])]
         assert steps == (wanted if "reboot" in theirs.components else [])
 
