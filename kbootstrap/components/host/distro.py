@@ -44,7 +44,7 @@ _SET_PERMISSIVE = Command(
 def prepare_distro(ctx: HostContext, modules: Sequence[str]) -> list[Step]:
     """Prepare a host as its distribution requires, before the kernel `modules` are loaded."""
     steps: list[Step] = []
-    if ctx.distro.has_selinux and ctx.cluster.settings.host.selinux == "permissive":
+    if ctx.distro.has_selinux and ctx.settings.host.selinux == "permissive":
         steps.append(_SET_PERMISSIVE)
     if modules and (script := ctx.distro.install_modules_script()):
         steps.append(InstallModules(tuple(modules), script, ctx.http_proxy.environment if ctx.http_proxy else {}))

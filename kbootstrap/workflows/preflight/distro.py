@@ -22,7 +22,7 @@ def check_distro(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Preflig
     """Check the host's distribution and what is particular to it."""
     distro = distro_of(facts[Identity()])
     yield from _support(host, facts[Identity()])
-    if distro.has_selinux and cluster.settings.host.selinux == "refuse" and facts[ENFORCING]:
+    if distro.has_selinux and cluster.settings_for(host).host.selinux == "refuse" and facts[ENFORCING]:
         yield PreflightFinding(
             host.name,
             "system",

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.cli.commands.status import show_status
 from kbootstrap.cli.terminal.output import Output
+from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.system.updates import Update, Updates
