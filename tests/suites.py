@@ -81,6 +81,7 @@ SUITES = {
         "providers",
         stop_at_failure=True,
     ),
+    "rhel": Suite("dnf and rpm; a stand-in for Rocky Linux beside a Debian host", 8, "dnf rhel", stop_at_failure=True),
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(
         "Saved plans, playbooks, the lock, verify, drift, reset and proxies, on five different hosts",
