@@ -77,6 +77,7 @@ nav:
       - reference/inventory-keys.md
       - reference/playbooks.md
       - reference/lab.md
+      - reference/platforms.md
       - reference/preflight.md
       - reference/hosts.md
       - reference/health.md

@@ -53,7 +53,7 @@ def up(
         list[str] | None,
         typer.Option(
             metavar="[HOST|ROLE=]KIND",
-            help="Initial state to simulate: clean, cloud, installer or used (repeatable).",
+            help="Initial state to simulate: clean, cloud, installer, used or rhel (repeatable).",
         ),
     ] = None,
     release: Annotated[

@@ -34,6 +34,7 @@ present='ca-certificates dbus diffutils iproute iptables-nft kmod nftables opens
 for name in $present curl perl-Errno perl-IO perl-Socket; do package "$name" '' ''; done
 package curl-minimal "$(printf 'Provides: curl = 1\nConflicts: curl')" ''
 package rocky-release "Provides: system-release, system-release(releasever) = $major" ''
+package bash 'Provides: /bin/sh' ''
 package nginx-filesystem '' "$(printf '%s\n' %pre \
     'getent passwd nginx >/dev/null || useradd --system --user-group --home-dir /var/lib/nginx nginx' \
     'install --directory --owner=nginx --mode=770 /var/lib/nginx')"
@@ -50,7 +51,7 @@ chroot "$root" sh -euc '
     rpmbuild --quiet -bb --define "_rpmdir $0" --define "_topdir /build" --define "_rpmfilename %%{NAME}.rpm" \
         --define "__os_install_post %{nil}" --define "_build_id_links none" --define "_binary_payload w1.gzdio" /build/*.spec
     createrepo_c --quiet .
-    rpm --install $(printf "%s.rpm " "$@")' $repository $present curl-minimal rocky-release
+    rpm --install $(printf "%s.rpm " "$@")' $repository $present bash curl-minimal rocky-release
 rm -r "$root/build"
 
 cat >"$root/usr/lib/os-release" <<CONF
