@@ -35,7 +35,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 hooks.after_host hooks.after_host.run hooks.after_host.where hooks.after_host.timeout_seconds
             """,
             "takes effect without a restart": """
-                host host.manage_hosts_file host.journal_max_use host.sysctls host.swap etcd.defrag
+                host host.manage_hosts_file host.journal_max_use host.sysctls host.swap host.selinux etcd.defrag
                 etcd.defrag.schedule etcd.defrag.min_unused_percent etcd.defrag.min_unused_bytes
             """,
             "applies only to what is created afterward": """

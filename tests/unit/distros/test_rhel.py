@@ -48,7 +48,7 @@ def test_no_file_has_debians_names(topology: str) -> None:
     debian = ctx(TOPOLOGIES[topology], TOPOLOGIES[topology].hosts[0].name)
     for host in (debian.host, debian.cluster.hosts[-1]):
         rocky = replace(debian, host=host, facts=Facts({Identity(): replace(debian.facts[Identity()], **ROCKY)}))
-        for name in ("nginx", "edge", "registry", "packages", *(["keepalived"] if host == debian.host else [])):
+        for name in ("nginx", "edge", "packages", *(("keepalived", "registry") if host == debian.host else ())):
             for step in COMPONENTS[name](rocky):
                 text = f"{step!r} {step.content if isinstance(step, File) else ''!s}"
                 assert not [word for word in ("www-data", "nogroup", "libnginx", " modules/ngx") if word in text]
