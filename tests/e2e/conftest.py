@@ -30,6 +30,7 @@ for u in $(systemctl list-units --failed --plain --no-legend | awk '{print $1}')
 done
 journalctl --no-pager --output=short-precise --unit=kube-endpoint-watch --unit=kube-endpoint-keepalived --lines=15
 ls /usr/local/bin/kubectl >/dev/null 2>&1 || exit 0
+PATH=/usr/local/bin:$PATH
 timeout 10 kubectl get nodes,pods --all-namespaces --output=wide 2>&1 | grep -v ' Ready .*v1\\|1/1 .*Running'
 ready='{range .items[*]}{.metadata.name} {.status.conditions[-1:]}{"\\n"}{end}'
 timeout 10 kubectl get nodes --output=jsonpath="$ready" | grep -v '"status":"True"'

@@ -65,10 +65,14 @@ def test_network_manager_leaves_the_cluster_alone(bed: Bed) -> None:
     states = devices(bed)
     assert states.pop("eth0") == "connected"
     assert {"cni0", "flannel.1"} < set(states) and set(states.values()) == {"unmanaged"}, states
-    bed.ssh(ROCKY, "systemctl restart NetworkManager; nm-online --wait-for-startup --quiet; nmcli connection up eth0")
-    wait_until(lambda: vip_holders(bed) == [ROCKY], seconds=30, what="keepalived puts the VIP back")
-    bed.ssh(ROCKY, "firewall-cmd --reload")
+    bed.ssh(ROCKY, "systemctl restart NetworkManager; nm-online --wait-for-startup --quiet; firewall-cmd --reload")
     bed.note(bed.run("verify").expect(0, "tests passed").text)
+
+
+def test_the_vip_returns_after_its_connection_is_activated_again(bed: Bed) -> None:
+    bed.ssh(ROCKY, "nmcli connection up eth0")
+    wait_until(lambda: vip_holders(bed) == [ROCKY], seconds=30, what="keepalived puts the VIP back")
+    wait_until(lambda: bed.run("status").code == 0, seconds=60, what="the cluster is healthy")
 
 
 def test_reboot(bed: Bed) -> None:
