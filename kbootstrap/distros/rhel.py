@@ -172,13 +172,11 @@ packages=$(echo "$releases" |
         return f"""\
 {_WAIT_FOR_LOCK}
 ours=$(rpm --query --whatprovides --queryformat='%{{NAME}}\\n' $(sort -u {list_file}) | grep -v ' ' || :)
-unneeded_if() {{
-  patiently {_DNF} --quiet --disablerepo='*' mark "$1" $ours
-  dnf --quiet --disablerepo='*' repoquery --unneeded --queryformat='%{{name}}-%{{evr}}.%{{arch}}'
-}}
+mark() {{ patiently {_DNF} --quiet --disablerepo='*' mark "$1" $ours; }}
+unneeded() {{ dnf --quiet --disablerepo='*' repoquery --unneeded --queryformat='%{{name}}-%{{evr}}.%{{arch}}'; }}
 if [ -n "$ours" ]; then
-  before=$(unneeded_if install)
-  after=$(unneeded_if remove)
+  mark install; before=$(unneeded)
+  mark remove; after=$(unneeded)
   set -- $(echo "$after" | grep -vxF "$before")
   [ $# = 0 ] || patiently rpm --erase "$@"
 fi"""
