@@ -12,6 +12,7 @@ systemctl --quiet --root="$root" mask dnf-makecache.timer NetworkManager-wait-on
 mkdir -p "$root/etc/rpm" "$root/etc/yum.repos.d" "$root/etc/dnf" "$root/usr/lib64/nginx/modules" "$root$repository"
 mv "$root/usr/lib/nginx/modules/ngx_stream_module.so" "$root/usr/lib64/nginx/modules/"
 rm -rf "$root"/etc/init.d/* "$root/etc/nginx" "$root/usr/lib/nginx" "$root/usr/share/nginx/modules" "$root/var/lib/nginx"
+rm -f "$root/usr/lib/python3/dist-packages/dnf-plugins/local.py" # only Debian counts it among the core plugins
 echo '%_dbpath /var/lib/rpm' >"$root/etc/rpm/macros.db"
 printf '[main]\nbest=True\nclean_requirements_on_remove=True\nskip_if_unavailable=False\n' >"$root/etc/dnf/dnf.conf"
 printf '[baseos]\nname=BaseOS\nbaseurl=file://%s\ngpgcheck=0\n' $repository >"$root/etc/yum.repos.d/baseos.repo"
