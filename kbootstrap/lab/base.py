@@ -6,9 +6,10 @@ import platform
 import re
 import shutil
 from collections.abc import Iterable
-from dataclasses import dataclass
-from importlib.resources import files
+from dataclasses import dataclass, field
+from importlib.resources import as_file, files
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from kbootstrap.errors import LabError
 from kbootstrap.events import Note, Sink
@@ -36,12 +37,14 @@ class Recipe:
     """Script to run when all packages are installed."""
     depends_on: str = ""
     """Any other property of this machine that the root depends on."""
+    arm64: bool = field(default=False, repr=False)
+    """Whether the root is for an emulated arm64 host. Its `name` must then differ from that of a native one."""
 
 
 def ensure_root(cache: Path, recipe: Recipe, emit: Sink, release: str | None = None) -> Path:
     """Return the base root file system in `cache` for a Debian release (default: this machine's); build it if needed.
 
-    A build takes 20 s, or 60 s with a kernel.
+    A build takes 20 s, or 60 s with a kernel; several minutes for arm64.
     """
     suite = release or _own_release()
     digest = hashlib.sha256(repr((suite, platform.machine(), PACKAGES, _EXCLUDED, _common_script(), recipe)).encode())
@@ -72,13 +75,16 @@ def _build(base: Path, suite: str, recipe: Recipe, emit: Sink) -> None:
             # Use a mount namespace, so that nothing stays mounted after a failure.
             *("unshare", "--mount", "--propagation", "private", "--"),
             *("mmdebstrap", "--quiet", "--mode=root", "--variant=minbase"),
+            *(["--architectures=arm64", "--skip=check/qemu"] if recipe.arm64 else []),
             f"--include={','.join((*PACKAGES, *recipe.packages))}",
             *(f"--dpkgopt=path-exclude={path}" for path in _EXCLUDED),
             *([f"--essential-hook={recipe.before_install}"] if recipe.before_install else []),
             *(f"--customize-hook={script}" for script in (recipe.after_install, _common_script()) if script),
             *(suite, str(unfinished), "-"),
         ]
-        run(command, stdin=_sources(suite), timeout=_BUILD_SECONDS, keep_fds=(lock.fileno(),))
+        with TemporaryDirectory() as work, as_file(files(__package__) / "arm64-user.sh") as script:
+            emulator = ["sh", str(script), work] if recipe.arm64 else []
+            run([*emulator, *command], stdin=_sources(suite), timeout=_BUILD_SECONDS, keep_fds=(lock.fileno(),))
         unfinished.rename(base)
 
 

@@ -2,7 +2,7 @@
 
 import shutil
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from kbootstrap.errors import LabError
 
@@ -15,13 +15,16 @@ PACKAGES: Mapping[str, str] = {
 }
 """The binaries that the lab needs, and the Debian packages that provide them."""
 
-VM_PACKAGES: Mapping[str, str] = {"mke2fs": "e2fsprogs", "qemu-system-x86_64": "qemu-system-x86"}
-"""The additional binaries and packages that virtual machines need."""
+VM_PACKAGES: Mapping[str, Mapping[str, str]] = {
+    "amd64": {"mke2fs": "e2fsprogs", "qemu-system-x86_64": "qemu-system-x86"},
+    "arm64": {"mke2fs": "e2fsprogs", "qemu-system-aarch64": "qemu-system-arm"},
+}
+"""The additional binaries and packages that virtual machines need, by architecture."""
 
 
-def require_binaries(*, vms: bool) -> None:
-    """Raise `LabError`, with the installation command, if a required binary is missing."""
-    needed = {**PACKAGES, **(VM_PACKAGES if vms else {})}
+def require_binaries(*, vms: Collection[str]) -> None:
+    """Raise `LabError`, with the installation command, if a binary is missing. `vms` lists architectures."""
+    needed = {**PACKAGES, **{binary: package for arch in vms for binary, package in VM_PACKAGES[arch].items()}}
     missing = sorted({package for binary, package in needed.items() if shutil.which(binary) is None})
     if missing:
         raise LabError(

@@ -24,8 +24,8 @@ from kbootstrap.lab.likeness import recipes
 from kbootstrap.lab.lock import locked
 from kbootstrap.lab.nspawn import container
 from kbootstrap.lab.qemu import virtual_machine
-from kbootstrap.lab.qemu.accelerator import KVM, accelerator
-from kbootstrap.lab.spec import LabSpec
+from kbootstrap.lab.qemu.accelerator import KVM, TCG, accelerator
+from kbootstrap.lab.spec import Hardware, LabSpec
 
 _LOCK_SECONDS = 300
 _KILL_SECONDS = 30
@@ -63,11 +63,15 @@ class _StateV1(BaseModel):
 
 
 class _State(BaseModel):
-    """The stored state of a lab: its spec, each host's base root, and the accelerator of its virtual machines."""
+    """The stored state of a lab: its spec, each host's base root, and the accelerator of its amd64 virtual machines."""
 
     spec: LabSpec
     roots: dict[str, Path]
     accelerator: str | None = None
+
+    def accelerator_of(self, vm: Hardware) -> str:
+        """Return the value for QEMU's `-accel`."""
+        return (self.accelerator or KVM) if vm.arch == "amd64" else TCG
 
     @model_validator(mode="before")
     @classmethod
@@ -119,7 +123,7 @@ class Lab:
         """
         lab = cls(spec.name)
         _require_root()
-        require_binaries(vms=any(host.vm for host in spec.hosts.values()))
+        require_binaries(vms={host.vm.arch for host in spec.hosts.values() if host.vm})
         with lab._locked() as lock:
             if not lab._state_file.exists():
                 lab._remove()  # leftovers of an interrupted `down`
@@ -163,7 +167,8 @@ class Lab:
 
     def emulates(self) -> bool:
         """Whether the lab has virtual machines that are emulated, without KVM."""
-        return self._state().accelerator not in (None, KVM)
+        state = self._state()
+        return any(state.accelerator_of(host.vm) != KVM for host in state.spec.hosts.values() if host.vm)
 
     def power_off(self, host: str) -> None:
         """Power a host off. Does nothing if it is already off."""
@@ -259,7 +264,8 @@ class Lab:
         directory, root, hardware = self.directory / "hosts" / name, state.roots[name], state.spec.hosts[name].vm
         if hardware is None:
             return container.Container(state.spec, name, directory, root)
-        return virtual_machine.VirtualMachine(state.spec, name, directory, root, state.accelerator or KVM, hardware)
+        selected = state.accelerator_of(hardware)
+        return virtual_machine.VirtualMachine(state.spec, name, directory, root, selected, hardware)
 
     def _prepare_hosts(self, spec: LabSpec, hosts: Sequence[Host]) -> None:
         """Prepare the hosts' disks and the user's SSH files."""
@@ -305,7 +311,7 @@ def _build_state(spec: LabSpec, earlier: _State | None, emit: Sink) -> _State:
     built = {root: base.ensure_root(cache, root[0], emit, root[1]) for root in dict.fromkeys(wanted.values())}
     roots |= {name: built[root] for name, root in wanted.items()}
     selected = earlier.accelerator if earlier else None
-    vms = [name for name, host in spec.hosts.items() if host.vm is not None]
+    vms = [name for name, host in spec.hosts.items() if host.vm and host.vm.arch == "amd64"]
     if selected is None and vms:
         selected = accelerator(virtual_machine.kernel(roots[vms[0]]))
     return _State(spec=spec, roots=roots, accelerator=selected)
@@ -313,7 +319,8 @@ def _build_state(spec: LabSpec, earlier: _State | None, emit: Sink) -> _State:
 
 def _root(spec: LabSpec, name: str) -> tuple[base.Recipe, str | None]:
     """Return the recipe and the Debian release for the base root file system of host `name`."""
-    bare = container.recipe() if spec.hosts[name].vm is None else virtual_machine.recipe()
+    vm = spec.hosts[name].vm
+    bare = container.recipe() if vm is None else virtual_machine.recipe(vm.arch)
     bare = replace(bare, packages=(*bare.packages, *spec.options.packages))
     return recipes.recipe(bare, spec.like(name)), spec.release(name)
 

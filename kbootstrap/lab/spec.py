@@ -69,6 +69,8 @@ class Hardware(_Frozen):
 
     memory: Annotated[int, Field(ge=256)] = 512
     cpus: Annotated[int, Field(ge=1)] = 1
+    arch: Literal["amd64", "arm64"] = "amd64"
+    """An arm64 machine is always emulated."""
 
 
 class HostSpec(_Frozen):

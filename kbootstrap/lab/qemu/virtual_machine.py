@@ -13,7 +13,6 @@ from kbootstrap.lab.host import Boot, Host
 from kbootstrap.lab.qemu.accelerator import KVM
 from kbootstrap.lab.spec import Hardware
 
-_KERNEL = "linux-image-cloud-amd64"
 _DISK = "8G"
 """The disk size. The image is sparse, so only written data takes space."""
 _DISK_SECONDS = 300
@@ -23,15 +22,23 @@ _EMULATED_CPU = "max,-erms,-la57,-smap,-smep,-umip"
 """The CPU model, without speed or security features that slow emulation: byte-wise copying (erms) takes three times as
 long, and la57 adds a fifth page-table level to walk. Booting takes 27.6 s instead of 30.9 s."""
 
+_ARM64 = {"LAB_QEMU": "qemu-system-aarch64 -machine virt", "LAB_CONSOLE": "ttyAMA0", "LAB_CPU_MODEL": "cortex-a72"}
+"""A CPU model without pointer authentication, which is slow to emulate."""
+
 _NETWORK = PurePosixPath("etc/systemd/network/eth0.network")
 
 
-def recipe() -> Recipe:
+def recipe(arch: str = "amd64") -> Recipe:
     """Return the base root recipe for virtual machines. Raises `LabError` if this system has no kernel for them."""
     if platform.machine() != "x86_64" or platform.freedesktop_os_release().get("ID") != "debian":
         raise LabError("virtual machines in a lab need Debian on x86_64", hint="omit --vm to use containers")
     before_install = files(__package__) / "before_install.sh"
-    return Recipe("vm", packages=("udev", "initramfs-tools", _KERNEL), before_install=before_install.read_text())
+    return Recipe(
+        "vm" if arch == "amd64" else f"vm-{arch}",
+        packages=("udev", "initramfs-tools", f"linux-image-cloud-{arch}"),
+        before_install=before_install.read_text(),
+        arm64=arch == "arm64",
+    )
 
 
 def kernel(base: Path) -> Path:
@@ -71,11 +78,14 @@ class VirtualMachine(Host):
         """Return the boot settings. The kernel is loaded directly, to skip the boot loader."""
         emulated = self.accelerator != KVM
         environment = {
+            "LAB_QEMU": "qemu-system-x86_64",
+            "LAB_CONSOLE": "ttyS0",
             "LAB_KERNEL": str(kernel(self.base)),
             "LAB_INITRD": str(_boot_file(self.base, "initrd.img-*")),
             "LAB_ACCEL": self.accelerator,
             "LAB_CPU_MODEL": _EMULATED_CPU if emulated else "max",
             "LAB_MEMORY": str(self.hardware.memory),
             "LAB_CPUS": str(self.hardware.cpus),
+            **(_ARM64 if self.hardware.arch == "arm64" else {}),
         }
         return Boot(__package__, "boot.sh", environment, weight=_EMULATED_WEIGHT if emulated else 1)

@@ -29,6 +29,8 @@ def test_it_boots_the_kernel_of_its_base(tmp_path: Path) -> None:
     environment = dict(machine(tmp_path).boot().environment)
     assert environment.pop("LAB_CPU_MODEL").startswith("max,-")
     assert environment == {
+        "LAB_QEMU": "qemu-system-x86_64",
+        "LAB_CONSOLE": "ttyS0",
         "LAB_KERNEL": f"{tmp_path}/base/boot/vmlinuz-6.1.0-1",
         "LAB_INITRD": f"{tmp_path}/base/boot/initrd.img-6.1.0-1",
         "LAB_ACCEL": "tcg",

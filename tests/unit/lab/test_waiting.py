@@ -105,7 +105,7 @@ def test_a_hanging_command_times_out() -> None:
 def test_missing_binaries_are_reported_by_package(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(LabError) as missing:
-        command.require_binaries(vms=False)
+        command.require_binaries(vms=())
     assert missing.value.hint == (
         "apt-get install --yes iproute2 mmdebstrap openssh-client systemd-container util-linux"
     )
@@ -114,7 +114,7 @@ def test_missing_binaries_are_reported_by_package(monkeypatch: pytest.MonkeyPatc
 def test_vms_need_more_binaries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/nowhere")
     with pytest.raises(LabError, match="qemu-system-x86"):
-        command.require_binaries(vms=True)
+        command.require_binaries(vms=["amd64"])
 
 
 def test_vms_have_a_longer_ssh_timeout() -> None:
