@@ -126,7 +126,7 @@ class Kubeadm:
     def _images(self, artifacts: ClusterArtifacts) -> Iterator[Path]:
         """Build the images from the same binaries that `up` delivers."""
         for name in STATIC_PODS:
-            binary, file = artifacts.artifacts[name], self.bed.directory / f"{name}.tar"
+            binary, file = artifacts.artifacts["amd64"][name], self.bed.directory / f"{name}.tar"
             image = Image(repository=f"registry.k8s.io/{name}", tag="v{version}", path=f"bin/{name}")
             write_image(file, binary.path, image.reference(binary.ref.version), image, name=name, arch="amd64")
             yield file

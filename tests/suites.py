@@ -225,6 +225,14 @@ SUITES = {
         "load_balancers upgrade_tier",
         versions=(NEWER,),
     ),
+    "arm64": Suite(
+        "An emulated arm64 worker joins an amd64 control plane and is upgraded",
+        15,
+        "arm64",
+        versions=(NEWER,),
+        packages=("qemu-system-arm", "gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"),
+        stop_at_failure=True,
+    ),
     "lvs-nat": Suite(
         "LVS with NAT on virtual machines", 22, "mixed_lab", select=f"[nat] and not {_LVS_CHANGES}", packages=QEMU
     ),

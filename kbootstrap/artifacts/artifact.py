@@ -19,6 +19,11 @@ class Architecture(StrEnum):
     ARM64 = "arm64"
 
 
+def with_architecture(name: str, arch: str | None) -> str:
+    """Append the architecture to the name of a file or directory, unless it is the default, amd64."""
+    return name if arch in (None, Architecture.AMD64) else f"{name}-{arch}"
+
+
 def local_platform() -> tuple[str, str]:
     """This machine's operating system and architecture as Go names them, e.g. `darwin` and `arm64`."""
     machine = platform.machine()

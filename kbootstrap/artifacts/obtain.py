@@ -118,7 +118,7 @@ class _Run:
             command = f"kbootstrap artifacts fetch --arch {arch}{'' if system == 'linux' else f' --os {system}'}"
             raise ArtifactError(
                 f"not in the cache: {names} (for {system}/{arch})",
-                hint=f"run `{command}` first, or load a bundle that has these artifacts",
+                hint=f"run `{command}` first, or load a bundle that was created with `--arch {arch}`",
             )
         found: dict[ArtifactRef, Artifact] = {}
         with ThreadPoolExecutor(_JOBS_AT_ONCE, thread_name_prefix="obtain") as pool:

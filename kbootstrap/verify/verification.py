@@ -73,7 +73,9 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
         health = _health(cluster, connections) if scope.cluster else ()
         for outcome in health:
             progress(outcome)
-        report = verify(cluster, scope, connections, failures, lambda: serve_image(cluster, emit), progress)
+        report = verify(
+            cluster, scope, connections, failures, lambda: serve_image(cluster, connections, emit), progress
+        )
     seconds = report.seconds + sum(outcome.seconds for outcome in health[:1])
     return replace(report, outcomes=_sort_outcomes(cluster, (*health, *report.outcomes)), seconds=seconds)
 

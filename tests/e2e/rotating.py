@@ -60,7 +60,7 @@ def admin_credentials(bed: Bed, file: Path, name: str = "admin", host: str = "cp
 def deploy(bed: Bed) -> None:
     """Create a web server, a pod that passes requests to the API with its own token, and Secrets."""
     cluster = load_inventory(bed.inventory)
-    with serve_image(cluster, ignore) as image, connect_reachable(cluster) as (connections, _):
+    with connect_reachable(cluster) as (connections, _), serve_image(cluster, connections, ignore) as image:
         for connection in connections.values():
             image.import_on(connection)
     run = f"--image={image.reference} -- /agnhost"

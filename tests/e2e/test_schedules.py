@@ -11,7 +11,7 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.probing.image import NAME
+from kbootstrap.workflows.planning.artifacts import TEST_IMAGE
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import BedFactory, wait_until
 from tests.e2e.drilling import Drilled, drilled_cluster
@@ -35,7 +35,7 @@ def ctx(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Drilled:
 def artifacts() -> list[Path]:
     """The cached artifacts that rehearsals and probes need."""
     release = load_catalogue().release(Version.parse(KUBERNETES))
-    wanted = [*map(release.ref, REHEARSED), *release.images(NAME)]
+    wanted = [*map(release.ref, REHEARSED), *release.images(TEST_IMAGE)]
     cache = default_cache()
     found = get_artifacts(wanted, SourceSettings(), cache)
     return [cache.root / "index.json", *(artifact.path for artifact in found.values())]

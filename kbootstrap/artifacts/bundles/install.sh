@@ -14,6 +14,9 @@ bundle=$1
 # shellcheck disable=SC1091 # it is on the machine that this runs on
 . /etc/os-release
 release=${VERSION_CODENAME:-unknown}
+arch=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+packages=packages/$release
+[ "$arch" = amd64 ] || packages=$packages-$arch
 if [ "$(id -u)" = 0 ]; then
   home=${KBOOTSTRAP_HOME:-/usr/local/lib/kbootstrap} commands=/usr/local/bin
 else
@@ -23,13 +26,15 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 tar -xf "$bundle" -C "$work" wheels 2>/dev/null || fail "$bundle does not contain kbootstrap: it may be cut off"
+ls "$work"/wheels/*"$(uname -m)"*.whl >/dev/null 2>&1 ||
+  fail "the bundle is not for this machine's architecture: also pass \`--arch $arch\` to \`kbootstrap bundle create\`"
 
 if ! python3 -c 'import ensurepip, venv' 2>/dev/null || ! command -v ssh >/dev/null; then
   [ "$(id -u)" = 0 ] || fail "python3-venv and openssh-client are missing: run this as root, which installs them"
-  tar -xf "$bundle" -C "$work" "packages/$release" 2>/dev/null ||
+  tar -xf "$bundle" -C "$work" "$packages" 2>/dev/null ||
     fail "the bundle has no packages for $PRETTY_NAME: make it with \`kbootstrap bundle create --release $release\`"
   mkdir -p "$work/lists/partial"
-  echo "deb [trusted=yes] file:$work/packages/$release ./" >"$work/sources.list"
+  echo "deb [trusted=yes] file:$work/$packages ./" >"$work/sources.list"
   apt_get() {
     DEBIAN_FRONTEND=noninteractive apt-get -qq -o Dir::Etc::sourcelist="$work/sources.list" -o Dir::Etc::sourceparts=- \
       -o Dir::State::lists="$work/lists" -o APT::Sandbox::User=root "$@"

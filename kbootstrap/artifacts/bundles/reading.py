@@ -14,7 +14,7 @@ from typing import IO
 
 from pydantic import ValidationError
 
-from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import Architecture, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import FORMAT, BundleItem, BundleManifest
 from kbootstrap.artifacts.bundles.writing import COMPRESSED_KINDS, MANIFEST_NAME, SIGNATURE
 from kbootstrap.artifacts.deb.repositories import PACKAGES
@@ -54,7 +54,8 @@ class Bundle:
     def _bundled_keys(self, item: BundleItem) -> set[tuple[str, str]]:
         """Return `{(bundled_key, SHA-256)}` to cache a bundle item that was built from source; else an empty set."""
         is_built = any(key.startswith("build ") for key in item.keys)
-        return {(bundled_key(item.name, item.version, self.contents.arch), item.sha256)} if is_built else set()
+        key = bundled_key(item.name, item.version, item.arch or Architecture.AMD64)
+        return {(key, item.sha256)} if is_built else set()
 
     def load(self, cache: Cache, emit: Sink) -> None:
         """Copy the bundle's artifacts into the cache, skipping those already there. Raises ArtifactError."""

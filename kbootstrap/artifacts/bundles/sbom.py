@@ -40,6 +40,8 @@ def _component(item: BundleItem, modules: Mapping[str, str], distribution: str) 
         "purl": _purl(item, modules, distribution),
         "hashes": [{"alg": "SHA-256", "content": item.sha256}],
     }
+    if item.arch:
+        component["properties"] = [{"name": "kbootstrap:arch", "value": item.arch}]
     if item.licence:
         component["licenses"] = [{"license": {"name": item.licence}}]
     return component
@@ -49,7 +51,7 @@ def _purl(item: BundleItem, modules: Mapping[str, str], distribution: str) -> st
     """The package URL (github.com/package-url) that scanners use to look up the package."""
     name, version = quote(item.name), quote(item.version)
     if item.kind == ArtifactKind.PACKAGE:
-        release = item.path.split("/")[1]
+        release = item.path.split("/")[1].removesuffix(f"-{item.arch}")
         return f"pkg:deb/{distribution}/{name}@{version}?distro={release}"
     if item.kind == "wheel":
         return f"pkg:pypi/{name.lower().replace('_', '-')}@{version}"

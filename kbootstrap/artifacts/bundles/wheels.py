@@ -10,6 +10,7 @@ import venv
 import zipfile
 from collections.abc import Collection
 from importlib.metadata import distribution
+from itertools import product
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
@@ -29,7 +30,7 @@ _EPOCH = (1980, 1, 1, 0, 0, 0)
 """The oldest time that a zip file can hold."""
 
 
-def collect_wheels(pythons: Collection[str], arch: str, work: Path) -> list[Path]:
+def collect_wheels(pythons: Collection[str], architectures: Collection[str], work: Path) -> list[Path]:
     """Collect wheels of kbootstrap and its installed dependencies for these Python versions (`3.11`).
 
     pip downloads them using this machine's pip configuration. Raises ArtifactError.
@@ -44,9 +45,9 @@ def collect_wheels(pythons: Collection[str], arch: str, work: Path) -> list[Path
     own = _own_wheel(work, pip)
     pinned = work / "constraints.txt"
     pinned.write_text("".join(f"{name}=={version}\n" for name, version in sorted(_dependency_versions().items())))
-    platforms = [f"--platform=manylinux_2_{minor}_{MACHINES[arch]}" for minor in _GLIBC]
-    platforms.append(f"--platform=manylinux2014_{MACHINES[arch]}")
-    for python in sorted(pythons):
+    for python, arch in product(sorted(pythons), architectures):
+        platforms = [f"--platform=manylinux_2_{minor}_{MACHINES[arch]}" for minor in _GLIBC]
+        platforms.append(f"--platform=manylinux2014_{MACHINES[arch]}")
         options = ("--only-binary=:all:", *platforms, f"--python-version={python}", f"--constraint={pinned}")
         _run_pip(pip, work, "download", *options, f"--dest={directory}", own)
     return sorted(directory.iterdir())

@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from kbootstrap.artifacts.artifact import Architecture, local_platform
 from kbootstrap.artifacts.deb.repositories import sources_list_line
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.errors import ArtifactError
@@ -22,6 +23,8 @@ _UNKNOWN_FIELDS = re.compile(
 """Fields of the newest version's record that may be wrong for the version that is installed."""
 _NAME = re.compile(r"^Package: (?P<name>\S+)$", re.MULTILINE)
 _VERSION = re.compile(r"^Version: .*$", re.MULTILINE)
+_UBUNTU_ARCHIVE = re.compile(r"https?://(?:[\w.-]+\.)?(?:archive|security)\.ubuntu\.com/ubuntu\b")
+_UBUNTU_PORTS = re.compile(r"https?://(?:[\w.-]+\.)?ports\.ubuntu\.com/ubuntu-ports\b")
 _DEADLINE = 300.0
 """Timeout in seconds for one apt run; fetching the lists of a Debian release takes 2."""
 _HINT = "the package must be in this machine's package sources: check `apt-get update` and `apt-cache policy`"
@@ -108,7 +111,7 @@ class Apt:
             if file.suffix in {".list", ".sources"} and file.is_file():
                 text = file.read_text(encoding="utf-8")
                 changed = re.sub(rf"\b{re.escape(own)}\b", self.suite, text) if own else text
-                (parts / file.name).write_text(changed, encoding="utf-8")
+                (parts / file.name).write_text(for_architecture(changed, self.arch), encoding="utf-8")
 
     @property
     def options(self) -> list[str]:
@@ -147,6 +150,15 @@ class Apt:
             hint=_HINT,
             errors_on_stdout="--simulate" in argv,  # the unmet dependencies
         )
+
+
+def for_architecture(sources: str, arch: str) -> str:
+    """Adapt this machine's package sources to other hosts' architecture: Ubuntu has separate servers for arm64."""
+    if arch == local_platform()[1]:
+        return sources
+    if arch == Architecture.AMD64:
+        return _UBUNTU_PORTS.sub("http://archive.ubuntu.com/ubuntu", sources)
+    return _UBUNTU_ARCHIVE.sub("http://ports.ubuntu.com/ubuntu-ports", sources)
 
 
 def read_os_release() -> Mapping[str, str]:

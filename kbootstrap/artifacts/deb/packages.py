@@ -93,7 +93,7 @@ def private_apts(
         home = cache.root / "apt" / f"{release}-{arch}"
         own = Apt(home, release, arch, work / "status", environment)
         candidates = [own]
-        if repositories := loaded_repositories(cache.root, release):
+        if repositories := loaded_repositories(cache.root, release, arch):
             bundled = replace(own, home=home.with_name(f"{home.name}-loaded"), repositories=repositories)
             candidates = [bundled, own] if offline else [own, bundled]
         yield candidates, work

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from urllib.parse import quote
 
-from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.artifacts.artifact import Artifact, with_architecture
 from kbootstrap.artifacts.process import run_tool
 
 PACKAGES = "Packages"
@@ -24,9 +24,15 @@ def package_index(debs: Sequence[Artifact]) -> str:
     return "\n".join(_stanza(deb) for deb in debs)
 
 
-def loaded_repositories(root: Path, release: str) -> tuple[Path, ...]:
+def repository_path(release: str, arch: str) -> str:
+    """The directory of the repository for a release (`bookworm`) in a bundle."""
+    return f"packages/{with_architecture(release, arch)}"
+
+
+def loaded_repositories(root: Path, release: str, arch: str) -> tuple[Path, ...]:
     """The repositories for a release (`bookworm`) that were loaded from bundles into the cache at `root`."""
-    return tuple(sorted(listing.parent for listing in root.glob(f"bundles/*/packages/{release}/{PACKAGES}")))
+    listings = root.glob(f"bundles/*/{repository_path(release, arch)}/{PACKAGES}")
+    return tuple(sorted(listing.parent for listing in listings))
 
 
 def sources_list_line(repository: Path) -> str:

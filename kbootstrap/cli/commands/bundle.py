@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from kbootstrap.artifacts.artifact import Architecture
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import Signer
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
@@ -48,6 +49,10 @@ def create(
             help="Debian or Ubuntu release of the hosts, e.g. trixie (repeatable). Default: this machine's.",
         ),
     ] = None,
+    arch: Annotated[
+        list[Architecture] | None,
+        typer.Option("--arch", help="Architecture of the hosts or the control machine (repeatable). Default: amd64."),
+    ] = None,
     since: Annotated[
         Path | None, typer.Option("--since", metavar="BUNDLE", help="Omit files that are in this earlier bundle.")
     ] = None,
@@ -65,7 +70,8 @@ def create(
 
     cluster = options.load(inventory, local=False)  # the SSH keys are on the air-gapped side
     versions = tuple(options.parse_version(text, "--kubernetes: ") for text in kubernetes or ())
-    order = workflow.BundleOptions(versions, tuple(release or ()), open_bundle(since) if since else None, sign)
+    earlier, architectures = open_bundle(since) if since else None, tuple(sorted(set(arch or [Architecture.AMD64])))
+    order = workflow.BundleOptions(versions, tuple(release or ()), earlier, sign, architectures)
     target = out or Path(f"{cluster.name}-{max((cluster.kubernetes, *versions))}.bundle")
     if not target.absolute().parent.is_dir():
         raise InvalidInput(f"the output directory {target.parent} does not exist")
@@ -146,7 +152,7 @@ def show_contents(contents: "BundleManifest", console: Output, *, wide: bool = F
     table = Table("file", "version", "kind", Column("MB", right=True), Column("licence", drop=1), wide=wide)
     for item in contents.items:
         size = "earlier" if item.packed is None else f"{item.packed / 1e6:,.1f}"  # "earlier": in the --since bundle
-        table.row(item.name, item.version, item.kind, size, item.licence or "")
+        table.row(item.label, item.version, item.kind, size, item.licence or "")
     console.print(table)
 
 
@@ -163,7 +169,7 @@ def show_difference(rows: Sequence[tuple[str, str, str, str]], console: Output) 
 
 def _files(contents: "BundleManifest") -> dict[tuple[str, str], list["BundleItem"]]:
     """Group a bundle's files by kind and name, since each may have several versions. Skip generated documents."""
-    return grouped((item for item in contents.items if item.kind != "document"), lambda item: (item.kind, item.name))
+    return grouped((item for item in contents.items if item.kind != "document"), lambda item: (item.kind, item.label))
 
 
 def _difference(old: Sequence["BundleItem"], new: Sequence["BundleItem"]) -> tuple[str, str]:

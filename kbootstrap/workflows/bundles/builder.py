@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.artifacts.artifact import Architecture, Artifact
 from kbootstrap.artifacts.bundles.contents import BundleItem
 from kbootstrap.artifacts.bundles.licences import wheel_license
 from kbootstrap.artifacts.store.cache import CachedFile, sha256_of
@@ -21,7 +21,7 @@ class BundleBuilder:
     items: dict[str, BundleItem] = field(default_factory=dict)
     files: dict[str, Path] = field(default_factory=dict)
 
-    def add(self, path: str, artifact: Artifact, licence: str | None = None) -> None:
+    def add(self, path: str, artifact: Artifact, licence: str | None = None, arch: str | None = None) -> None:
         """Add a cached artifact to the bundle, at `path`."""
         ref, entries = artifact.ref, self.cached[artifact.sha256]
         item = BundleItem(
@@ -35,6 +35,7 @@ class BundleBuilder:
             reference=artifact.reference,
             made_from=entries[0].made_from,
             licence=licence,
+            arch=None if arch == Architecture.AMD64 else arch,
         )
         self._put(item, artifact.path)
 

@@ -4,10 +4,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from importlib.metadata import version
 from importlib.resources import files
+from itertools import product
 from pathlib import Path
 
 from kbootstrap.artifacts import bundles
-from kbootstrap.artifacts.artifact import Artifact, ArtifactKind
+from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, with_architecture
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.bundles.licences import deb_license
 from kbootstrap.artifacts.bundles.reading import Bundle
@@ -17,7 +18,7 @@ from kbootstrap.artifacts.bundles.writing import write_bundle
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.deb.apt import read_os_release
 from kbootstrap.artifacts.deb.packages import fetch_packages
-from kbootstrap.artifacts.deb.repositories import PACKAGES, file_name, package_index
+from kbootstrap.artifacts.deb.repositories import PACKAGES, file_name, package_index, repository_path
 from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.host.packages import ALL
@@ -43,8 +44,6 @@ from kbootstrap.workflows.planning.registry_images import user_images
 from kbootstrap.workflows.planning.remote_charts import fetch_chart
 from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
 
-ARCH = "amd64"
-"""The architecture of all hosts. Preflight rejects any other."""
 CONTROL_MACHINE = ("python3-venv", "openssh-client")
 """The OS packages that kbootstrap itself needs."""
 PYTHON, OLDEST_PYTHON = "python3", (3, 11)
@@ -63,13 +62,14 @@ class BundleOptions:
 
     `kubernetes` lists the versions of an upgrade path, including the inventory's. `releases` lists the distribution
     releases of the hosts and the control machine (`bookworm`); the default is this machine's. Files contained in
-    `since` are omitted. `key` is the signing key.
+    `since` are omitted. `key` is the signing key. `architectures` are those of the hosts and the control machine.
     """
 
     kubernetes: tuple[Version, ...] = ()
     releases: tuple[str, ...] = ()
     since: Bundle | None = None
     key: Path | None = None
+    architectures: tuple[str, ...] = (Architecture.AMD64,)
 
 
 def create_bundle(cluster: Cluster, options: BundleOptions, target: Path, emit: Sink) -> BundleManifest:
@@ -82,20 +82,26 @@ def create_bundle(cluster: Cluster, options: BundleOptions, target: Path, emit: 
     releases = options.releases or (os_release.get("VERSION_CODENAME", ""),)
     versions = tuple(sorted({cluster.kubernetes, *options.kubernetes}))
     clusters = [replace(cluster, kubernetes=version) for version in versions]
-    found = [artifact for one in clusters for artifact in _fetch_all(one, cache, emit)]
-    debs_by_release = {release: _fetch_packages(cluster, release, cache, emit) for release in releases}
+    architectures = options.architectures
+    found: dict[Artifact, str | None] = {}
+    for one in clusters:
+        for artifact, arch in _fetch_all(one, architectures, cache, emit):
+            found.setdefault(artifact, arch)  # an image that has only one platform is the same file for all
+    packages = {key: _fetch_packages(cluster, *key, cache, emit) for key in product(releases, architectures)}
     with cache.work_directory("bundle", LOCK_SECONDS, lambda: emit(Progress(target.name, 0, None, "steps"))) as work:
         builder = BundleBuilder(grouped(cache.contents(), lambda stored: stored.artifact.sha256))
-        for artifact in found:
-            builder.add(_bundle_path(artifact), artifact, _licence(artifact))
-        for release, debs in debs_by_release.items():
+        for artifact, arch in found.items():
+            builder.add(_bundle_path(artifact, arch), artifact, _licence(artifact), arch)
+        for (release, arch), debs in packages.items():
+            directory = repository_path(release, arch)
             emit(Progress(f"packages for {release}", 0, None, "steps"))
             for deb in debs:
-                builder.add(f"packages/{release}/{file_name(deb)}", deb, deb_license(deb.path))
-            builder.add_document(f"packages/{release}/{PACKAGES}", package_index(debs).encode(), work)
+                builder.add(f"{directory}/{file_name(deb)}", deb, deb_license(deb.path), arch)
+            builder.add_document(f"{directory}/{PACKAGES}", package_index(debs).encode(), work)
             emit(Progress(f"packages for {release}", 1, 1, "steps"))
         emit(Progress(NAME, 0, None, "steps"))
-        for wheel in collect_wheels(_python_versions(debs_by_release), ARCH, work):
+        pythons = _python_versions({release: debs for (release, _), debs in packages.items()})
+        for wheel in collect_wheels(pythons, architectures, work):
             builder.add_wheel(wheel)
         emit(Progress(NAME, 1, 1, "steps"))
         builder.add_document(INSTALLER, files(bundles).joinpath(INSTALLER).read_bytes(), work)
@@ -103,7 +109,7 @@ def create_bundle(cluster: Cluster, options: BundleOptions, target: Path, emit: 
             made_by=f"{NAME} {version(NAME)}",
             cluster=cluster.name,
             kubernetes=tuple(map(str, versions)),
-            arch=ARCH,
+            arch=",".join(architectures),
             releases=releases,
             since=options.since.digest if options.since else None,
             items=tuple(builder.items.values()),
@@ -113,52 +119,57 @@ def create_bundle(cluster: Cluster, options: BundleOptions, target: Path, emit: 
         return write_bundle(target, contents, _new_files(builder, options.since), work, emit, options.key)
 
 
-def _fetch_all(cluster: Cluster, cache: Cache, emit: Sink) -> Iterator[Artifact]:
-    """Fetch all binaries, images and charts, including those that hosts would otherwise download."""
+def _fetch_all(
+    cluster: Cluster, architectures: Sequence[str], cache: Cache, emit: Sink
+) -> Iterator[tuple[Artifact, str | None]]:
+    """Fetch all binaries, images and charts, including those that hosts would otherwise download.
+
+    Each comes with its architecture, or with None if it suits all.
+    """
     cluster = with_artifact_settings(cluster, images="depot")
     release = release_of(cluster)
     of_addons = addon_files.charts(cluster, release)
     charts = [*of_addons.values(), *cluster.settings.charts.values()]
     tools = [*(["helm"] if charts else []), *(["crane"] if cluster.settings.registry.on else [])]
-    found = {
-        ref.name: artifact
-        for ref, artifact in fetch_artifacts(cluster, wanted_artifacts(cluster, *tools), emit).items()
-    }
+    wanted = wanted_artifacts(cluster, *tools)
+    found = [(one, arch) for arch in architectures for one in fetch_artifacts(cluster, wanted, arch, emit).values()]
     planning = None
     if charts:
         helm = local_helm(cluster, emit)
-        yield from (fetch_chart(chart, cluster, helm, cache) for chart in charts if chart.is_remote)
+        yield from ((fetch_chart(chart, cluster, helm, cache), None) for chart in charts if chart.is_remote)
         planning = ChartPlanner(cluster, (), None, helm, cache=cache, addon_charts=of_addons)
-        found |= addon_images(cluster, helm, cache, emit)
-    yield from found.values()
+        for arch in architectures:
+            found += [(image, arch) for image in addon_images(cluster, helm, arch, cache, emit).values()]
+    yield from found
     yield from (
-        fetch_manifest(name, one, cluster, cache) for name, one in cluster.settings.manifests.items() if one.url
+        (fetch_manifest(name, one, cluster, cache), None) for name, one in cluster.settings.manifests.items() if one.url
     )
     if cluster.settings.registry.on:
         emit(Progress("images of manifests and charts", 0, None, "steps"))
         manifests = load_user_objects(cluster, cache, emit)
-        sent = [artifact.reference for artifact in found.values() if artifact.reference]
+        sent = [artifact.reference for artifact, _ in found if artifact.reference]
         images = user_images(
-            cluster, manifests, planning, sent, cache, local_binary(cluster, release.ref("crane"), emit)
+            cluster, manifests, planning, sent, architectures, cache, local_binary(cluster, release.ref("crane"), emit)
         )
-        yield from (image.archive for image in images)
+        yield from ((image.archive, None) for image in images)
         emit(Progress("images of manifests and charts", 1, 1, "steps"))
     elif cluster.settings.manifests or cluster.settings.charts:
         emit(Note(_NO_IMAGES, level="warning"))
 
 
-def _fetch_packages(cluster: Cluster, release: str, cache: Cache, emit: Sink) -> tuple[Artifact, ...]:
+def _fetch_packages(cluster: Cluster, release: str, arch: str, cache: Cache, emit: Sink) -> tuple[Artifact, ...]:
     """Fetch all .deb packages that hosts and the control machine may need, down to libc: any may be missing there."""
     proxy = cluster_proxy(cluster)
     environment = proxy.environment if proxy else None
     wanted = (*ALL, *CONTROL_MACHINE)
     return fetch_packages(
-        wanted, release=release, arch=ARCH, installed={}, cache=cache, emit=emit, environment=environment
+        wanted, release=release, arch=arch, installed={}, cache=cache, emit=emit, environment=environment
     ).debs
 
 
-def _bundle_path(artifact: Artifact) -> str:
-    name = f"{artifact.ref.name}-{artifact.ref.version}".replace(":", "-")  # a digest, or a registry's port
+def _bundle_path(artifact: Artifact, arch: str | None) -> str:
+    name = with_architecture(f"{artifact.ref.name}-{artifact.ref.version}", arch)
+    name = name.replace(":", "-")  # a digest, or a registry's port
     match artifact.ref.kind:
         case ArtifactKind.IMAGE:
             return f"images/{name}.tar.gz"

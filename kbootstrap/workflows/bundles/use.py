@@ -7,12 +7,11 @@ from kbootstrap.artifacts.bundles.reading import Bundle, open_bundle
 from kbootstrap.artifacts.bundles.signature import verify_signature
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.store.cache import default_cache
-from kbootstrap.errors import ArtifactError, InvalidInput
+from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Note, Sink
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.bundles.create import ARCH
 from kbootstrap.workflows.planning.artifacts import fetch_artifacts, wanted_artifacts, with_artifact_settings
 
 
@@ -40,13 +39,12 @@ def use_bundle(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink)
     Raises InvalidInput and ArtifactError, also if the bundle lacks an artifact.
     """
     bundle = open_verified(path, trusted, emit)
-    if bundle.contents.arch != ARCH:
-        raise InvalidInput(f"{path} is for {bundle.contents.arch} hosts, but this cluster's hosts are {ARCH}")
     bundle.load(default_cache(), emit)
     versions = _other_versions(cluster, bundle, emit) | dict(cluster.settings.artifacts.versions.items())
     cluster = with_artifact_settings(cluster, source="cache", images="depot", packages="depot", versions=versions)
     try:
-        fetch_artifacts(cluster, wanted_artifacts(cluster), emit)
+        for arch in bundle.contents.architectures:
+            fetch_artifacts(cluster, wanted_artifacts(cluster), arch, emit)
     except ArtifactError as error:
         raise ArtifactError(
             f"{path} was created for a different inventory: {error.message}",

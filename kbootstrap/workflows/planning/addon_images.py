@@ -15,13 +15,13 @@ from kbootstrap.workflows.planning.charts import ChartPlanner
 from kbootstrap.workflows.planning.helm import Helm
 
 
-def addon_images(cluster: Cluster, helm: Helm, cache: Cache, emit: Sink) -> dict[str, Artifact]:
-    """Return the images of the add-ons' charts that are sent to the nodes, keyed by artifact name.
+def addon_images(cluster: Cluster, helm: Helm, arch: str, cache: Cache, emit: Sink) -> dict[str, Artifact]:
+    """Return the images of the add-ons' charts that are sent to the nodes of an architecture, keyed by artifact name.
 
     As for the catalog's images, `artifacts.images` selects all (`control-machine`), those in the cache (`auto`), or
     none. Raises ArtifactError, CommandFailed and InvalidInput.
     """
-    settings = source_settings(cluster)
+    settings = replace(source_settings(cluster), arch=arch)
     if settings.images == "registry":
         return {}
     without_own_charts = replace(cluster, settings=cluster.settings.model_copy(update={"charts": {}}))

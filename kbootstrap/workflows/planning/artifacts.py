@@ -2,11 +2,11 @@
 
 import os
 from codecs import BOM_UTF8
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactRef
+from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.images.layout import PublishedImage
@@ -14,14 +14,16 @@ from kbootstrap.artifacts.obtain import get_artifacts, get_local_binaries
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.components import binaries
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.facts import InstalledPackages, SourcesReachable
-from kbootstrap.errors import InvalidInput, PreflightFailed, Problem
+from kbootstrap.errors import ArtifactError, InvalidInput, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.grouping import grouped
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.proxy_config import ProxyConfig, http_proxy
 from kbootstrap.model.sections.addons import files as files_of_addons
 from kbootstrap.model.sections.addons import images, programs, secrets
@@ -30,17 +32,30 @@ from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 
+TEST_IMAGE = "agnhost"
+"""The Kubernetes test image: it serves HTTP, and sends requests to other servers on a client's behalf."""
+
+_CONTROL_PLANE = (
+    *(binaries.APISERVER, binaries.CONTROLLER_MANAGER, binaries.SCHEDULER),
+    *(binaries.KUBECTL, binaries.HELM, binaries.CRANE),
+)
+_NODE = (
+    *(binaries.CONTAINERD, binaries.RUNC, binaries.CRICTL, binaries.CNI_PLUGINS),
+    *(binaries.KUBELET, binaries.KUBE_PROXY, binaries.FLANNEL, binaries.KUBE_ROUTER),
+)
+
 
 @dataclass(frozen=True, slots=True)
 class ClusterArtifacts:
     """The cached artifacts for a cluster. `packages` is keyed by host, for hosts that get them from this machine.
 
-    `files` are the local files that the inventory refers to: registry CAs and passwords, secrets and host keys of
-    backup targets, certificates and keys of applications, and files for add-ons.
+    `artifacts` is keyed by architecture, then by name. `files` are the local files that the inventory refers to:
+    registry CAs and passwords, secrets and host keys of backup targets, certificates and keys of applications, and
+    files for add-ons.
     """
 
     release: ReleaseSet
-    artifacts: Mapping[str, Artifact]
+    artifacts: Mapping[str, dict[str, Artifact]]
     packages: Mapping[str, tuple[Artifact, ...]]
     files: Mapping[Path, bytes] = field(repr=False)
     http_proxy: ProxyConfig | None = None
@@ -53,7 +68,8 @@ class ClusterArtifacts:
     def all(self) -> tuple[Artifact, ...]:
         """Every artifact that a host may request."""
         debs = (deb for debs in self.packages.values() for deb in debs)
-        return (*self.artifacts.values(), *debs, *(image.archive for image in self.images))
+        named = (artifact for of_arch in self.artifacts.values() for artifact in of_arch.values())
+        return (*named, *debs, *(image.archive for image in self.images))
 
 
 def release_of(cluster: Cluster) -> ReleaseSet:
@@ -70,13 +86,16 @@ def fetch_cluster_artifacts(
 ) -> ClusterArtifacts:
     """Fetch the artifacts that are not cached yet, including the optional ones in `more`.
 
-    `connections` are to the hosts that may get packages.
+    `connections` are to the hosts that may get artifacts and packages. Raises ArtifactError.
     """
     proxy = cluster_proxy(cluster)
-    wanted = wanted_artifacts(cluster, *more)
+    wanted, artifacts = wanted_artifacts(cluster, *more), {}
+    for arch, names in grouped(connections, lambda name: architecture_of(name, facts[name][Identity()].arch)).items():
+        needed = needed_by([cluster.host(name) for name in names], wanted)
+        artifacts[arch] = {ref.name: found for ref, found in fetch_artifacts(cluster, needed, arch, emit).items()}
     return ClusterArtifacts(
         release=release_of(cluster),
-        artifacts={ref.name: artifact for ref, artifact in fetch_artifacts(cluster, wanted, emit).items()},
+        artifacts=artifacts,
         packages=_fetch_packages(cluster, facts, connections, proxy, emit),
         files=read_inventory_files(cluster) | read_daemon_files(cluster),
         http_proxy=proxy,
@@ -96,9 +115,34 @@ def wanted_artifacts(cluster: Cluster, *more: str) -> tuple[ArtifactRef, ...]:
     return (*release.refs(), *map(release.ref, (*images(addons), *programs(addons), *more)))
 
 
-def fetch_artifacts(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[ArtifactRef, Artifact]:
-    """Fetch artifacts into the cache from the inventory's source. Raises ArtifactError."""
-    return get_artifacts(wanted, source_settings(cluster), default_cache(), emit)
+def needed_by(hosts: Collection[Host], wanted: Sequence[ArtifactRef]) -> list[ArtifactRef]:
+    """Return the wanted artifacts without those of the roles that none of these hosts has.
+
+    The test image is omitted too: checks and probes fetch it when they run.
+    """
+    has_node = any(host.is_node for host in hosts)
+    unused = [
+        *(() if any(host.is_control_plane for host in hosts) else _CONTROL_PLANE),
+        *(() if any(host.is_etcd for host in hosts) else (binaries.ETCD,)),
+        *(() if has_node else _NODE),
+    ]
+    names = {TEST_IMAGE, *(name for group in unused for name in group.names)}
+    return [ref for ref in wanted if ref.name not in names and (has_node or ref.kind is not ArtifactKind.IMAGE)]
+
+
+def architecture_of(host: str, machine: str) -> str:
+    """Return the architecture of a host's artifacts, given its `uname -m`. Raises ArtifactError if there is none."""
+    if machine not in ARCHITECTURES:
+        hint = f"kbootstrap supports {' and '.join(ARCHITECTURES)}"
+        raise ArtifactError(f"{host}: there are no artifacts for its architecture, {machine}", hint=hint)
+    return ARCHITECTURES[machine]
+
+
+def fetch_artifacts(
+    cluster: Cluster, wanted: Sequence[ArtifactRef], arch: str, emit: Sink
+) -> dict[ArtifactRef, Artifact]:
+    """Fetch artifacts for the hosts of an architecture from the inventory's source. Raises ArtifactError."""
+    return get_artifacts(wanted, replace(source_settings(cluster), arch=arch), default_cache(), emit)
 
 
 def fetch_local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[ArtifactRef, Path]:

@@ -35,7 +35,13 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.leaders import leaders_last
 from kbootstrap.workflows.hosts.parallel import on_all, on_all_streamed
 from kbootstrap.workflows.planning.addon_images import addon_images
-from kbootstrap.workflows.planning.artifacts import ClusterArtifacts, fetch_cluster_artifacts, release_of
+from kbootstrap.workflows.planning.artifacts import (
+    TEST_IMAGE,
+    ClusterArtifacts,
+    architecture_of,
+    fetch_cluster_artifacts,
+    release_of,
+)
 from kbootstrap.workflows.planning.charts import ChartPlanner, needs_helm
 from kbootstrap.workflows.planning.helm import Helm, local_helm
 from kbootstrap.workflows.planning.manifests import load_user_objects
@@ -143,19 +149,26 @@ def build_plan(
     helm = local_helm(cluster, emit) if "helm" in extra_binaries and components & {CHARTS, NODE_IMAGES} else None
     planning = _chart_planner(cluster, facts, connections, helm, playbook) if helm and CHARTS in components else None
     charts = planning.steps() if planning else ()
+    architectures = {name: architecture_of(name, facts[name][Identity()].arch) for name in connections}
+    of_nodes = sorted({arch for name, arch in architectures.items() if cluster.host(name).is_node})
     if helm and NODE_IMAGES in components:
-        of_addons = addon_images(cluster, helm, default_cache(), emit)
-        artifacts = replace(artifacts, artifacts={**artifacts.artifacts, **of_addons})
-    if has_images and REGISTRY_IMAGES in components:
-        sent = [artifact.reference for artifact in artifacts.artifacts.values() if artifact.reference]
-        artifacts = replace(artifacts, images=user_images(cluster, manifests, planning, sent, default_cache()))
+        found = {
+            arch: artifacts.artifacts[arch] | addon_images(cluster, helm, arch, default_cache(), emit)
+            for arch in of_nodes
+        }
+        artifacts = replace(artifacts, artifacts={**artifacts.artifacts, **found})
+    if has_images and of_nodes and REGISTRY_IMAGES in components:
+        sent = [artifact.reference for artifact in artifacts.all if artifact.reference]
+        sent.append(artifacts.release.image_reference(TEST_IMAGE))
+        images = user_images(cluster, manifests, planning, sent, of_nodes, default_cache())
+        artifacts = replace(artifacts, images=images)
     contexts = {
         name: HostContext(
             cluster=cluster,
             host=cluster.host(name),
             facts=facts[name],
             release=artifacts.release,
-            artifacts=artifacts.artifacts,
+            artifacts=artifacts.artifacts[architectures[name]],
             pki=pki,
             now=now,
             packages=artifacts.packages.get(name),

@@ -1,6 +1,6 @@
 """The images that the user's manifests and charts use, for the in-cluster registry."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from itertools import chain
 from pathlib import Path
 
@@ -18,12 +18,14 @@ def user_images(
     manifests: Mapping[str, tuple[Object, ...]],
     charts: ChartPlanner | None,
     sent: Iterable[str],
+    architectures: Collection[str],
     cache: Cache,
     crane: Path | None = None,
 ) -> tuple[PublishedImage, ...]:
     """Return the cached images of the user's manifests, charts and `registry.images`, for the in-cluster registry.
 
-    Images that every node already gets (`sent`) are omitted. With `crane`, the images are pulled into the cache first.
+    Images that every node already gets (`sent`) are omitted. With `crane`, the images are pulled into the cache first,
+    as multi-platform images if the nodes have several `architectures`.
     Raises ArtifactError, CommandFailed and InvalidInput.
     """
     if not cluster.settings.registry.on:
@@ -31,7 +33,7 @@ def user_images(
     configured = map(ImageName.parse, cluster.settings.registry.images)
     found = chain(configured, images_in(chain.from_iterable(manifests.values())), charts.images() if charts else ())
     known = {ImageName.parse(reference) for reference in sent}
-    wanted, settings = dict.fromkeys(name for name in found if name not in known), source_settings(cluster)
+    wanted = dict.fromkeys(name for name in found if name not in known)
     if crane is not None:
-        pull_layouts(wanted, settings, cache, crane)
-    return cached_layouts(wanted, settings.arch, cache)
+        return pull_layouts(wanted, architectures, source_settings(cluster), cache, crane)
+    return cached_layouts(wanted, architectures, cache)

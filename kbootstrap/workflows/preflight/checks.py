@@ -9,6 +9,7 @@ from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.system.sysctls import SysctlSettings
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.planning.planner import InitialFacts
+from kbootstrap.workflows.preflight.architecture import ARCHITECTURE_FACTS, check_architecture
 from kbootstrap.workflows.preflight.clocks import Clock, check_clocks
 from kbootstrap.workflows.preflight.disks import check_disks, disk_facts
 from kbootstrap.workflows.preflight.distro import DISTRO_FACTS, check_distro
@@ -22,6 +23,7 @@ from kbootstrap.workflows.preflight.software import SOFTWARE_FACTS, check_softwa
 from kbootstrap.workflows.preflight.sysctls import check_sysctls
 
 HOST_CHECKS: tuple[HostCheck, ...] = (
+    check_architecture,
     check_distro,
     check_machine,
     check_kernel,
@@ -37,6 +39,7 @@ HOST_CHECKS: tuple[HostCheck, ...] = (
 def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that the preflight checks need in addition to the host's identity."""
     return [
+        *ARCHITECTURE_FACTS,
         *DISTRO_FACTS,
         *machine_facts(cluster, host),
         *kernel_facts(host),

@@ -14,9 +14,6 @@ from kbootstrap.workflows.preflight.distro import release_number
 from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 
-ARCHITECTURES = ("x86_64",)
-"""The architectures that the artifacts are built for."""
-
 FIRST_UBUNTU_WITH_EDGE = (24, 4)
 """The first Ubuntu release whose Nginx has `ssl_reject_handshake` (1.19.4). Ubuntu 22.04 has 1.18."""
 
@@ -78,13 +75,6 @@ def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
 
 
 def _system(host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
-    if identity.arch not in ARCHITECTURES:
-        yield PreflightFinding(
-            host.name,
-            "system",
-            f"its architecture is {identity.arch}",
-            f"kbootstrap supports {', '.join(ARCHITECTURES)}: use another machine",
-        )
     missing = set(identity.missing_tools)
     if not identity.has_systemd or "systemctl" in missing:
         yield PreflightFinding(host.name, "system", "systemd is not running", "boot it with systemd as its init system")

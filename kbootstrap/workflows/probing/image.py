@@ -1,20 +1,19 @@
 """The test image for live checks and probes, imported on nodes that do not pull it from a registry."""
 
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.components.node.images import CTR, IMPORT
 from kbootstrap.engine.delivery import serve_artifacts
+from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts, release_of
-
-NAME = "agnhost"
-"""The Kubernetes test image: it serves HTTP, and sends requests to other servers on a client's behalf."""
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.planning.artifacts import TEST_IMAGE, architecture_of, fetch_artifacts, release_of
 
 IMPORT_SECONDS = 300.0
 
@@ -34,20 +33,19 @@ fetch {sha256} "$dir/image.tar"
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """The image that live checks and probes run. Without an artifact, the nodes pull it themselves."""
+    """The image that live checks and probes run. `artifacts` is keyed by node; other nodes pull it themselves."""
 
     reference: str
-    artifact: Artifact | None = None
+    artifacts: Mapping[str, Artifact] = field(default_factory=dict)
     fetch: Fetch | None = None
 
     def import_on(self, connection: Connection) -> None:
         """Import the image on a node that does not have it. Raises CommandFailed."""
-        if self.artifact is None or self.fetch is None:
+        artifact = self.artifacts.get(connection.name)
+        if artifact is None or self.fetch is None:
             return
-        script = _SCRIPT.format(
-            ctr=CTR, import_=IMPORT, reference=shlex.quote(self.reference), sha256=self.artifact.sha256
-        )
-        fetch = self.fetch(connection, (self.artifact.sha256,))
+        script = _SCRIPT.format(ctr=CTR, import_=IMPORT, reference=shlex.quote(self.reference), sha256=artifact.sha256)
+        fetch = self.fetch(connection, (artifact.sha256,))
         connection.run_script(f"{fetch}\n{script}", timeout=IMPORT_SECONDS * connection.scale).require(
             f"the test image {self.reference} could not be imported into containerd",
             hint="on the host: journalctl -u containerd",
@@ -55,17 +53,33 @@ class Image:
 
 
 @contextmanager
-def serve_image(cluster: Cluster, emit: Sink) -> Iterator[Image]:
-    """Fetch the agnhost test image and serve it to the hosts for the duration of the context. Raises ArtifactError."""
+def serve_image(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> Iterator[Image]:
+    """Fetch the test image for each connected node, and serve it for the duration of the context.
+
+    Raises ArtifactError.
+    """
     settings = cluster.settings.artifacts
     release = release_of(cluster)
-    reference = release.image_reference(NAME)
-    artifacts = (
-        [] if settings.images == "registry" else list(fetch_artifacts(cluster, release.images(NAME), emit).values())
-    )
+    reference = release.image_reference(TEST_IMAGE)
+    nodes = {node.name: connections[node.name] for node in cluster.nodes if node.name in connections}
+    architectures = {} if settings.images == "registry" else on_all(nodes, _architecture)
+    found = {
+        arch: artifact
+        for arch in sorted(filter(None, set(architectures.values())))
+        for artifact in fetch_artifacts(cluster, release.images(TEST_IMAGE), arch, emit).values()
+    }
+    artifacts = {name: found[arch] for name, arch in architectures.items() if arch and arch in found}
     if not artifacts:
         yield Image(reference)
         return
     addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
-    with serve_artifacts(artifacts, addresses, settings.delivery, settings.servers) as fetch:
-        yield Image(reference, artifacts[0], fetch)
+    with serve_artifacts(list(found.values()), addresses, settings.delivery, settings.servers) as fetch:
+        yield Image(reference, artifacts, fetch)
+
+
+def _architecture(name: str, connection: Connection) -> str | None:
+    """A node's architecture; None if the node has failed, which must not keep the image from the others."""
+    try:
+        return architecture_of(name, connection.run("uname -m").require().text.strip())
+    except KbootstrapError:
+        return None

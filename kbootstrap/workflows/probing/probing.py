@@ -162,7 +162,7 @@ def _control_plane(cluster: Cluster, connections: Mapping[str, Connection]) -> C
 
 def _application(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> Application:
     """Import the test image on every reachable node, and return the application under test."""
-    with serve_image(cluster, emit) as image:
+    with serve_image(cluster, connections, emit) as image:
         on_all(
             {node.name: connections[node.name] for node in cluster.nodes if node.name in connections},
             lambda _, connection: image.import_on(connection),

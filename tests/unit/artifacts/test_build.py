@@ -342,3 +342,20 @@ def test_an_outdated_go_gives_an_installation_hint(go: FakeGo, monkeypatch: pyte
 def test_a_missing_tool(tmp_path: Path) -> None:
     with pytest.raises(ArtifactError, match="cannot run nothing-like-it"):
         run_tool(["nothing-like-it"], tmp_path, dict(os.environ), 5, subject="x")
+
+
+def test_what_is_not_published_for_a_mac_is_built_for_it(go: FakeGo, cache: Cache) -> None:
+    ref, mac = ArtifactRef("kube-apiserver", "1.36.4"), replace(BUILD, origin=Origin.RELEASE, os="darwin")
+    environment = json.loads(get_artifacts([ref], mac, cache)[ref].path.read_text())["environment"]
+    assert (environment["GOOS"], environment["GOARCH"]) == ("darwin", "amd64")
+    get_artifacts([ref], mac, cache)
+    get_artifacts([ref], BUILD, cache)
+    assert len(go.calls("build")) == 2
+
+
+def test_a_cross_build_names_the_cross_compiler(go: FakeGo, cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kbootstrap.artifacts.go.build._unpack_packages", lambda *_: None)
+    go.configure(fails='cgo: C compiler "aarch64-linux-gnu-gcc" not found')
+    with pytest.raises(ArtifactError) as caught:
+        get_artifacts([ArtifactRef("runc", "1.5.2")], replace(BUILD, arch="arm64"), cache)
+    assert "gcc-aarch64-linux-gnu libc6-dev-arm64-cross" in (caught.value.hint or "")

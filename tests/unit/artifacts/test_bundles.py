@@ -62,9 +62,10 @@ def test_loading_a_bundle_fills_the_cache(tmp_path: Path, cache: Cache) -> None:
     assert found[KUBELET].path.read_bytes() == b"a program" * 1000
     assert found[PAUSE].reference == "registry.k8s.io/pause:3.10.2"
     assert cache.find({PAUSE: ["another"]}) == {PAUSE: found[PAUSE]}
-    (repository,) = loaded_repositories(cache.root, "bookworm")
+    (repository,) = loaded_repositories(cache.root, "bookworm", "amd64")
     assert (repository / "Packages").read_bytes() == b"Package: nginx\n"
-    assert loaded_repositories(cache.root, "trixie") == ()
+    assert loaded_repositories(cache.root, "trixie", "amd64") == ()
+    assert loaded_repositories(cache.root, "bookworm", "arm64") == ()
 
 
 def test_a_bundle_that_is_loaded_is_not_read_again(tmp_path: Path, cache: Cache) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.artifacts.artifact import ArtifactKind
-from kbootstrap.artifacts.deb.apt import Apt
+from kbootstrap.artifacts.deb.apt import Apt, for_architecture
 from kbootstrap.artifacts.deb.packages import PackageSet, fetch_packages
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
@@ -178,3 +178,12 @@ def test_a_missing_apt_is_reported(cache: Cache, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(ArtifactError, match="no apt-get"):
         resolve(cache, set())
+
+
+def test_ubuntu_has_other_servers_for_arm64(monkeypatch: pytest.MonkeyPatch) -> None:
+    own = "URIs: http://de.archive.ubuntu.com/ubuntu/\nURIs: http://security.ubuntu.com/ubuntu\nURIs: http://a.example/ubuntu"
+    ports = "URIs: http://ports.ubuntu.com/ubuntu-ports/\nURIs: http://ports.ubuntu.com/ubuntu-ports\nURIs: http://a.example/ubuntu"
+    monkeypatch.setattr("platform.machine", lambda: "x86_64")
+    assert (for_architecture(own, "amd64"), for_architecture(own, "arm64")) == (own, ports)
+    monkeypatch.setattr("platform.machine", lambda: "aarch64")
+    assert for_architecture(ports, "amd64").count("http://archive.ubuntu.com/ubuntu") == 2

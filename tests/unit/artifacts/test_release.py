@@ -1,7 +1,9 @@
 import errno
 import hashlib
+import io
 import json
 import re
+import zipfile
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -351,3 +353,24 @@ def test_digests_are_found_in_every_published_form(digest: bytes, name: str) -> 
     assert find_digest(f"{text}  another\n", name) is None
     assert find_digest(f"{text}  {name}.asc\n", name) is None
     assert find_digest("", name) is None
+
+
+def test_each_platform_has_its_own_file_and_digest(
+    publisher: Publisher, settings: SourceSettings, cache: Cache, kubelet: str
+) -> None:
+    publisher.publish(kubelet.replace("amd64", "arm64"), b"for arm64")
+    arm64 = replace(settings, arch="arm64")
+    assert get_artifacts([KUBELET], settings, cache)[KUBELET].path.read_bytes() == CONTENT
+    with pytest.raises(ArtifactError, match=r"kubelet 1\.36\.4 \(for linux/arm64\)"):
+        get_artifacts([KUBELET], replace(arm64, origin=Origin.CACHE), cache)
+    assert get_artifacts([KUBELET], arm64, cache)[KUBELET].path.read_bytes() == b"for arm64"
+
+
+def test_a_mac_gets_etcd_from_a_zip_archive(publisher: Publisher, settings: SourceSettings, cache: Cache) -> None:
+    content, ref = io.BytesIO(), ArtifactRef("etcdutl", "3.6.16")
+    with zipfile.ZipFile(content, "w") as zipped:
+        zipped.writestr("etcd-v3.6.16-darwin-arm64/etcdutl", CONTENT)
+    path = f"{ETCD}/etcd-v3.6.16-darwin-arm64.zip"
+    publisher.publish(path, content.getvalue())
+    publisher.files[f"{ETCD}/SHA256SUMS"] = publisher.files.pop(f"{path}.sha256") + f"  {Path(path).name}\n".encode()
+    assert get_artifacts([ref], replace(settings, os="darwin", arch="arm64"), cache)[ref].path.read_bytes() == CONTENT

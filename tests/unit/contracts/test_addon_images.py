@@ -77,11 +77,13 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
     monkeypatch.setattr(create, "fetch_artifacts", lambda *_: {ref: Artifact(ref, "", 0, helm.binary)})
     monkeypatch.setattr(create, "local_helm", lambda *_: helm)
     references = {f"{registry.host}/{part}:v1" for part in PARTS}
-    assert {one.reference for one in create._fetch_all(cluster(), cache, ignore) if one.reference} == references
+    assert {
+        one.reference for one, _ in create._fetch_all(cluster(), ["amd64"], cache, ignore) if one.reference
+    } == references
 
     registry.asked.clear()
     offline = cluster(source="cache", images="depot")
-    found = addon_images(offline, helm, cache, ignore)
+    found = addon_images(offline, helm, "amd64", cache, ignore)
     assert registry.asked == []
     for image in found.values():
         with tarfile.open(image.path) as archive:
@@ -97,7 +99,7 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
 
 def test_an_earlier_bundle_without_the_images_still_works(helm: Helm, cache: Cache) -> None:
     notes = []
-    assert addon_images(cluster(source="cache", images="depot"), helm, cache, notes.append) == {}
+    assert addon_images(cluster(source="cache", images="depot"), helm, "amd64", cache, notes.append) == {}
     [note] = notes
     assert note.level == "warning"
     assert "acmesolver:v1" in note.text
@@ -105,8 +107,8 @@ def test_an_earlier_bundle_without_the_images_still_works(helm: Helm, cache: Cac
 
 
 def test_nodes_pull_the_images_by_default(helm: Helm, cache: Cache, registry: ImageRegistry) -> None:
-    assert addon_images(cluster(), helm, cache, ignore) == {}
+    assert addon_images(cluster(), helm, "amd64", cache, ignore) == {}
     assert registry.asked == []
-    sent = addon_images(cluster(images="depot"), helm, cache, ignore)
-    assert addon_images(cluster(), helm, cache, ignore) == sent
-    assert addon_images(cluster(images="registry"), helm, cache, ignore) == {}
+    sent = addon_images(cluster(images="depot"), helm, "amd64", cache, ignore)
+    assert addon_images(cluster(), helm, "amd64", cache, ignore) == sent
+    assert addon_images(cluster(images="registry"), helm, "amd64", cache, ignore) == {}

@@ -1,5 +1,6 @@
 """A bundle that does not match the inventory is rejected before any host is contacted."""
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -10,11 +11,11 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.source import ArtifactJob, SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache, sha256_of
-from kbootstrap.errors import ArtifactError, InvalidInput
+from kbootstrap.errors import ArtifactError
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.bundles.use import use_bundle
-from kbootstrap.workflows.planning.artifacts import release_of, wanted_artifacts
+from kbootstrap.workflows.planning.artifacts import fetch_artifacts, release_of, wanted_artifacts
 from tests.golden import contexts
 
 
@@ -34,18 +35,18 @@ def bundle_for(
     """A bundle with a file for each artifact, under the keys that a build gives."""
     catalogue, source = load_catalogue(), BuildSource(SourceSettings())
     items, files = [], {}
-    for ref in wanted_artifacts(cluster):
+    for ref, one in product(wanted_artifacts(cluster), arch.split(",")):
         project = catalogue.project_of(ref)
-        job = ArtifactJob(project, catalogue.projects[project], ref.version, (ref.name,), "amd64")
+        job = ArtifactJob(project, catalogue.projects[project], ref.version, (ref.name,), one)
         key = f"{source.key(job, ref.name)}{'-of-a-former-recipe' * former_keys}"
-        file = directory / ref.name
-        file.write_text(str(ref))
+        file = directory / f"{ref.name}-{one}"
+        file.write_text(f"{ref} {one}")
         if ref.name != without:
             items.append(
-                BundleItem(path=ref.name, kind=ref.kind, name=ref.name, version=ref.version, sha256=sha256_of(file),
-                     size=file.stat().st_size, keys=(key,))
+                BundleItem(path=file.name, kind=ref.kind, name=ref.name, version=ref.version, sha256=sha256_of(file),
+                     size=file.stat().st_size, keys=(key,), arch=None if one == "amd64" else one)
             )  # fmt: skip
-            files[ref.name] = file
+            files[file.name] = file
     contents = BundleManifest(
         made_by="kbootstrap 0.1.0", cluster="a", kubernetes=("1.36.4",), arch=arch, releases=(), items=tuple(items)
     )
@@ -79,9 +80,17 @@ def test_a_bundle_that_lacks_an_image(cluster: Cluster, tmp_path: Path) -> None:
 
 
 def test_a_bundle_for_another_architecture(cluster: Cluster, tmp_path: Path) -> None:
-    with pytest.raises(InvalidInput, match="arm64"):
-        use_bundle(cluster, bundle_for(cluster, tmp_path, arch="arm64"), (), ignore)
-    assert default_cache().contents() == []
+    supplied = use_bundle(cluster, bundle_for(cluster, tmp_path), (), ignore)
+    with pytest.raises(ArtifactError, match="linux/arm64") as caught:
+        fetch_artifacts(supplied, release_of(cluster).refs("kubelet"), "arm64", ignore)
+    assert "bundle that was created with `--arch arm64`" in (caught.value.hint or "")
+
+
+def test_a_bundle_for_two_architectures(cluster: Cluster, tmp_path: Path) -> None:
+    supplied = use_bundle(cluster, bundle_for(cluster, tmp_path, arch="amd64,arm64", former_keys=True), (), ignore)
+    ref = release_of(cluster).ref("kubelet")
+    for arch in ("amd64", "arm64"):
+        assert fetch_artifacts(supplied, [ref], arch, ignore)[ref].path.read_text() == f"{ref} {arch}"
 
 
 def test_a_bundle_that_should_be_signed(cluster: Cluster, tmp_path: Path) -> None:

@@ -26,7 +26,7 @@ printf '{{"manifests": [{{"digest": "sha256:of-%s"}}]}}' "$name" >"$directory/in
 
 def images(directory: Path, *, registry: dict[str, object], crane: Path | None = None):
     cluster = replace(TOPOLOGIES["vip"], settings=Settings.model_validate({"registry": registry}))
-    return user_images(cluster, {"shop": tuple(PODS)}, None, SENT, Cache(directory / "cache"), crane)
+    return user_images(cluster, {"shop": tuple(PODS)}, None, SENT, ["amd64"], Cache(directory / "cache"), crane)
 
 
 @pytest.fixture

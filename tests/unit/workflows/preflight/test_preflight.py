@@ -81,7 +81,7 @@ def test_findings_of_all_hosts_are_reported_at_once() -> None:
 @pytest.mark.parametrize(
     ("identity", "words"),
     [
-        ({"arch": "aarch64"}, "architecture is aarch64"),
+        ({"arch": "armv7l"}, "architecture is armv7l"),
         ({"os": "fedora", "os_version": "42", "missing_tools": ("apt-get",)}, "runs fedora 42, which has no apt"),
         ({"has_systemd": False}, "systemd"),
         ({"missing_tools": ("tar", "modprobe")}, "lacks modprobe, tar"),

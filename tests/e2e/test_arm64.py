@@ -1,0 +1,80 @@
+"""An emulated arm64 worker with cgroup v2 joins an amd64 control plane, carries traffic and is upgraded."""
+
+import json
+from ipaddress import IPv4Network
+
+import pytest
+
+from kbootstrap.events import ignore
+from kbootstrap.lab.spec import Hardware, standard
+from kbootstrap.model.load import load_inventory
+from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.probing.image import serve_image
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.versions import DEFAULT, NEWER
+
+ARCHITECTURES = {"cp1": "amd64", "w1": "arm64"}
+SECONDS = 3600
+"""Timeout for a command. The worker is emulated, and the first run builds its binaries."""
+
+
+@pytest.fixture(scope="module")
+def mixed(beds: BedFactory) -> Bed:
+    spec = standard(name=f"{PREFIX}arm64", subnet=IPv4Network("198.18.164.0/24"), control_planes=1, workers=1)
+    worker = spec.hosts["w1"].model_copy(update={"vm": Hardware(memory=2048, arch="arm64")})
+    bed = beds(spec.model_copy(update={"hosts": {**spec.hosts, "w1": worker}}), {"timeouts": {"scale": 8}})
+    bed.run("up", timeout=SECONDS).expect()
+    return bed
+
+
+def node_info(bed: Bed, key: str) -> dict[str, str]:
+    nodes = json.loads(bed.kubectl("get nodes --output=json"))["items"]
+    return {node["metadata"]["name"]: node["status"]["nodeInfo"][key] for node in nodes}
+
+
+def require_traffic(bed: Bed) -> None:
+    """Start a pod on each node, and have each ask the other for its name."""
+    cluster = load_inventory(bed.inventory)
+    with connect_reachable(cluster) as (connections, _), serve_image(cluster, connections, ignore) as image:
+        for connection in connections.values():
+            image.import_on(connection)
+    for node in ARCHITECTURES:
+        placement = json.dumps({"spec": {"nodeName": node, "tolerations": [{"operator": "Exists"}]}})
+        bed.kubectl(f"run on-{node} --image={image.reference} --overrides='{placement}' -- netexec")
+    addresses = {}
+
+    def running() -> bool:
+        pods = json.loads(bed.kubectl("get pods --output=json"))["items"]
+        addresses.update({pod["spec"]["nodeName"]: pod["status"].get("podIP") for pod in pods})
+        return all(pod["status"]["phase"] == "Running" for pod in pods)
+
+    wait_until(running, seconds=300, what="a pod runs on each node")
+    for source, target in (("w1", "cp1"), ("cp1", "w1")):
+        dial = f"dial?request=hostname&protocol=http&host={addresses[target]}&port=8080"
+        request = f"curl --silent --max-time 20 'http://{addresses[source]}:8080/{dial}'"
+        wait_until(
+            lambda request=request, target=target: f'["on-{target}"]' in bed.ssh("cp1", request, check=False),
+            seconds=120,
+            what=f"the pod on {source} reaches the one on {target}",
+        )
+    bed.kubectl("delete pods --all --grace-period=1 --wait=false")
+
+
+def test_the_worker_is_ready(mixed: Bed) -> None:
+    assert node_info(mixed, "architecture") == ARCHITECTURES
+    assert mixed.ssh("w1", "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs"
+    assert "libseccomp" in mixed.ssh("w1", "/opt/kbootstrap/runc/current/runc --version")
+    mixed.require_converged()
+
+
+def test_pods_reach_each_other_across_architectures(mixed: Bed) -> None:
+    require_traffic(mixed)
+
+
+def test_both_architectures_are_upgraded(mixed: Bed) -> None:
+    assert set(node_info(mixed, "kubeletVersion").values()) == {f"v{DEFAULT}"}
+    mixed.note(mixed.run("upgrade", "--to", NEWER, "--no-probes", "--no-verify", timeout=SECONDS).expect().timing)
+    assert node_info(mixed, "kubeletVersion") == dict.fromkeys(ARCHITECTURES, f"v{NEWER}")
+    mixed.require_converged()
+    require_traffic(mixed)
