@@ -31,7 +31,7 @@ _LOCK_SECONDS = 300
 _KILL_SECONDS = 30
 _BOOT_SECONDS = 60
 _BOOT_SECONDS_PER_HOST = 2  # fifty hosts boot in 20 s on two cores (measured)
-_BOOT_SECONDS_PER_VM = 60  # emulated VMs are slow, especially on a busy machine
+_BOOT_SECONDS_PER_VM = {"amd64": 60, "arm64": 300}  # emulated VMs are slow, especially on a busy machine
 _PROBE_SECONDS = 3
 _POLL_SECONDS = 2
 _VM_SECONDS = 10
@@ -196,8 +196,8 @@ class Lab:
         """Wait until sshd responds on these hosts (default: all). Raises `LabError` after `timeout` seconds."""
         state = self._state()
         names = set(state.spec.hosts if hosts is None else hosts)
-        vms = sum(state.spec.hosts[name].vm is not None for name in names)
-        boot_timeout = timeout or _BOOT_SECONDS + _BOOT_SECONDS_PER_HOST * len(names) + _BOOT_SECONDS_PER_VM * vms
+        for_vms = sum(_BOOT_SECONDS_PER_VM[vm.arch] for name in names if (vm := state.spec.hosts[name].vm))
+        boot_timeout = timeout or _BOOT_SECONDS + _BOOT_SECONDS_PER_HOST * len(names) + for_vms
         deadline = time.monotonic() + boot_timeout
         while names:
             names -= self._responding(state.spec, names, _POLL_SECONDS)
