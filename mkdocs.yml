@@ -28,6 +28,7 @@ nav:
           - how-to/uninstall.md
       - Configure:
           - how-to/settings.md
+          - how-to/runtimes.md
           - how-to/cni.md
           - how-to/load-balancers.md
           - how-to/registries.md

@@ -82,6 +82,9 @@ SUITES = {
         stop_at_failure=True,
     ),
     "rhel": Suite("dnf and rpm; a stand-in for Rocky Linux beside a Debian host", 8, "dnf rhel", stop_at_failure=True),
+    "groups": Suite(
+        "Settings by group, reservations, a second runtime, dotted names", 5, "groups", stop_at_failure=True
+    ),
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(
         "Saved plans, playbooks, the lock, verify, drift, reset and proxies, on five different hosts",

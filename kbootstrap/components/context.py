@@ -37,6 +37,7 @@ class HostContext:
     - `joining`: the hosts whose etcd members join an existing cluster.
     - `leaving`: the hosts that have lost the etcd role.
     - `images`: for the cluster's own registry, if nodes cannot pull them from elsewhere.
+    - `reserves`: whether the cluster's nodes reserve resources for the system by default.
     """
 
     cluster: Cluster
@@ -56,6 +57,7 @@ class HostContext:
     joining: frozenset[str] = frozenset()
     leaving: Leaving = NOBODY_LEAVING
     images: tuple[PublishedImage, ...] = ()
+    reserves: bool = False
 
     @property
     def settings(self) -> Settings:

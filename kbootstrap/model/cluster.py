@@ -19,6 +19,9 @@ from kbootstrap.model.versions import Version
 MAX_PROBED_WORKERS = 30
 """Workers that a check probes from each host. Probing all pairs of 1,000 hosts would take a million probes."""
 
+MAX_NODE_NAME = 64 - len("system:node:")
+"""The longest name that fits into the common name of a kubelet's certificate."""
+
 
 class Role(StrEnum):
     """The role of a host."""

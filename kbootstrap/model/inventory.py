@@ -14,6 +14,7 @@ from kbootstrap.model.values.fields import (
     DnsLabel,
     DnsName,
     FreeForm,
+    HostName,
     InvalidValue,
     JumpHost,
     LabelKey,
@@ -170,4 +171,4 @@ class Inventory(Tuning):
     cluster: ClusterEntry
     ssh: SshEntry = Field(SshEntry(), description="SSH settings for all hosts")
     groups: dict[DnsLabel, GroupEntry] = Field({}, description="settings that hosts share, by group name")
-    hosts: dict[DnsLabel, HostEntry] = Field(min_length=1, description="the machines, by name")
+    hosts: dict[HostName, HostEntry] = Field(min_length=1, description="the machines, by name")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from kbootstrap.components.cluster import addon_files, admin_groups
+from kbootstrap.components.cluster import addon_files, admin_groups, runtime_classes
 from kbootstrap.components.cluster.changes import NAMESPACE
 from kbootstrap.components.cluster.charts import deployed_revisions
 from kbootstrap.components.cluster.core_addons import coredns, is_first_control_plane, rbac
@@ -46,10 +46,12 @@ def inventory_objects(ctx: HostContext) -> list[Step]:
     known |= {ObjectKey.of(item): "the inventory's tenants" for item in tenants}
     admins = admin_groups.admin_objects(ctx.cluster)
     known |= {ObjectKey.of(item): admin_groups.ENTRY for item in admins}
+    classes = runtime_classes.runtime_classes(ctx.cluster)
+    known |= {ObjectKey.of(item): runtime_classes.ENTRY for item in classes}
     problems = [*_problems(ctx, known), *outdated_crds(ctx)]
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
-    own = {TENANTS: tenants, admin_groups.ENTRY: admins}
+    own = {TENANTS: tenants, admin_groups.ENTRY: admins, runtime_classes.ENTRY: classes}
     entries = {**addons, **{name: objects for name, objects in own.items() if objects}, **ctx.manifests}
     objects = InventoryObjects(entries, _after_charts(ctx, entries), namespaces=named_namespaces(ctx))
     return [*_namespaces(ctx, entries), objects]

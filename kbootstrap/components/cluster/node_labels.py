@@ -14,12 +14,13 @@ from kbootstrap.checks.check import Check
 from kbootstrap.components.cluster.core_addons import managed_nodes
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import with_retries
+from kbootstrap.components.cluster.runtime_classes import runtime_labels
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT, taints
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
-from kbootstrap.model.cluster import Host, Role, Taint
+from kbootstrap.model.cluster import Cluster, Host, Role, Taint
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 ROLE_LABEL = "node-role.kubernetes.io/"
@@ -181,10 +182,10 @@ def node_labels(ctx: HostContext) -> list[Step]:
     Healthy when `kubectl get nodes` shows the roles.
     """
     seconds = ctx.cluster.settings.timeouts.scaled(REGISTRATION_SECONDS)
-    return [NodeLabels(host.name, labels_of(host), taints(host), seconds) for host in managed_nodes(ctx)]
+    return [NodeLabels(host.name, labels_of(ctx.cluster, host), taints(host), seconds) for host in managed_nodes(ctx)]
 
 
-def labels_of(host: Host) -> dict[str, str]:
-    """The labels of a node: one for each of its roles, plus those that the inventory sets for the host."""
+def labels_of(cluster: Cluster, host: Host) -> dict[str, str]:
+    """The labels of a node: one for each of its roles and runtimes, plus those that the inventory sets for the host."""
     roles = {f"{ROLE_LABEL}{role}": "" for role in _ROLES if role in host.roles}
-    return {**roles, **host.labels}
+    return {**roles, **runtime_labels(cluster, host), **host.labels}

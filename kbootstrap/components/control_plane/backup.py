@@ -12,6 +12,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.etcd import UNIT as ETCD_UNIT
 from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
+from kbootstrap.components.node.reservations import MARKER
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
@@ -185,7 +186,7 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         kubernetes=str(cluster.kubernetes),
         keep=tuple(f"{period}={count}" for period, count in keep if period != "changes_hours"),
         changes_hours=keep.changes_hours,
-        keys=tuple(str(path.relative_to("/")) for path in KEY_FILES),
+        keys=tuple(str(path.relative_to("/")) for path in (*KEY_FILES, *([MARKER.path] if ctx.reserves else []))),
         metrics=shlex.quote(str(wanted.metrics)),
         upload=wanted.upload,
         bandwidth=wanted.bandwidth,

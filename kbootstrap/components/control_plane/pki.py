@@ -1,6 +1,7 @@
 """The cluster's CAs and keys on every control-plane host, and the CA certificates on all other hosts."""
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.node.reservations import MARKER
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import Encryption
@@ -37,7 +38,8 @@ def key_files(ctx: HostContext) -> list[Step]:
             File(paths.CA_CERTIFICATE, ctx.pki.kubernetes.certificate, secret=True),
             File(paths.ETCD_CA_CERTIFICATE, ctx.pki.etcd.certificate, secret=True),
         ]
-    return [*directories, *files]
+    # The marker comes first: once a host has keys, the cluster is no longer new.
+    return [*directories, *([MARKER] if ctx.reserves else []), *files]
 
 
 def has_bundle(ctx: HostContext) -> bool:

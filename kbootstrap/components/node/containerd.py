@@ -4,6 +4,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import CNI_PLUGINS, CONTAINERD, CRICTL, LOCAL_BIN, RUNC
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.node.drop_ins import PATTERN, DropIns, TomlFile
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, registries
 from kbootstrap.components.service import NODE_OOM_SCORE, Service, proxy_file
@@ -21,6 +22,8 @@ PROXY = PurePosixPath("/etc/containerd/proxy.env")
 CRICTL_CONFIG = PurePosixPath("/etc/crictl.yaml")
 CNI_BIN = PurePosixPath("/opt/cni/bin")
 CNI_CONFIG = PurePosixPath("/etc/cni/net.d")
+PATH = f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""Where containerd looks up shims."""
 
 
 def containerd(ctx: HostContext) -> list[Step]:
@@ -42,15 +45,19 @@ def _links(ctx: HostContext) -> list[Step]:
 
 
 def _config(ctx: HostContext) -> list[Step]:
+    settings = ctx.settings.containerd
     config = render_file(
         "containerd/config.toml.j2",
         sandbox_image=ctx.release.image_reference("pause"),
-        restrict_oom_score_adj=ctx.settings.containerd.restrict_oom_score_adj,
+        restrict_oom_score_adj=settings.restrict_oom_score_adj,
         systemd_cgroup=True,
         registries=CERTS,
         cni_binaries=CNI_BIN,
         cni_config=CNI_CONFIG,
         runc=RUNC.path(),
+        runtimes=sorted(settings.runtimes.items()),
+        default_runtime=settings.default_runtime if settings.default_runtime in settings.runtimes else None,
+        imports=PATTERN if _drop_ins(ctx) else None,
     )
     return [
         Directory(CONFIG.parent),
@@ -59,11 +66,16 @@ def _config(ctx: HostContext) -> list[Step]:
         Command(
             "move aside an existing containerd configuration",
             f"mv {CONFIG} {CONFIG}{BACKUP_SUFFIX}",
-            unless=f"[ ! -e {CONFIG} ] || grep -qF 'Written by kbootstrap' {CONFIG}",
+            # nvidia-ctk drops the comments of kbootstrap's file.
+            unless=f"[ ! -e {CONFIG} ] || grep -qF -e 'Written by kbootstrap' -e {RUNC.path()} {CONFIG}",
         ),
-        File(CONFIG, config),
+        TomlFile(CONFIG, config),
         File(CRICTL_CONFIG, f"runtime-endpoint: unix://{SOCKET}\nimage-endpoint: unix://{SOCKET}\n".encode()),
     ]
+
+
+def _drop_ins(ctx: HostContext) -> tuple[PurePosixPath, ...]:
+    return tuple(ctx.facts.get(DropIns(), {}))
 
 
 def _proxy(ctx: HostContext) -> Step:
@@ -78,13 +90,12 @@ def _service(ctx: HostContext) -> list[Step]:
         command=(str(CONTAINERD.path()), f"--config={CONFIG}"),
         limit_nofile=ctx.settings.systemd.limit_nofile,
         type="notify",
-        # containerd looks up its shim in PATH.
-        environment={"PATH": f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
+        environment={"PATH": PATH},
         environment_file=PROXY if ctx.http_proxy else None,
         start_seconds=START_SECONDS,
         oom_score=NODE_OOM_SCORE,
         # Containers outlive containerd and manage their own cgroups (as in the upstream unit).
         options={"Delegate": "yes", "KillMode": "process", "LimitNPROC": "infinity", "TasksMax": "infinity"},
     )
-    inputs = (*CONTAINERD.inputs(ctx), CONFIG, *([PROXY] if ctx.http_proxy else []))
+    inputs = (*CONTAINERD.inputs(ctx), CONFIG, *([PROXY] if ctx.http_proxy else []), *_drop_ins(ctx))
     return service.steps(UNIT, *inputs)

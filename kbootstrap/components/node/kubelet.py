@@ -11,6 +11,7 @@ from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
 from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
 from kbootstrap.components.node.flannel import before_kubelet
 from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_servers
+from kbootstrap.components.node.reservations import reservations
 from kbootstrap.components.node.tokens import refreshing_tokens
 from kbootstrap.components.objects import deep_merge, yaml_file
 from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, PRIVATE, Service, flags, unit_path
@@ -94,7 +95,7 @@ def _service(ctx: HostContext) -> list[Step]:
 
 
 def _config(ctx: HostContext) -> dict[str, Any]:
-    cluster = ctx.cluster
+    cluster, reserved = ctx.cluster, reservations(ctx)
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -120,6 +121,7 @@ def _config(ctx: HostContext) -> dict[str, Any]:
         "shutdownGracePeriod": f"{SHUTDOWN_SECONDS}s",
         "shutdownGracePeriodCriticalPods": f"{SHUTDOWN_CRITICAL_SECONDS}s",
         "registerWithTaints": [_taint(taint) for taint in taints(ctx.host)],
+        **({"systemReserved": reserved} if reserved else {}),
     }
 
 

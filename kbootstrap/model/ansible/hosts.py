@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from kbootstrap.errors import Problem
 from kbootstrap.model.ansible.login import Entry, import_login, note_jump_key
-from kbootstrap.model.ansible.names import is_address, labels
+from kbootstrap.model.ansible.names import host_names, is_address
 from kbootstrap.model.ansible.roles import BASTIONS, LOAD_BALANCER, members
 from kbootstrap.model.ansible.variables import ImportState, Variables, as_text
 
@@ -44,11 +44,11 @@ class Host:
 
 
 def import_hosts(state: ImportState, roles: dict[str, list[str]]) -> list[Host]:
-    """Convert each Ansible host in `roles` to a Host, renaming it if its name is not a DNS label."""
-    names = labels({host: state.variables(host).text(*_NAMES) or host for host in roles})
+    """Convert each Ansible host in `roles` to a Host, renaming it if its name is not valid."""
+    names = host_names({host: state.variables(host).text(*_NAMES) or host for host in roles})
     for host, name in names.items():
         if host != name:
-            state.notes.others[f"{host} is renamed to {name}: names must be DNS labels"] += 1
+            state.notes.others[f"{host} is renamed to {name}: names must be short DNS names"] += 1
     hosts = [_import_host(host, names[host], roles[host], state) for host in roles]
     _add_jump_host(hosts, state)
     return hosts

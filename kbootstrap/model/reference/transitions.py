@@ -66,11 +66,16 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 kube_scheduler.secret_files
             """,
             "kubelets restart, node by node; pods keep running": """
-                kubelet kubelet.config kubelet.extra_args kubelet.files kubelet.secret_files
+                kubelet kubelet.reserve kubelet.config kubelet.extra_args kubelet.files kubelet.secret_files
             """,
             "kube-proxy restarts, node by node; connections stay open": "kube_proxy kube_proxy.config",
             "node by node; each refuses new connections to Services for up to a second": "kube_proxy.mode",
-            "containerd restarts, node by node; pods keep running": "containerd.restrict_oom_score_adj",
+            "containerd restarts, node by node; pods keep running": """
+                containerd.restrict_oom_score_adj containerd.default_runtime containerd.runtimes
+                containerd.runtimes.type containerd.runtimes.binary containerd.runtimes.options
+                containerd.runtimes.config
+            """,
+            "the RuntimeClass is created or deleted": "containerd.runtimes.runtime_class",
             "containerd restarts, node by node, and so do apiservers with an OIDC issuer; pods keep running": """
                 proxy proxy.http proxy.https proxy.no_proxy
                 proxy.username proxy.password proxy.password.env proxy.password.file

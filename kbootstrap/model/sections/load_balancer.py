@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kbootstrap.model.values.fields import Address, DnsLabel
+from kbootstrap.model.values.fields import Address, DnsLabel, HostName
 from kbootstrap.model.values.section import Section
 
 RouterId = Annotated[int, Field(ge=1, le=255)]
@@ -21,7 +21,7 @@ class VirtualAddress(Section):
     """An additional virtual IP, so that more than one load balancer serves traffic."""
 
     vip: Address = Field(description="an unused address in the load balancers' subnet")
-    preferred: DnsLabel | None = Field(
+    preferred: HostName | None = Field(
         None, description="load balancer that holds it whenever possible; default: assigned in turn, no failback"
     )
     router_id: RouterId | None = Field(None, description="default: derived from the VIP")
@@ -47,7 +47,7 @@ class Lvs(Section):
 class LoadBalancer(Section):
     """The hosts with the role load-balancer. The API is at `cluster.endpoint.vip`, applications are at every VIP."""
 
-    preferred: DnsLabel | None = Field(
+    preferred: HostName | None = Field(
         None, description="host that holds the endpoint's VIP whenever possible; default: the first, no failback"
     )
     lvs: Lvs | None = Field(None, description="forward in the kernel; default: Nginx on each load balancer forwards")

@@ -37,6 +37,7 @@ from kbootstrap.model.sections.load_balancer import LoadBalancer
 from kbootstrap.model.sections.manifest_sources import ManifestEntry
 from kbootstrap.model.sections.proxy import Proxy
 from kbootstrap.model.sections.registries import Registry, registry_name
+from kbootstrap.model.sections.runtimes import RUNC, Runtime, RuntimeName
 from kbootstrap.model.sections.tenants import PodSecurity, Tenant
 from kbootstrap.model.values.calendar import to_calendar_event
 from kbootstrap.model.values.fields import (
@@ -255,6 +256,11 @@ class Kubelet(Component):
     """kubelet; `config` is merged over the KubeletConfiguration."""
 
     config: Annotated[dict[str, Any], typed_as(KUBELET)] = Field({}, description="keys of the KubeletConfiguration")
+    reserve: bool | None = Field(
+        None,
+        description="reserve CPU and memory for the system, scaled to the host; "
+        "default: true, unless kbootstrap 0.4 or earlier created the cluster",
+    )
 
 
 class KubeProxy(Section):
@@ -273,6 +279,8 @@ class Containerd(Section):
         {}, description="settings by registry host, e.g. docker.io; _default applies to registries without an entry"
     )
     restrict_oom_score_adj: bool = Field(False, description="for hosts that may not lower oom_score_adj")
+    runtimes: dict[RuntimeName, Runtime] = Field({}, description="container runtimes besides runc, by name")
+    default_runtime: DnsLabel = Field(RUNC, description="the runtime of pods without a `runtimeClassName`")
 
 
 Companion = Literal[

@@ -56,6 +56,7 @@ def check_consistency(
         (on_each_host(daemon_config_checks.check_keys_and_types, cluster), ["cluster"]),
         (on_each_host(daemon_config_checks.check_reservations, cluster), []),
         (on_each_host(settings_checks.check_sysctls, cluster), []),
+        (on_each_host(settings_checks.check_runtimes, cluster), ["containerd", "groups"]),
         (settings_checks.check_backup_secrets(cluster), []),
         (settings_checks.check_metrics_directory(cluster), ["addons"]),
         (on_each_host(registry_checks.check_inline_logins, cluster), []),

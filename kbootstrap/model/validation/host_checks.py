@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterator
 
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import MAX_NODE_NAME, Cluster
 from kbootstrap.model.host_patterns import members, missing_names
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.resolve import ALL, JumpLoop, jumps
@@ -71,9 +71,18 @@ def check_addresses(cluster: Cluster) -> Iterator[Issue]:
 
 
 def check_names(cluster: Cluster) -> Iterator[Issue]:
-    """Check that no host is named localhost."""
+    """Check that no host is named localhost, and that names fit into certificates and backup IDs."""
     if any(host.name == "localhost" for host in cluster.hosts):
         yield Issue(("hosts", "localhost"), "'localhost' is every machine's own name", "give it another name")
+    for host in cluster.nodes:
+        if len(host.name) > MAX_NODE_NAME:
+            message = f"a node's name can have {MAX_NODE_NAME} characters at most, to fit into its certificate"
+            yield Issue(("hosts", host.name), message, "shorten it; `ssh_address` can have the full name")
+    in_ids: dict[str, str] = {}
+    for host in cluster.etcd_members:
+        if (other := in_ids.setdefault(host.name.replace(".", "-"), host.name)) != host.name:
+            message = f"its backups would have the IDs of those of {other}, in which dots become hyphens"
+            yield Issue(("hosts", host.name), message, "give it another name")
 
 
 def check_group_members(inventory: Inventory) -> Iterator[Issue]:

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.sections.addons import settings_of
+from kbootstrap.model.sections.runtimes import RUNC, RUNC_SHIM
 from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.values.fields import InvalidValue, host_dir
 from kbootstrap.model.versions import Version
@@ -57,6 +58,18 @@ def check_sysctls(cluster: Cluster) -> Iterator[Issue]:
         if value.lower() in _SWITCH and not name.endswith("printk_devkmsg"):
             hint = f"write {_SWITCH[value.lower()]}"
             yield Issue(("host", "sysctls", name), f"the kernel does not accept {value!r}", hint)
+
+
+def check_runtimes(cluster: Cluster) -> Iterator[Issue]:
+    """Check that runtimes like runc name their binary, and that the default runtime is one of the host's."""
+    containerd = cluster.settings.containerd
+    for name, runtime in containerd.runtimes.items():
+        if runtime.type == RUNC_SHIM and runtime.binary is None:
+            hint = "such as binary: /usr/bin/crun, or type: io.containerd.runsc.v1"
+            yield Issue(("containerd", "runtimes", name), "a runtime needs `binary`, or the `type` of its shim", hint)
+    if containerd.default_runtime not in (RUNC, *containerd.runtimes):
+        message = f"not all of these hosts have the runtime {containerd.default_runtime!r}"
+        yield Issue(("containerd", "default_runtime"), message, "add it to `runtimes`, next to this key")
 
 
 def check_backup_secrets(cluster: Cluster) -> Iterator[Issue]:

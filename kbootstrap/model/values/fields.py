@@ -50,6 +50,18 @@ def dns_name(text: str) -> str:
     return text
 
 
+def host_name(text: str) -> str:
+    """Validate the name of a host: DNS labels joined by dots. It must fit into the label kubernetes.io/hostname."""
+    labels = text.split(".")
+    if len(text) > 63 or not all(map(_LABEL.fullmatch, labels)) or (len(labels) > 1 and labels[-1].isdigit()):
+        better = re.sub(r"[^a-z0-9]+", "-", (text if labels[-1].isdigit() else labels[0]).lower()).strip("-")[:52]
+        raise InvalidValue(
+            f"{text!r} is not a DNS label or domain name: a-z, digits and hyphens, at most 63 characters",
+            f"for example {better.strip('-')!r}" if better else None,
+        )
+    return text
+
+
 def label_key(text: str) -> str:
     """Validate the key of a label or taint: an optional `prefix/` (a domain) and a name."""
     prefix, slash, name = text.rpartition("/")
@@ -236,6 +248,11 @@ _SCALAR = {"type": ["string", "number", "boolean"]}
 
 DnsLabel = Annotated[
     str, AfterValidator(dns_label), WithJsonSchema({"type": "string", "pattern": f"^{_LABEL.pattern}$"})
+]
+HostName = Annotated[
+    str,
+    AfterValidator(host_name),
+    WithJsonSchema({"type": "string", "pattern": rf"^{_LABEL.pattern}(\.{_LABEL.pattern})*$"}),
 ]
 DnsName = Annotated[str, AfterValidator(dns_name)]
 LabelKey = Annotated[str, AfterValidator(label_key)]

@@ -16,6 +16,7 @@ from pathlib import Path, PurePosixPath
 from types import MappingProxyType
 
 from kbootstrap.artifacts.store.cache import sha256_of
+from kbootstrap.components.node.reservations import MARKER
 from kbootstrap.errors import CommandFailed
 from kbootstrap.pki.encryption import parse_encryption
 from kbootstrap.pki.paths import ENCRYPTION_CONFIG
@@ -48,6 +49,8 @@ class Archive:
     directory: Path
     keys: Mapping[PurePosixPath, bytes] = field(repr=False)
     """The cluster's key files, by path on a control-plane host. A dedicated etcd host does not have all of them."""
+    reserves: bool = False
+    """Whether the cluster's nodes reserve resources for the system by default."""
 
     @property
     def database(self) -> Path:
@@ -117,10 +120,11 @@ def open_archive(
         tar.unlink()
         _require_members(unpacked, listing)
         try:
-            keys = select_keys(read_members(unpacked / KEYS))
+            members = read_members(unpacked / KEYS)
         except (tarfile.TarError, EOFError) as error:
             raise BackupDamaged(f"the backup's {KEYS} is not a tar archive: {error}") from None
-        yield Archive(listing.manifest, unpacked, _with_export(keys, extra_keys, listing.manifest.made))
+        keys = _with_export(select_keys(members), extra_keys, listing.manifest.made)
+        yield Archive(listing.manifest, unpacked, keys, str(MARKER.path.relative_to("/")) in members)
 
 
 def _unpack(tar: Path, unpacked: Path, listing: Listing) -> None:

@@ -12,7 +12,9 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.node.drop_ins import DropIns
 from kbootstrap.components.node.flannel import pod_cidr_fact
+from kbootstrap.components.node.reservations import MARKER_STATE, has_marker
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -105,6 +107,7 @@ def gather_initial_facts(
         host = cluster.host(name)
         before = time.time()
         common: tuple[Fact[Any], ...] = (Identity(), InstalledPackages(), RECORDED_ORDER, *pki_facts(host))
+        common += (MARKER_STATE, DropIns()) if host.is_node else (MARKER_STATE,)
         common += (RELEASES,) if host.is_control_plane else ()
         common += (pod_cidr_fact(host),) if host.is_node and cluster.settings.network.former_pods else ()
         facts = read_facts(connection, (*common, *(more or {}).get(name, ())))
@@ -140,7 +143,9 @@ def build_plan(
     limit = frozenset(connections) if len(connections) < len(cluster.hosts) else None
     facts = {name: look.facts for name, look in looks.items()}
     cluster, playbook = in_recorded_order(cluster, facts), with_batch_settings(playbook, cluster.settings.upgrades)
-    pki = with_supplied_cas(pki, cluster) if pki else _cluster_pki(cluster, facts, now, emit)
+    existing = pki or gather_pki(cluster, facts, now)
+    reserves = existing is None or has_marker(cluster, facts)
+    pki = with_supplied_cas(pki, cluster) if pki else _cluster_pki(cluster, facts, existing, now, emit)
     has_images = cluster.settings.registry.on and cluster.settings.artifacts.source == "cache"
     extra_binaries = [*(["helm"] if needs_helm(cluster, facts) else []), *(["crane"] if has_images else [])]
     artifacts = fetch_cluster_artifacts(cluster, facts, connections, emit, more=extra_binaries)
@@ -180,6 +185,7 @@ def build_plan(
             limit=limit,
             joining=joining,
             leaving=leaving,
+            reserves=reserves,
             images=artifacts.images,
         )
         for name in connections
@@ -196,9 +202,9 @@ def build_plan(
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
 
 
-def _cluster_pki(cluster: Cluster, facts: Mapping[str, Facts], now: datetime, emit: Sink) -> Pki:
+def _cluster_pki(cluster: Cluster, facts: Mapping[str, Facts], existing: Pki | None, now: datetime, emit: Sink) -> Pki:
     """Return the hosts' keys, or new ones for a new cluster, with the CAs that the inventory supplies."""
-    pki = gather_pki(cluster, facts, now) or create_pki(cluster.name, now, cluster.settings.certificates.authority_days)
+    pki = existing or create_pki(cluster.name, now, cluster.settings.certificates.authority_days)
     held = {path for files in key_files(cluster, facts).values() for path, content in files.items() if content.strip()}
     pki = with_supplied_cas(pki, cluster, new=set(PKI_PATHS) - held)
     for message in unused_cas(pki, cluster):

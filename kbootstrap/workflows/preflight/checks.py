@@ -19,6 +19,7 @@ from kbootstrap.workflows.preflight.firewalls import FIREWALL_FACTS, check_firew
 from kbootstrap.workflows.preflight.kernel import check_kernel, kernel_facts
 from kbootstrap.workflows.preflight.machine import check_machine, machine_facts
 from kbootstrap.workflows.preflight.network import check_network, check_uniqueness, network_facts
+from kbootstrap.workflows.preflight.runtimes import check_runtimes, runtime_facts
 from kbootstrap.workflows.preflight.software import SOFTWARE_FACTS, check_software
 from kbootstrap.workflows.preflight.sysctls import check_sysctls
 
@@ -31,6 +32,7 @@ HOST_CHECKS: tuple[HostCheck, ...] = (
     check_network,
     check_dns,
     check_software,
+    check_runtimes,
     check_firewalls,
     check_sysctls,
 )
@@ -47,6 +49,7 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         *network_facts(cluster, host),
         *(DNS_FACTS if host.is_node else ()),
         *SOFTWARE_FACTS,
+        *runtime_facts(cluster, host),
         *FIREWALL_FACTS,
         SysctlSettings(),
     ]

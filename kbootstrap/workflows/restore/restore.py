@@ -16,6 +16,7 @@ from kbootstrap.checks.catalogue import CheckContext, addons_ready, dns_ready
 from kbootstrap.checks.check import Check
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.node.reservations import MARKER, has_marker
 from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.runner import wait_for_check
@@ -261,6 +262,8 @@ def restore(ready: PreparedRestore) -> None:
         on_all(members, lambda name, host: send_snapshot(name, host, ready.archive.database, emit))
     plan_ctx = plan_restore(ready, builtin_playbook("restore"))
     execute_plan(cluster, ready.connections, plan_ctx, ready.run)
+    if ready.archive.reserves != has_marker(cluster, {name: look.facts for name, look in ready.looks.items()}):
+        on_all(ready.connections, lambda _name, host: _restore_marker(host, ready.archive))
     if needs_setup:  # before the API starts, and with it any pod
         _run_playbook("volumes", cluster, ready.connections, ready.run)
         _restore_volumes(ready)
@@ -273,6 +276,14 @@ def restore(ready: PreparedRestore) -> None:
         _delete_abandoned_nodes(ready)
     restart_system_workloads(cluster, ready.connections, emit, dns=not ready.fresh)
     finish(cluster, ready.connections, FINISHED)
+
+
+def _restore_marker(connection: Connection, archive: Archive) -> None:
+    """Record on a host whether the cluster of the backup reserves resources by default."""
+    if archive.reserves:
+        connection.put(MARKER.content, str(MARKER.path), mode=MARKER.mode)
+    else:
+        connection.run(f"rm -f {MARKER.path}").require(f"cannot remove {MARKER.path}")
 
 
 def _restore_volumes(ready: PreparedRestore) -> None:

@@ -108,8 +108,8 @@ def test_kubespray(import_: Import) -> None:
 def test_yaml(import_: Import, name: str) -> None:
     value, notes = import_(f"# hosts\n---\n{KUBEADM}", name=name)
     assert value["ssh"] == {"user": "root", "identity_file": "~/.ssh/cluster"}
-    assert value["hosts"]["cp"] == {"address": "10.0.0.1", "roles": ["control-plane"]}
-    assert value["hosts"]["w2"] == {
+    assert value["hosts"]["cp.example.com"] == {"address": "10.0.0.1", "roles": ["control-plane"]}
+    assert value["hosts"]["w2.example.com"] == {
         "address": "10.0.0.22",
         "ssh_address": "w2.example.com",
         "labels": {"gpu": "true"},
@@ -117,7 +117,7 @@ def test_yaml(import_: Import, name: str) -> None:
         "roles": ["worker"],
         "ssh": {"jump": ["admin@bastion:2200"], "host_keys": "accept-new"},
     }
-    assert "cp.example.com is renamed to cp: names must be DNS labels" in notes
+    assert "renamed" not in notes
 
 
 def test_the_manual(import_: Import, tmp_path: Path) -> None:

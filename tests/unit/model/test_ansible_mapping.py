@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.ansible.names import labels
+from kbootstrap.model.ansible.names import host_names
 from kbootstrap.model.ansible.read import import_ansible
 from kbootstrap.model.ansible.settings import Versions
 from kbootstrap.model.ansible.source import Source
@@ -206,17 +206,18 @@ def test_urgent_notes_come_first() -> None:
 
 
 def test_names() -> None:
-    names = ("A.x", "b.x", "b.y", "b-x", "10.0.0.1", "é", "_", "n" * 70, "n" * 71)
-    assert labels({name: name for name in names}) == {
-        "A.x": "a",
-        "b.x": "b-x-2",
-        "b.y": "b-y",
+    names = ("A.x", "b.x", "a.x", "b." + "y" * 60, "b-x", "10.0.0.1", "é", "_", "n" * 70, "n" * 71)
+    assert host_names({name: name for name in names}) == {
+        "A.x": "a-x-2",
+        "b.x": "b.x",
+        "a.x": "a.x",
+        "b." + "y" * 60: "b",
         "b-x": "b-x",
         "10.0.0.1": "10-0-0-1",
         "é": "host",
         "_": "host-2",
-        "n" * 70: "n" * 63,
-        "n" * 71: "n" * 58 + "-2",
+        "n" * 70: "n" * 52,
+        "n" * 71: "n" * 47 + "-2",
     }
 
 

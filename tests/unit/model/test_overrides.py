@@ -72,6 +72,8 @@ def test_mappings_are_merged_and_lists_replaced(tmp_path: Path) -> None:
         ("swap: refuse", "max_clock_skew_seconds: 3", 14, "groups.later.host.max_clock_skew_seconds: this applies"),
         ("{config: {maxPods: 210}}", "{files: {a: absent}}", 13, "groups.later.kubelet.files.a: "),
         ("mirrors: [b.example.com]", "username: me", 10, "groups.big.containerd.registries.docker.io: a registry"),
+        ("{docker.io: {mirrors: [b.example.com]}}}", "{}, default_runtime: a}", 10, "groups.big.containerd.default_"),
+        ("{docker.io: {mirrors: [b.example.com]}}}", "{}, runtimes: {a: {}}}", 10, "groups.big.containerd.runtimes.a"),
         ("{config: {maxPods: 200,", "{extra_args: {hostname-override: w1}, config: {", 9, "groups.big.kubelet.extra"),
     ],
 )

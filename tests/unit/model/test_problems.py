@@ -54,7 +54,9 @@ WRONG = [
     pytest.param(BASE.replace("{vip:", "{address: a, vip:"), (2, 43), "is not allowed with", "both", id="two-ways"),
     # hosts
     pytest.param(BASE.replace("w1:", "W_1:"), (7, 3), "not a DNS label", "'w-1'", id="host-name"),
-    pytest.param(BASE.replace("w1:", "w1.example.com:"), (7, 3), "not a DNS label", "'w1'", id="host-domain"),
+    pytest.param(BASE.replace("w1:", "w1..com:"), (7, 3), "not a DNS label", "'w1'", id="host-domain"),
+    pytest.param(BASE.replace("w1:", "10.0.0.9:"), (7, 3), "not a DNS label", "'10-0-0-9'", id="host-address"),
+    pytest.param(BASE.replace("w1:", f"w1.{'x' * 50}:"), (7, 3), "52 characters", "shorten", id="host-length"),
     pytest.param(BASE.replace("w1:", f"{'w' * 64}:"), (7, 3), "at most 63", "", id="long-name"),
     pytest.param(BASE.replace("w1:", "localhost:"), (7, 3), "every machine's own", "", id="localhost"),
     pytest.param(BASE.replace("w2:", "w1:"), (8, 3), "duplicate key", "line 7", id="duplicate-name"),

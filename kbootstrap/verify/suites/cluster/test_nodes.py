@@ -49,9 +49,9 @@ def test_address(nodes: dict[str, Object], node: Host) -> None:
     assert addresses.get("InternalIP", "none") == str(node.address), "logs and exec use this address"
 
 
-def test_labels(nodes: dict[str, Object], node: Host) -> None:
+def test_labels(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:
     """The node has its labels, and none that were removed from the inventory."""
-    wanted, actual = labels_of(node), node_metadata(_node(nodes, node))
+    wanted, actual = labels_of(cluster, node), node_metadata(_node(nodes, node))
     wrong = {
         name: actual.labels.get(name, "(none)") for name, value in wanted.items() if actual.labels.get(name) != value
     }

@@ -12,7 +12,7 @@ from kbootstrap.components.node.kubelet import taints
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.steps.step import Change
-from tests.golden.contexts import host
+from tests.golden.contexts import TOPOLOGIES, host
 from tests.local_host import shell
 
 WORKER = "node-role.kubernetes.io/worker"
@@ -73,7 +73,7 @@ class Node:
         return node_metadata(json.loads(self.file.read_text()))
 
     def due(self, wanted: Host) -> Change | None:
-        step = NodeLabels("n1", labels_of(wanted), taints(wanted), 10)
+        step = NodeLabels("n1", labels_of(TOPOLOGIES["vip"], wanted), taints(wanted), 10)
         return step.diff(Facts({ClusterNodes(): {"n1": self.now}}), frozenset())
 
     def up(self, wanted: Host, steps: int = 99) -> str:

@@ -1,0 +1,70 @@
+"""The CPU and memory that a node keeps from pods, for the operating system and the Kubernetes daemons.
+
+Clusters that kbootstrap 0.4 or earlier created reserve nothing by default, on nodes that join later too: a smaller
+allocatable could evict their pods. All others have a marker file, which is part of their backups.
+"""
+
+from collections.abc import Mapping
+
+from kbootstrap.components.context import HostContext
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.settings import Kubelet
+from kbootstrap.steps.file import File
+
+MARKER = File(STATE_DIR / "reservations", b"The nodes of this cluster reserve resources for the system by default.\n")
+MARKER_STATE = PathState(MARKER.path)
+
+_MIB = 2**20
+_FIRST_CORES = (60, 10, 5, 5)
+_FURTHER_CORE = 2.5
+"""Millicores reserved of each CPU, as on GKE and EKS."""
+_BASE_MIB = 256
+_LARGE_MIB = 64 * 1024
+_CONTROL_PLANE_MILLICORES = 250
+_CONTROL_PLANE_MIB = 1024
+"""etcd and the control plane are systemd units, so no pod requests resources for them."""
+_FLAGS = frozenset(("system-reserved", "kube-reserved", "reserved-cpus", "reserved-memory"))
+
+
+def has_marker(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
+    """Whether the hosts show that an existing cluster reserves resources by default."""
+    keepers = {host.name for host in (*cluster.control_planes, *cluster.etcd_members)}
+    return any(seen[name].get(MARKER_STATE, ABSENT).exists for name in keepers & seen.keys())
+
+
+def reservations(ctx: HostContext) -> dict[str, str]:
+    """Return a node's default `systemReserved`, without the resources that the inventory reserves itself."""
+    kubelet, identity = ctx.settings.kubelet, ctx.facts[Identity()]
+    if not (ctx.reserves if kubelet.reserve is None else kubelet.reserve):
+        return {}
+    has_control_plane = ctx.host.is_control_plane or ctx.host.is_etcd
+    amounts = {
+        "cpu": f"{_millicores(identity.cpus, has_control_plane=has_control_plane)}m",
+        "memory": f"{_mebibytes(identity.memory_bytes, has_control_plane=has_control_plane)}Mi",
+    }
+    return {resource: amount for resource, amount in amounts.items() if not _is_explicit(kubelet, resource)}
+
+
+def _millicores(cpus: int, *, has_control_plane: bool) -> int:
+    scaled = sum(_FIRST_CORES[:cpus]) + int(_FURTHER_CORE * max(0, cpus - len(_FIRST_CORES)))
+    return min(scaled + _CONTROL_PLANE_MILLICORES * has_control_plane, cpus * 1000 // 4)
+
+
+def _mebibytes(memory_bytes: int, *, has_control_plane: bool) -> int:
+    # Rounded up to a power of two: MemTotal varies between boots, and that must not restart the kubelet.
+    size = 1 << (memory_bytes // _MIB - 1).bit_length()
+    scaled = _BASE_MIB + min(size, _LARGE_MIB) // 20 + max(0, size - _LARGE_MIB) // 50
+    return min(scaled + _CONTROL_PLANE_MIB * has_control_plane, size // 4)
+
+
+def _is_explicit(kubelet: Kubelet, resource: str) -> bool:
+    """Whether the inventory reserves the resource. Any flag counts, since it replaces a whole key of the file."""
+    config = kubelet.config
+    return (
+        any(flag.replace("_", "-") in _FLAGS for flag in kubelet.extra_args)
+        or any(resource in (config.get(key) or ()) for key in ("systemReserved", "kubeReserved"))
+        or bool(config.get("reservedSystemCPUs" if resource == "cpu" else "reservedMemory"))
+    )
