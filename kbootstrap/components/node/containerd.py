@@ -75,7 +75,7 @@ def _config(ctx: HostContext) -> list[Step]:
 
 
 def _drop_ins(ctx: HostContext) -> tuple[PurePosixPath, ...]:
-    return tuple(ctx.facts.get(DropIns(), {}))
+    return tuple(ctx.facts[DropIns()].keys()) if DropIns() in ctx.facts else ()
 
 
 def _proxy(ctx: HostContext) -> Step:
