@@ -29,6 +29,7 @@ nav:
       - Configure:
           - how-to/settings.md
           - how-to/runtimes.md
+          - how-to/disks.md
           - how-to/cni.md
           - how-to/load-balancers.md
           - how-to/registries.md

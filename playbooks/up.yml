@@ -18,7 +18,7 @@ phases:
     after_all: []
 
   - phase: prepare              # kernel modules, sysctls, name resolution, limits
-    components: [host]
+    components: [host, disks]
     after_all: [keys]
 
   - phase: etcd-failed          # unhealthy members on hosts without the etcd role: they would block new members
@@ -29,7 +29,7 @@ phases:
 
   - phase: etcd                 # new members join one at a time: etcd admits only one learner
     hosts: etcd
-    components: [etcd]
+    components: [etcd-disk, etcd]
     after: [prepare]
     after_all: [returns, etcd-failed]
     rolling: true
@@ -225,10 +225,19 @@ phases:
     guards: [no-new-failures, drained]
     gates: [kubelet-healthy, node-ready]
 
+  - phase: node-disks           # if the inventory has another disk for the data of containerd or the kubelet: move it
+    hosts: node
+    components: [node-disks]
+    after_all: [own-network]
+    rolling: true
+    batched: true
+    guards: [no-new-failures, drained]
+    gates: [kubelet-healthy, node-ready]
+
   - phase: ready
     hosts: first-control-plane
     checks: [endpoint-ready, nodes-ready, dns-ready]
-    after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, pods, own-network]
+    after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, pods, own-network, node-disks]
     always: true
 
   - phase: addons               # the inventory's add-ons

@@ -24,6 +24,7 @@ from kbootstrap.components.control_plane.kube_scheduler import kube_scheduler
 from kbootstrap.components.control_plane.leaving import failed_member, former_member
 from kbootstrap.components.control_plane.pki import key_files
 from kbootstrap.components.control_plane.snapshot import snapshot
+from kbootstrap.components.disks import disks, etcd_disk, node_disks
 from kbootstrap.components.endpoint.edge import edge
 from kbootstrap.components.endpoint.keepalived import keepalived
 from kbootstrap.components.endpoint.lvs import lvs, vip_cleanup
@@ -47,6 +48,9 @@ from kbootstrap.components.registry.registry import registry
 COMPONENTS: Mapping[str, Component] = MappingProxyType(
     {
         "host": host,
+        "disks": disks,
+        "etcd-disk": etcd_disk,
+        "node-disks": node_disks,
         "pki": key_files,
         "packages": packages,
         "etcd": member,

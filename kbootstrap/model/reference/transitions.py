@@ -50,6 +50,8 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 etcd etcd.heartbeat_ms etcd.election_ms etcd.quota_bytes etcd.auto_compaction etcd.extra_args
                 etcd.environment
             """,
+            "etcd's data is moved, one member at a time": "host.disks.etcd",
+            "each node is drained, and its data is moved": "host.disks.containerd host.disks.kubelet",
             "apiservers restart, one at a time": """
                 kube_apiserver kube_apiserver.extra_sans kube_apiserver.extra_args kube_apiserver.environment
                 kube_apiserver.audit_log_days kube_apiserver.encryption kube_apiserver.shutdown_delay_seconds
@@ -136,7 +138,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "a new host joins; `kbootstrap node remove` removes one": "hosts",
             "`kbootstrap node replace` changes a host's address": "hosts.address",
             "the host gets what the new role needs; nodes leave by `node remove`": "hosts.roles groups.roles",
-            "see its keys": "cluster cluster.endpoint containerd network",
+            "see its keys": "host.disks cluster cluster.endpoint containerd network",
             "as at the top level, on these hosts only": """
                 groups.kubelet groups.containerd groups.host hosts.kubelet hosts.containerd hosts.host
             """,

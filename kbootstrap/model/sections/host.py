@@ -1,6 +1,7 @@
 """The inventory's `host` section: operating system settings."""
 
 import re
+from pathlib import PurePosixPath
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field
@@ -10,6 +11,9 @@ from kbootstrap.model.values.section import Section
 from kbootstrap.model.values.units import short_size
 
 _SYSCTL = re.compile(r"[A-Za-z0-9_-]+([./][A-Za-z0-9_*:@+-]+)+")
+_MOUNT_POINT = re.compile(r"/[A-Za-z0-9_./+@-]*")
+_CLEANED = ("/tmp", "/var/tmp", "/run", "/var/lib/kbootstrap")  # noqa: S108 - only compared
+"""Directories that systemd or `reset` empties."""
 
 
 def sysctl_name(text: str) -> str:
@@ -23,6 +27,33 @@ def sysctl_value(text: str) -> str:
     """Validate a sysctl value: one line, which may be empty or contain tabs, as the kernel prints it."""
     one_line(text.replace("\t", " "))
     return text
+
+
+def disk_path(text: str) -> str:
+    """Validate the mount point of a data disk, and return it in its normal form."""
+    path = PurePosixPath("/", text.lstrip("/"))
+    if _MOUNT_POINT.fullmatch(text) is None or ".." in path.parts or len(path.parts) == 1:
+        raise InvalidValue(
+            f"{text!r} is not the mount point of a disk", "an absolute path without spaces, such as /mnt/ssd"
+        )
+    if path.is_relative_to("/dev"):
+        raise InvalidValue(f"{path} is a device", "format and mount it, and name its mount point, such as /mnt/ssd")
+    if path == PurePosixPath("/var/lib") or any(path.is_relative_to(f"/var/lib/{name}") for name in Disks.model_fields):
+        raise InvalidValue(f"a disk at {path} holds its data directory already", "remove the key")
+    if any(path.is_relative_to(directory) for directory in _CLEANED):
+        raise InvalidValue(f"files in {path} are not permanent", "mount the disk elsewhere, such as at /mnt/ssd")
+    return str(path)
+
+
+DiskPath = Annotated[str, AfterValidator(disk_path)]
+
+
+class Disks(Section):
+    """The mount points of disks for data directories. Each gets a subdirectory with the name of its key."""
+
+    etcd: DiskPath | None = Field(None, description="mount point of the disk for /var/lib/etcd")
+    containerd: DiskPath | None = Field(None, description="mount point of the disk for /var/lib/containerd")
+    kubelet: DiskPath | None = Field(None, description="mount point of the disk for /var/lib/kubelet")
 
 
 class HostPreparation(Section):
@@ -39,6 +70,7 @@ class HostPreparation(Section):
         "1G", description="size limit of the systemd journal"
     )
     max_clock_skew_seconds: Annotated[float, Field(gt=0)] = Field(1.0, description="between hosts; etcd warns at 1 s")
+    disks: Disks = Field(Disks(), description="other disks for the data of etcd, containerd and the kubelet")
     sysctls: dict[Annotated[str, AfterValidator(sysctl_name)], Annotated[ScalarText, AfterValidator(sysctl_value)]] = (
         Field({}, description="additional kernel settings")
     )

@@ -38,7 +38,7 @@ _OIDC_KEYS = {
     "required-claim": "required_claims",
 }
 """The keys of an issuer, by the `oidc-` flag that they replace."""
-_MOUNT = f"mount the disk at {ETCD_DATA} instead: docs/how-to/settings.md shows how"
+_MOUNT = "name the disk at host.disks.etcd instead: see docs/how-to/disks.md"
 
 
 @dataclass(frozen=True, slots=True)

@@ -67,7 +67,9 @@ _SYNONYMS = {
 _CONFIGS = {"kubelet": KUBELET, "kube_proxy": KUBE_PROXY}
 _ELSEWHERE = {
     ("etcd", "version"): "it belongs at artifacts.versions.etcd",
-    ("etcd", "datadir"): "mount the disk at /var/lib/etcd: docs/how-to/settings.md shows how",
+    ("etcd", "datadir"): "name the disk at host.disks.etcd: see docs/how-to/disks.md",
+    ("containerd", "root"): "name the disk at host.disks.containerd: see docs/how-to/disks.md",
+    ("kubelet", "rootdir"): "name the disk at host.disks.kubelet: see docs/how-to/disks.md",
     ("containerd", "version"): "it belongs at artifacts.versions.containerd",
     ("flannel", "version"): "it belongs at artifacts.versions.flannel",
     ("kube_apiserver", "oidc"): "it belongs at authentication.issuers: see docs/how-to/oidc.md",

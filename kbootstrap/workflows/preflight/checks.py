@@ -45,7 +45,7 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         *DISTRO_FACTS,
         *machine_facts(cluster, host),
         *kernel_facts(host),
-        *disk_facts(host),
+        *disk_facts(cluster, host),
         *network_facts(cluster, host),
         *(DNS_FACTS if host.is_node else ()),
         *SOFTWARE_FACTS,

@@ -1,14 +1,16 @@
-"""Check that the hosts have enough free space for the installation."""
+"""Check that the hosts have enough free space for the installation, and that their data disks are usable."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any
 
+from kbootstrap.components import disks
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.disks import Placement
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -23,6 +25,9 @@ INSTALLED_SHARE = 0.05
 MIN_INODES = 2_000
 """The inodes that the images and binaries of a new node need, with a margin."""
 
+UNSUITABLE_FILE_SYSTEMS = frozenset({"nfs", "nfs4", "cifs", "smb3", "vfat", "exfat", "ntfs", "ntfs3", "fuseblk"})
+"""They lack owners, sockets or the extended attributes that overlayfs needs, or are shared between hosts."""
+
 
 @dataclass(frozen=True, slots=True)
 class SpaceRequirement:
@@ -36,9 +41,9 @@ class SpaceRequirement:
 
 REQUIREMENTS = (
     SpaceRequirement(PurePosixPath("/opt/kbootstrap"), 900 * MB),
-    SpaceRequirement(PurePosixPath("/var/lib/containerd"), 1000 * MB, etcd=False),
-    SpaceRequirement(PurePosixPath("/var/lib/kubelet"), 100 * MB, etcd=False),
-    SpaceRequirement(PurePosixPath("/var/lib/etcd"), 500 * MB, node=False),
+    SpaceRequirement(disks.CONTAINERD.path, 1000 * MB, etcd=False),
+    SpaceRequirement(disks.KUBELET.path, 100 * MB, etcd=False),
+    SpaceRequirement(disks.ETCD.path, 500 * MB, node=False),
     SpaceRequirement(PurePosixPath("/var/log"), 100 * MB),
     SpaceRequirement(STATE_DIR, 5 * MB),
     SpaceRequirement(PurePosixPath("/etc/kubernetes"), 5 * MB),
@@ -51,26 +56,73 @@ _BINARIES = DiskSpace(REQUIREMENTS[0].path)
 _SCRIPTS = DiskSpace(PurePosixPath("/var/lib/dpkg"))
 
 
-def requirements_of(host: Host) -> list[SpaceRequirement]:
-    """Return the space requirements that apply to a host."""
-    return [need for need in REQUIREMENTS if (need.node and host.is_node) or (need.etcd and host.is_etcd)]
+def requirements_of(cluster: Cluster, host: Host) -> list[SpaceRequirement]:
+    """Return the space requirements that apply to a host, with data directories on their disks."""
+    located = {directory.path: directory.location(cluster, host) for directory in disks.directories_of(host)}
+    needs = (need for need in REQUIREMENTS if (need.node and host.is_node) or (need.etcd and host.is_etcd))
+    return [replace(need, path=located.get(need.path, need.path)) for need in needs]
 
 
-def disk_facts(host: Host) -> Sequence[Fact[Any]]:
+def disk_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `check_disks` needs in addition to the installed packages."""
-    return [*(DiskSpace(need.path) for need in requirements_of(host)), _BINARIES, _SCRIPTS]
+    placements = (directory.fact(cluster, host) for directory in disks.directories_of(host))
+    return [*(DiskSpace(need.path) for need in requirements_of(cluster, host)), _BINARIES, _SCRIPTS, *placements]
 
 
 def check_disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
-    """Report file systems that are full or read-only. Requirements on the same file system are added up."""
+    """Report file systems that are missing, full or read-only. Requirements on one file system are added up."""
     mounts: dict[str, list[tuple[SpaceRequirement, FileSystem]]] = defaultdict(list)
-    for need in requirements_of(host):
+    for need in requirements_of(cluster, host):
         space = facts[DiskSpace(need.path)]
         if space.mount:
             mounts[space.mount].append((need, space))
     for mount, wanted in mounts.items():
         yield from _check_mount(host, mount, wanted)
     yield from _noexec_mounts(cluster, host, facts)
+    for directory in disks.directories_of(host):
+        now, disk = directory.placement(cluster, host, facts), directory.disk(cluster, host)
+        if not now.is_available:
+            yield _unavailable(host, directory, now)
+        elif disk is not None and disk != now.disk:
+            yield from _check_new_disk(host, directory, disk, now)
+
+
+def _unavailable(host: Host, directory: disks.DataDirectory, now: Placement) -> PreflightFinding:
+    start = f"systemctl start {directory.unit}"
+    if now.disk is None:
+        message = f"{directory.path} is in the middle of a move to another disk"
+        return PreflightFinding(host.name, "disk", message, f"on the host, with that disk mounted: {start}")
+    return PreflightFinding(
+        host.name,
+        "disk",
+        f"{directory.path} is not mounted from its disk {now.disk}",
+        f"on the host: mount {now.disk}; {start}. If the disk is lost, see docs/how-to/disks.md",
+    )
+
+
+def _check_new_disk(
+    host: Host, directory: disks.DataDirectory, disk: str, now: Placement
+) -> Iterator[PreflightFinding]:
+    """Report why a disk cannot take a data directory."""
+    key, target = f"host.disks.{directory.name}", directory.on(disk)
+    if not now.file_system:
+        message = f"no disk is mounted at {disk} ({key})"
+        hint = "mount it, with an entry in /etc/fstab; the key names the mount point, not a directory below it"
+    elif now.file_system in UNSUITABLE_FILE_SYSTEMS:
+        message = f"{disk} ({key}) has the file system {now.file_system}, which cannot hold {directory.path}"
+        hint = "use a disk with ext4 or XFS"
+    elif now.is_linked:
+        message = f"{directory.path} is {target} already, through another link or mount"
+        hint = f"set {key} to {now.disk or 'null'} for this host"
+    elif now.is_occupied:
+        message = f"{target} ({key}) is not empty, and is not the data that {directory.daemon} uses"
+        hint = f"on the host, if nothing uses it: mv {target} $(mktemp -d -p {disk})"
+    else:
+        if not now.mounts_at_boot and now.file_system != "zfs":  # ZFS mounts its datasets itself
+            message = f"{disk} ({key}) is not in /etc/fstab, and {directory.daemon} does not start without it"
+            yield PreflightFinding(host.name, "disk", message, "add it, so that it is mounted at boot", fatal=False)
+        return
+    yield PreflightFinding(host.name, "disk", message, hint)
 
 
 def _noexec_mounts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import Any
 
+from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.reachability import MtuProbe, PeerPort, PeerPorts
@@ -33,7 +34,7 @@ def peer_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `check_peers` needs."""
     found: list[Fact[Any]] = [_ports(cluster, host), MtuProbe(_pinged(cluster, host))]
     if host.is_etcd:
-        found.append(SyncLatency(etcd.DATA))
+        found.append(SyncLatency(disks.ETCD.location(cluster, host)))
     if host in cluster.vip_hosts:
         found.append(VrrpAdverts(host.address))
     return [*found, *_name_guards(cluster, host).values()]
@@ -44,7 +45,7 @@ def check_peers(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefligh
     yield from _connectivity(cluster, host, facts)
     yield from _vrrp_conflicts(cluster, host, facts)
     if host.is_etcd:
-        yield from _slow_disk(host, facts[SyncLatency(etcd.DATA)])
+        yield from _slow_disk(host, facts[SyncLatency(disks.ETCD.location(cluster, host))])
 
 
 def _ports(cluster: Cluster, host: Host) -> PeerPorts:
@@ -137,6 +138,6 @@ def _slow_disk(host: Host, latencies: tuple[float, ...]) -> Iterator[PreflightFi
             "disk",
             f"a synced write on etcd's data disk takes up to {slow * 1000:.1f} ms;"
             f" etcd recommends {MAX_SYNC_SECONDS * 1000:.0f} ms",
-            f"put {etcd.DATA} on a faster disk (SSD or NVMe, no network file system), or expect leader changes",
+            "name a faster disk (SSD or NVMe, no network file system) at host.disks.etcd, or expect leader changes",
             fatal=False,
         )

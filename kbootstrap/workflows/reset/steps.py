@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from kbootstrap.components import disks
 from kbootstrap.components.binaries import LOCAL_BIN, OPT
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.control_plane.backup import DIRECTORY as BACKUPS
@@ -202,7 +203,7 @@ def state(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         replication.DATA,
         kubelet.DIRECTORY,
         kube_proxy.DIRECTORY,
-        PurePosixPath("/var/lib/containerd"),
+        disks.CONTAINERD.path,
         PurePosixPath("/var/lib/cni"),
         PurePosixPath("/run/containerd"),
         endpoint.DIRECTORY,
@@ -212,7 +213,8 @@ def state(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         PurePosixPath("/var/log/containers"),
         PurePosixPath("/var/log/kubernetes"),
     )
-    return [*steps, delete_directories("delete the data", directories), *_delete_volumes(cluster, removal)]
+    steps.append(delete_directories("delete the data", directories))
+    return [*steps, *map(disks.uninstall, disks.DIRECTORIES), *_delete_volumes(cluster, removal)]
 
 
 def volumes_dir(cluster: Cluster) -> PurePosixPath | None:

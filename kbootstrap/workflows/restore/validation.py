@@ -7,6 +7,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.components import disks
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import PreflightFailed, Problem
@@ -56,7 +57,9 @@ def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluste
     for host in cluster.etcd_members:
         needed: dict[str, int] = {}
         free: dict[str, int] = {}
-        for fact in SPACES.values():
+        is_new = not disks.ETCD.placement(cluster, host, seen[host.name]).has_daemon
+        data = DiskSpace(disks.ETCD.location(cluster, host)) if is_new else SPACES[etcd.DATA]
+        for fact in (data, SPACES[STAGE]):
             space = seen[host.name][fact]
             needed[space.mount] = needed.get(space.mount, SPARE_BYTES) + db_bytes
             free[space.mount] = space.free_bytes

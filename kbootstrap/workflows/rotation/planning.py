@@ -21,7 +21,7 @@ from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.rotation.api import Hosts
 from kbootstrap.workflows.rotation.dependents import clients, stranded_pods
 
-_SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network")
+_SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network", "node-disks")
 """The phases of `up` that use no key. An unhealthy application or a blocked drain must not hold up a rotation."""
 
 

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
+from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node import kube_proxy
@@ -50,6 +51,8 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], HealthProblem]]
 
 
 def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
+    if disks.NOT_MOUNTED in error:
+        return "mount the disk on the host, and it starts by itself; if the disk is lost, see docs/how-to/disks.md"
     if status.has_damaged_files(host):
         return RESTORE_FILES
     is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)

@@ -67,7 +67,7 @@ def test_usual_spellings(desk: InventoryLoader, key: str, text: str, value: obje
         ("kube_apiserver: {certSANs: []}", "unknown key", "'extra_sans'"),
         ("kubelet: {max_pods: 1}", "unknown key", "kubelet.config.maxPods"),
         ("etcd: {version: 3.6.1}", "unknown key", "artifacts.versions.etcd"),
-        ("etcd: {dataDir: /mnt}", "unknown key", "/var/lib/etcd"),
+        ("etcd: {dataDir: /mnt}", "unknown key", "host.disks.etcd"),
         ("artifacts: {versions: {kubernetes: 1.36.4}}", "is not etcd", "cluster.kubernetes"),
         ("groups: {a: {hosts: ['w[4:1]']}}", "not a range", "w[1:4]"),
         ("groups: {a: {hosts: ['w[1:2:0]']}}", "not a range", "step"),

@@ -9,6 +9,7 @@ from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.disks import DataPlacement, Placement
 from kbootstrap.facts.network.neighbours import Neighbour
 from kbootstrap.facts.network.ports import Listeners
 from kbootstrap.facts.network.resolver import NameServers, Resolver, ResolverLists
@@ -90,6 +91,8 @@ def _good(fact: Fact[Any]) -> object:
     match fact:
         case Succeeds():
             return GOOD_GUARDS.get(fact, True)
+        case DataPlacement():
+            return Placement()
         case DiskSpace():
             return FREE_SPACE
         case RunningServices():

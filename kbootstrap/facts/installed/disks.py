@@ -1,0 +1,74 @@
+"""Which disk holds a daemon's data directory, and whether another disk could take it."""
+
+import shlex
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+
+from kbootstrap.facts.fact import CommandFact
+
+STAGE = ".kbootstrap-copy"
+"""The subdirectory of the destination that holds the copy until it is complete."""
+
+
+@dataclass(frozen=True, slots=True)
+class Placement:
+    """The state of a data directory, and of the disk that the inventory names for it."""
+
+    disk: str | None = None
+    """The mount point of the disk that holds the data; None for the default location."""
+    is_available: bool = True
+    """Whether the data is at the directory's path: its disk is mounted there, and no move is being finished."""
+    has_daemon: bool = False
+    has_unit: bool = False
+    """Whether the unit that mounts the directory is installed."""
+    file_system: str = ""
+    """The type of the wanted disk's file system; empty if nothing is mounted there."""
+    mounts_at_boot: bool = False
+    is_occupied: bool = False
+    """Whether the destination on the wanted disk has content."""
+    is_linked: bool = False
+    """Whether the destination on the wanted disk is the data directory itself."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataPlacement(CommandFact[Placement]):
+    """The placement of the data directory `path`. `record` is the file that names its disk (templates/disks)."""
+
+    path: PurePosixPath
+    record: PurePosixPath
+    daemon_file: PurePosixPath
+    unit_file: PurePosixPath
+    wanted: str | None
+
+    @property
+    def command(self) -> str:
+        current = f"""\
+[ ! -e {self.daemon_file} ] || echo daemon
+[ ! -e {self.unit_file} ] || echo unit
+[ ! -e {self.record}.copied ] || echo unavailable
+if [ -e {self.record} ] && read -r disk <{self.record} && [ -n "$disk" ]; then
+  echo "disk $disk"
+  [ {self.path} -ef "$disk/{self.record.name}" ] || echo unavailable
+fi"""
+        if self.wanted is None:
+            return current
+        return f"""{current}
+disk=$(realpath -m {shlex.quote(self.wanted)}); target=$disk/{self.record.name}
+findmnt --noheadings --output FSTYPE --mountpoint "$disk" | sed 's/^/type /'
+{{ findmnt --fstab --mountpoint "$disk" || systemctl is-enabled "$(systemd-escape --path --suffix=mount "$disk")"
+}} >/dev/null && echo boot
+! ls -A "$target" | grep -qvxF -e {STAGE} -e lost+found || echo occupied
+[ ! {self.path} -ef "$target" ] || echo linked"""
+
+    def value(self, output: bytes) -> Placement:
+        found = dict(line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines())
+        return Placement(
+            disk=found.get("disk"),
+            is_available="unavailable" not in found,
+            has_daemon="daemon" in found,
+            has_unit="unit" in found,
+            file_system=found.get("type", ""),
+            mounts_at_boot="boot" in found,
+            is_occupied="occupied" in found,
+            is_linked="linked" in found,
+        )
