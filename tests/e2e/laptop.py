@@ -8,6 +8,7 @@ C library stay those of Linux.
 import hashlib
 import os
 import shutil
+import subprocess
 import tarfile
 import zipfile
 from collections.abc import Callable, Iterator
@@ -22,6 +23,7 @@ from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.workflows.rehearsal.etcd import ETCD_BINARIES
 from tests.e2e.bed import Bed
 
 CHECKOUT = Path(__file__).parents[2]
@@ -75,7 +77,7 @@ def publish_for_macos(mirror: Path, release: ReleaseSet, content: Callable[[Arti
 
     etcd = place(f"github.com/etcd-io/etcd/releases/download/v{release.etcd}/etcd-v{release.etcd}-darwin-arm64.zip")
     with zipfile.ZipFile(etcd, "w") as archive:
-        for name in ("etcd", "etcdctl", "etcdutl"):
+        for name in ETCD_BINARIES:
             archive.writestr(f"{etcd.stem}/{name}", content(release.ref(name)))
     list_digest(etcd, "SHA256SUMS")
 
@@ -109,7 +111,19 @@ def laptop(bed: Bed, *releases: ReleaseSet) -> Iterator[Bed]:
         program.write_text(_LAUNCH.format(top=top, cached=cached, checkout=CHECKOUT, python=python, user=NOBODY))
         program.chmod(0o755)
         users = replace(bed, directory=top / "home", program=program)
-        users.write({"artifacts": {"mirror": (top / "mirror").as_uri()}})
+        users.write({})
         for path in (users.directory, *users.directory.rglob("*")):
             os.lchown(path, NOBODY, NOBODY)
+        # In advance: on a busy machine, the source `auto` may take the mirror for unreachable, and start a build.
+        fetch = (
+            "artifacts",
+            "fetch",
+            "--os=darwin",
+            "--arch=arm64",
+            "--source=release",
+            f"--mirror=file://{top}/mirror",
+        )
+        for release in releases:
+            names = ("kubectl", "helm", *ETCD_BINARIES)
+            subprocess.run([program, *fetch, f"--kubernetes={release.kubernetes}", *names], check=True, timeout=300)
         yield users
