@@ -172,6 +172,10 @@ def _thaw(group: Path) -> None:
 def _kill(pid: int, parent: str) -> None:
     """Kill `pid` if its cgroup is still below `parent`. A pidfd, opened before the check, guards against PID reuse."""
     with suppress(ProcessLookupError, FileNotFoundError):
+        if not hasattr(os, "pidfd_open"):  # conda's Python is built for older kernels
+            if parent in Path(f"/proc/{pid}/cgroup").read_text():
+                os.kill(pid, signal.SIGKILL)
+            return
         pidfd = os.pidfd_open(pid)
         try:
             if parent in Path(f"/proc/{pid}/cgroup").read_text():

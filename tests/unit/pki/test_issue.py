@@ -54,8 +54,8 @@ def test_openssl_verifies_purpose_name_and_address(tmp_path: Path) -> None:
 def test_openssl_reads_the_text() -> None:
     certificate, key = issue_certificate(PKI.kubernetes, SERVER, NOW, 365)
     text = openssl("x509", "-noout", "-text", stdin=certificate).stdout.decode()
-    assert "Issuer: O = demo, CN = kubernetes-ca" in text
-    assert "Subject: O = team, CN = kube-apiserver" in text
+    assert "Issuer: O=demo, CN=kubernetes-ca" in text.replace(" = ", "=")  # OpenSSL 3.0 adds spaces
+    assert "Subject: O=team, CN=kube-apiserver" in text.replace(" = ", "=")
     assert "DNS:kubernetes, DNS:kubernetes.default.svc, IP Address:10.96.0.1, IP Address:198.18.0.11" in text
     assert "CA:FALSE" in text
     assert "Authority Key Identifier" in text
@@ -70,7 +70,7 @@ def test_cas_are_valid_roots(tmp_path: Path) -> None:
     for ca, name in ((PKI.kubernetes, "kubernetes-ca"), (PKI.etcd, "etcd-ca")):
         assert verify(tmp_path, ca, ca.certificate)
         text = openssl("x509", "-noout", "-text", stdin=ca.certificate).stdout.decode()
-        assert f"Subject: O = demo, CN = {name}" in text
+        assert f"Subject: O=demo, CN={name}" in text.replace(" = ", "=")
         assert "CA:TRUE" in text
         assert "Certificate Sign, CRL Sign" in text
 

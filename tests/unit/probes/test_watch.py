@@ -103,7 +103,10 @@ def test_the_watch_resumes_after_the_last_event() -> None:
 
 
 def test_an_unresponsive_server_times_out() -> None:
+    writers = []  # newer versions of Python close a writer that is no longer referenced
+
     async def serve(number: int, _path: str, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
         await _send(writer, HEAD, event(f"n{number}", number))
 
     seen, cuts, _ = watch(serve, until=2, timeout=0.2)
