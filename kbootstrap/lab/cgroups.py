@@ -6,6 +6,7 @@ the process and, unlike a PID, is never reused for another process.
 
 import os
 import signal
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -172,7 +173,7 @@ def _thaw(group: Path) -> None:
 def _kill(pid: int, parent: str) -> None:
     """Kill `pid` if its cgroup is still below `parent`. A pidfd, opened before the check, guards against PID reuse."""
     with suppress(ProcessLookupError, FileNotFoundError):
-        if not hasattr(os, "pidfd_open"):  # conda's Python is built for older kernels
+        if sys.platform != "linux" or not hasattr(os, "pidfd_open"):  # conda's Python is built for older kernels
             if parent in Path(f"/proc/{pid}/cgroup").read_text():
                 os.kill(pid, signal.SIGKILL)
             return

@@ -89,8 +89,7 @@ class Lab:
     """A lab on this machine, by name. Needs root."""
 
     def __init__(self, name: str) -> None:
-        if sys.platform != "linux":
-            raise LabError("a lab needs Linux", hint="run it in a Linux virtual machine, or use hosts of your own")
+        _require_linux()
         self.name = name
         self.directory = machine.STATE / name
         self.user_dir = Path.home() / keys.user_dir(name)
@@ -296,6 +295,11 @@ def _in_parallel(action: Callable[[Host], None], hosts: Iterable[Host]) -> None:
 def _ssh_timeout(spec: LabSpec, names: Iterable[str], seconds: float) -> float:
     """Return the SSH check timeout for these hosts: `seconds`, or a fixed timeout if any is a virtual machine."""
     return _VM_SECONDS if any(spec.hosts[name].vm is not None for name in names) else seconds
+
+
+def _require_linux() -> None:
+    if sys.platform != "linux":
+        raise LabError("a lab needs Linux", hint="run it in a Linux virtual machine, or use hosts of your own")
 
 
 def _require_root() -> None:

@@ -7,6 +7,7 @@ C library stay those of Linux.
 
 import hashlib
 import os
+import shlex
 import shutil
 import subprocess
 import tarfile
@@ -40,19 +41,23 @@ if __name__ == "__main__":
     main()
 """
 
-# The mounts also make what is below root's home directory readable.
+# In its own mount namespace, root's home directory is replaced by a readable one with only Python and the checkout.
 _LAUNCH = """\
 #!/usr/bin/env -S unshare --mount sh -eu
 cd {top}
 mount --bind -o ro,noexec {cached} hosts
 mount --bind -o ro {cached} native
-mount --bind -o ro {checkout} checkout
-mount --bind -o ro {python} python
+for directory in {needed}; do
+  mkdir -p "staged$directory"
+  mount --bind -o ro "$directory" "staged$directory"
+done
+mkdir -p staged{root}
+mount --rbind staged{root} {root}
 cd home
 ulimit -S -n 256
 exec setpriv --reuid={user} --regid={user} --clear-groups env --ignore-environment HOME={top}/home PATH={top}/bin \\
-  LANG=C.UTF-8 COLUMNS=200 NO_COLOR=1 PYTHONPATH={top}/checkout PYTHONPYCACHEPREFIX={top}/home/bytecode \\
-  REAL_PLATFORM="${{REAL_PLATFORM:-}}" {top}/python/bin/python {top}/main.py "$@"
+  LANG=C.UTF-8 COLUMNS=200 NO_COLOR=1 PYTHONPATH={checkout} PYTHONPYCACHEPREFIX={top}/home/bytecode \\
+  REAL_PLATFORM="${{REAL_PLATFORM:-}}" {python} {top}/main.py "$@"
 """
 
 
@@ -88,7 +93,7 @@ def laptop(bed: Bed, *releases: ReleaseSet) -> Iterator[Bed]:
     with TemporaryDirectory(prefix="kbootstrap-laptop-") as name:
         top, cached = Path(name), default_cache().root / "sha256"
         top.chmod(0o755)
-        for directory in ("hosts", "native", "checkout", "python", "bin", "home"):
+        for directory in ("hosts", "native", "bin", "home"):
             (top / directory).mkdir()
         for command in COMMANDS:
             (top / "bin" / command).symlink_to(shutil.which(command) or command)
@@ -107,8 +112,11 @@ def laptop(bed: Bed, *releases: ReleaseSet) -> Iterator[Bed]:
         shutil.copytree(bed.lab.user_dir, top / "home" / bed.lab.user_dir.relative_to(Path.home()))
 
         (top / "main.py").write_text(_MAIN)
-        program, python = top / "kbootstrap", bed.program.parents[1]
-        program.write_text(_LAUNCH.format(top=top, cached=cached, checkout=CHECKOUT, python=python, user=NOBODY))
+        program, python = top / "kbootstrap", bed.program.with_name("python")
+        needed = sorted({CHECKOUT, python.parents[1], python.resolve().parents[1]})
+        hidden = shlex.join(str(directory) for directory in needed if directory.is_relative_to(Path.home()))
+        paths = {"top": top, "cached": cached, "checkout": CHECKOUT, "python": python, "root": Path.home()}
+        program.write_text(_LAUNCH.format(**paths, needed=hidden, user=NOBODY))
         program.chmod(0o755)
         users = replace(bed, directory=top / "home", program=program)
         users.write({})

@@ -119,10 +119,10 @@ def histories(results: Sequence[DrillResult]) -> list[DrillHistory]:
 def combined_availability(found: Sequence[DrillHistory], rates: Rates) -> Availability | None:
     """Return the availability if every drill's fault occurs at its rate, without overlap; None without measurements."""
     expected = [(rates.of(one.drill), one.mttr) for one in found if one.mttr is not None]
-    faults = sum(rate for rate, _ in expected)
+    faults = math.fsum(rate for rate, _ in expected)  # sum() rounds differently since Python 3.12
     if not faults:
         return None
-    return Availability(YEAR_SECONDS / faults, sum(rate * mttr for rate, mttr in expected) / faults)
+    return Availability(YEAR_SECONDS / faults, math.fsum(rate * mttr for rate, mttr in expected) / faults)
 
 
 def spread(values: Sequence[float]) -> float | None:
