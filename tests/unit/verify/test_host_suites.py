@@ -7,7 +7,6 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import host_suites
 from kbootstrap.verify.reports.report import OutcomeStatus
@@ -78,10 +77,8 @@ def broken(suite: str, pattern: str, *fails: str, stdout: str = "", exit_code: i
     return Broken(suite, Answer(pattern, stdout, exit_code, stderr), frozenset(fails))
 
 
-WITHOUT_KEEPALIVED = recorded("hosts")["cp1"][DEBIAN.list_packages][1].replace("keepalived", "other")
-
 FAULTS = [
-    broken("system", "^dpkg-query", "test_package[keepalived]", stdout=WITHOUT_KEEPALIVED),
+    broken("system", "^dpkg-query .*keepalived", "test_package[keepalived]", exit_code=1),
     broken("system", "ip_forward", "test_sysctl[net.ipv4.ip_forward]", stdout="0\n"),
     broken("system", "nf_conntrack_count", "test_tracked_connections", stdout="4094\n4096\n"),
     broken("system", "/proc/swaps", "test_swap", stdout="/dev/sda2 partition 1048572 0 -2\n"),

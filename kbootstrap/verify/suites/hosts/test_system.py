@@ -1,13 +1,11 @@
 """The operating system: packages, modules, kernel parameters, swap and name resolution."""
 
-from collections.abc import Mapping
 
 import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.distros.catalogue import PRINT_IDS, distro_with
 from kbootstrap.distros.distro import Distro
-from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.layout import Sysctl
 
@@ -22,17 +20,11 @@ def distro(host: Remote) -> Distro:
     return distro_with(host.check_output(PRINT_IDS).split())
 
 
-@pytest.fixture(scope="session")
-def installed(host: Remote, distro: Distro) -> Mapping[str, str]:
-    """The host's packages."""
-    return InstalledPackages().value(host.run(distro.list_packages).stdout_bytes)
-
-
-def test_package(distro: Distro, installed: Mapping[str, str], package: str) -> None:
+def test_package(host: Remote, distro: Distro, package: str) -> None:
     """The package is installed."""
     [name] = distro.package_names([package])
-    if name not in installed:
-        pytest.fail(f"{name} is not installed; `kbootstrap up` installs it")
+    listed = host.run(f"{distro.list_packages} | grep -q '^{name} '")
+    assert listed.succeeded, f"{name} is not installed; `kbootstrap up` installs it"
 
 
 def test_module(host: Remote, module: str) -> None:
