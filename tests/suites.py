@@ -231,7 +231,7 @@ SUITES = {
     ),
     "arm64": Suite(
         "An emulated arm64 worker joins an amd64 control plane and is upgraded",
-        15,
+        25,
         "arm64",
         versions=(NEWER,),
         packages=("qemu-system-arm", "gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"),
