@@ -6,6 +6,7 @@ The names here are Debian's; other distributions rename them.
 from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.host import apparmor
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.distros.distro import Distro
@@ -57,7 +58,7 @@ _START_DBUS = Command("start D-Bus", "systemctl start dbus.service", unless="[ -
 def packages(ctx: HostContext) -> list[Step]:
     """Install the packages for the host's roles."""
     environment = ctx.http_proxy.environment if ctx.http_proxy else {}
-    wanted = wanted_packages(ctx.cluster, ctx.host, ctx.distro)
+    wanted = _needed_packages(ctx.cluster, ctx.host, ctx.facts)
     services = {name: unit for name, unit in _SERVICES.items() if name in wanted}
     steps: list[Step] = [disable_package_unit(name, unit) for name, unit in services.items()]
     if services:
@@ -83,8 +84,13 @@ def disable_package_unit(name: str, unit: str) -> Command:
 
 def missing_packages(cluster: Cluster, host: Host, facts: Facts) -> list[str]:
     """The names of the packages that a host needs and does not have."""
+    return [name for name in _needed_packages(cluster, host, facts) if name not in facts[InstalledPackages()]]
+
+
+def _needed_packages(cluster: Cluster, host: Host, facts: Facts) -> tuple[str, ...]:
+    """The packages for the host's roles and for its kernel."""
     wanted = wanted_packages(cluster, host, distro_of(facts[Identity()]))
-    return [name for name in wanted if name not in facts[InstalledPackages()]]
+    return (apparmor.PACKAGE, *wanted) if apparmor.installs_apparmor(cluster, facts) else wanted
 
 
 def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import CNI_PLUGINS, CONTAINERD, CRICTL, LOCAL_BIN, RUNC
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.host import apparmor
 from kbootstrap.components.node.drop_ins import PATTERN, DropIns, TomlFile
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, registries
@@ -91,6 +92,8 @@ def _service(ctx: HostContext) -> list[Step]:
         limit_nofile=ctx.settings.systemd.limit_nofile,
         type="notify",
         environment={"PATH": PATH},
+        # containerd looks for AppArmor's parser only once, so the unit changes where kbootstrap installs it.
+        after=(apparmor.UNIT,) if apparmor.installs_apparmor(ctx.cluster, ctx.facts) else (),
         environment_file=PROXY if ctx.http_proxy else None,
         start_seconds=START_SECONDS,
         oom_score=NODE_OOM_SCORE,

@@ -12,6 +12,7 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.host.apparmor import APPARMOR_FACTS
 from kbootstrap.components.node.drop_ins import DropIns
 from kbootstrap.components.node.flannel import pod_cidr_fact
 from kbootstrap.components.node.reservations import MARKER_STATE, has_marker
@@ -108,6 +109,7 @@ def gather_initial_facts(
         before = time.time()
         common: tuple[Fact[Any], ...] = (Identity(), InstalledPackages(), RECORDED_ORDER, *pki_facts(host))
         common += (MARKER_STATE, DropIns()) if host.is_node else (MARKER_STATE,)
+        common += APPARMOR_FACTS if host.is_node else ()
         common += (RELEASES,) if host.is_control_plane else ()
         common += (pod_cidr_fact(host),) if host.is_node and cluster.settings.network.former_pods else ()
         facts = read_facts(connection, (*common, *(more or {}).get(name, ())))

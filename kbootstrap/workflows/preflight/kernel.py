@@ -6,6 +6,7 @@ A container such as Proxmox's LXC usually does not. The checks test each capabil
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from kbootstrap.components.host import apparmor
 from kbootstrap.components.host.system import KUBELET_SYSCTLS
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
@@ -55,6 +56,14 @@ def check_kernel(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Preflig
         yield PreflightFinding(host.name, "system", message, hint, fatal=not facts[IS_MANAGED])
     if not facts[HAS_PLAIN_LABELS] and cluster.settings_for(host).host.sysctls.get(STACKING) != "0":
         yield from _stacked_labels(cluster, host)
+    if not facts.get(apparmor.IS_COMPLETE, True) and not apparmor.installs_apparmor(cluster, facts):
+        yield PreflightFinding(
+            host.name,
+            "system",
+            "has AppArmor but no apparmor_parser: pods run unconfined, and those that name a profile do not start",
+            f"on the host: install the package {apparmor.PACKAGE}, then restart containerd if it is running",
+            fatal=False,
+        )
 
 
 def _denied(cluster: Cluster, host: Host, facts: Facts) -> Iterator[tuple[str, str]]:
