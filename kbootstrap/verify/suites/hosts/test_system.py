@@ -1,6 +1,5 @@
 """The operating system: packages, modules, kernel parameters, swap and name resolution."""
 
-
 import pytest
 from testinfra.host import Host as Remote
 
