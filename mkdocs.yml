@@ -22,6 +22,7 @@ nav:
           - how-to/arm64.md
           - how-to/offline.md
           - how-to/proxy.md
+          - how-to/firewalls.md
           - how-to/artifacts.md
           - how-to/large-clusters.md
           - how-to/ci.md

@@ -8,7 +8,7 @@ phases:
     components: [pki]
 
   - phase: prepare
-    components: [host, disks]
+    components: [host, disks, firewall]
 
   - phase: fence                # stop and disable the apiservers and everything that caches their data
 

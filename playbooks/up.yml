@@ -17,9 +17,13 @@ phases:
     components: [apiserver-upstreams]
     after_all: []
 
+  - phase: firewall             # open ports on all hosts, before any host connects to a new one
+    components: [firewall]
+    after_all: [keys]
+
   - phase: prepare              # kernel modules, sysctls, name resolution, limits
     components: [host, disks]
-    after_all: [keys]
+    after_all: [keys, firewall]
 
   - phase: etcd-failed          # unhealthy members on hosts without the etcd role: they would block new members
     components: [failed-etcd-member]
@@ -234,10 +238,15 @@ phases:
     guards: [no-new-failures, drained]
     gates: [kubelet-healthy, node-ready]
 
+  - phase: firewall-cleanup     # close the ports of former hosts, roles and CIDRs, once nothing uses them
+    components: [firewall-cleanup]
+    after_all: [firewall, etcd-former, retire, node-disks]
+
   - phase: ready
     hosts: first-control-plane
     checks: [endpoint-ready, nodes-ready, dns-ready]
-    after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, pods, own-network, node-disks]
+    after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, pods, own-network, node-disks,
+                firewall-cleanup]
     always: true
 
   - phase: addons               # the inventory's add-ons

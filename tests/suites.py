@@ -86,6 +86,7 @@ SUITES = {
         "Settings by group, reservations, a second runtime, dotted names", 5, "groups", stop_at_failure=True
     ),
     "disks": Suite("Data on other disks: a restore, a missing disk, moves, reset", 7, "disks", stop_at_failure=True),
+    "firewalls": Suite("A cluster behind default-deny ufw and firewalld", 8, "firewalls", stop_at_failure=True),
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(
         "Saved plans, playbooks, the lock, verify, drift, reset and proxies, on five different hosts",

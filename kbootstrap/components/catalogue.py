@@ -31,6 +31,7 @@ from kbootstrap.components.endpoint.lvs import lvs, vip_cleanup
 from kbootstrap.components.endpoint.nginx import nginx
 from kbootstrap.components.endpoint.upstreams import apiserver_upstreams
 from kbootstrap.components.footprint import cleanup
+from kbootstrap.components.host.firewall import firewall, firewall_cleanup
 from kbootstrap.components.host.packages import packages
 from kbootstrap.components.host.system import host, reboot
 from kbootstrap.components.monitoring.agents import monitoring_agents
@@ -51,6 +52,8 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "disks": disks,
         "etcd-disk": etcd_disk,
         "node-disks": node_disks,
+        "firewall": firewall,
+        "firewall-cleanup": firewall_cleanup,
         "pki": key_files,
         "packages": packages,
         "etcd": member,

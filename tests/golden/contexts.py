@@ -322,6 +322,7 @@ def steps(of: Cluster, name: str) -> list[tuple[str, list[Step]]]:
         "backup": False,  # compared in test_backup.py
         "volume-backup": False,  # compared in test_volume_backup.py
         "etcd-defrag": False,  # compared in test_defrag.py
+        **dict.fromkeys(("firewall", "firewall-cleanup"), False),  # compared in tests/unit/steps/test_firewall.py
         "reboot": False,  # leaves nothing on a host
     }
     place = ctx(of, name)

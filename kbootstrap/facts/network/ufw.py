@@ -1,10 +1,14 @@
 """The inbound rules of ufw, the firewall of Debian and Ubuntu."""
 
+import re
 from dataclasses import dataclass
 from ipaddress import IPv4Network, ip_network
 from itertools import pairwise
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.network.firewall import Firewall, Rule, port_ranges
+from kbootstrap.model.reference.openings import ANYWHERE
+from kbootstrap.model.reference.ports import IP_PROTOCOLS
 
 _SCRIPT = """\
 if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf; then
@@ -12,53 +16,15 @@ if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf; then
   grep -hE '^-A ufw-(before|user|after)-input ' /etc/ufw/before.rules /etc/ufw/user.rules /etc/ufw/after.rules
 fi
 """
-ANYWHERE = IPv4Network("0.0.0.0/0")
 _SUPPORTED_OPTIONS = {"-A", "-s", "-d", "-i", "-p", "-m", "-j", "--dport", "--dports", "--comment"}
-_PROTOCOLS = {"all": "", "vrrp": "112"}
+_PROTOCOLS = {"all": "", **IP_PROTOCOLS, **dict.fromkeys(("ipencap", "ipv4"), IP_PROTOCOLS["ipip"])}
+"""The names that iptables prints for protocol numbers, depending on /etc/protocols."""
 _VERDICTS = {"ACCEPT": True, "DROP": False, "REJECT": False}
 
 
 @dataclass(frozen=True, slots=True)
-class Packet:
-    """A packet that opens a connection to the host; `port` is 0 for protocols without ports."""
-
-    source: IPv4Network
-    protocol: str
-    port: int
-
-
-@dataclass(frozen=True, slots=True)
-class Rule:
-    """An inbound firewall rule. Empty fields match all packets."""
-
-    accepts: bool
-    source: IPv4Network = ANYWHERE
-    protocol: str = ""
-    ports: tuple[tuple[int, int], ...] = ()
-
-    def matches(self, packet: Packet) -> bool:
-        return (
-            packet.source.subnet_of(self.source)
-            and self.protocol in ("", packet.protocol)
-            and (not self.ports or any(first <= packet.port <= last for first, last in self.ports))
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class Firewall:
-    """A host's inbound firewall rules, in order. The first match decides; `accepts` is the default policy."""
-
-    accepts: bool
-    rules: tuple[Rule, ...] = ()
-
-    def allows(self, packet: Packet) -> bool:
-        """Whether the firewall accepts the packet."""
-        return next((rule.accepts for rule in self.rules if rule.matches(packet)), self.accepts)
-
-
-@dataclass(frozen=True, slots=True)
 class Ufw(CommandFact[Firewall | None]):
-    """The ufw configuration; None if ufw is disabled."""
+    """The user's ufw configuration, without kbootstrap's chains; None if ufw is disabled."""
 
     command = _SCRIPT
 
@@ -69,6 +35,23 @@ class Ufw(CommandFact[Firewall | None]):
         return Firewall("ACCEPT" in policy, tuple(rule for line in lines if (rule := _parse_rule(line.split()))))
 
 
+@dataclass(frozen=True, slots=True)
+class UfwLoaded(CommandFact[frozenset[str] | None]):
+    """The rules in the kernel that are in kbootstrap's chains or jump to them; None if ufw's chains are not in use."""
+
+    command = """\
+grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf && iptables -w -S ufw-user-input >/dev/null || exit 0
+echo loaded
+for chain in ufw-after-input ufw-after-forward kbootstrap-input kbootstrap-pods; do iptables -w -S $chain; done
+"""
+
+    def value(self, output: bytes) -> frozenset[str] | None:
+        text = re.sub(r"(?<= -p )\S+", lambda name: _PROTOCOLS.get(name[0], name[0]), output.decode(errors="replace"))
+        return (
+            frozenset(re.findall(r"^-A (?:kbootstrap-.*|\S+ -j kbootstrap-\S+)$", text, re.MULTILINE)) if text else None
+        )
+
+
 def _parse_rule(words: list[str]) -> Rule | None:
     """Parse a rule in iptables-save format; None if it does not decide on new connections from other hosts."""
     options = {word: after for word, after in pairwise(words) if word.startswith("-")}
@@ -76,10 +59,11 @@ def _parse_rule(words: list[str]) -> Rule | None:
     if verdict is None or "!" in words or options.get("-i") == "lo" or set(options) - _SUPPORTED_OPTIONS:
         return None
     ports = options.get("--dport") or options.get("--dports") or ""
-    ranges = (part.partition(":") for part in ports.split(",") if part)
+    if ports and not port_ranges(ports):
+        return None
     return Rule(
         accepts=verdict,
         source=IPv4Network(ip_network(options.get("-s", str(ANYWHERE)), strict=False)),
         protocol=_PROTOCOLS.get(options.get("-p", ""), options.get("-p", "")),
-        ports=tuple((int(first), int(last or first)) for first, _, last in ranges),
+        ports=port_ranges(ports),
     )

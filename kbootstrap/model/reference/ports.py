@@ -1,7 +1,8 @@
-"""The ports that a cluster uses. Components, validation, `preflight`, `verify` and the manual all read this table."""
+"""The ports that a cluster uses. Components, firewalls, `preflight`, `verify` and the manual read this table."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import Literal
 
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy, has_registry, holds_vip
 from kbootstrap.model.sections.addons import enforce_policies, settings_of
@@ -19,6 +20,8 @@ IPVS_SYNC = 8848
 VMAGENT = 8429
 NODE_EXPORTER = 19100
 """Not node_exporter's default port, because hosts may already run their own."""
+IP_PROTOCOLS = {"ipip": "4", "vrrp": "112"}
+"""The numbers of the protocols that have no ports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +30,10 @@ class Hosts:
 
     name: str
     include: Callable[[Cluster, Host], bool] = lambda _cluster, _host: False
+    pods: bool = False
+    """Whether pods are in the set. They reach other hosts with the address of their node."""
+    outside: Literal["nobody", "listed", "anyone"] = "nobody"
+    """The clients outside the cluster that are in the set; `listed` are those in `host.firewall_clients`."""
 
 
 def _has_vxlan(cluster: Cluster, host: Host) -> bool:
@@ -34,12 +41,13 @@ def _has_vxlan(cluster: Cluster, host: Host) -> bool:
 
 
 LOOPBACK = Hosts("loopback only")
-_CLIENTS = Hosts("clients of applications")
-_API_CLIENTS = Hosts("all hosts, pods and API clients", lambda _, _host: True)
-_REGISTRY_CLIENTS = Hosts("all hosts, and clients that push images", lambda _, _host: True)
+_CLIENTS = Hosts("clients of applications", outside="anyone")
+_API_CLIENTS = Hosts("all hosts, pods and API clients", lambda _, _host: True, pods=True, outside="listed")
+_REGISTRY_CLIENTS = replace(_API_CLIENTS, name="all hosts, and clients that push images")
 _ETCD = Hosts("etcd hosts", lambda _, host: host.is_etcd)
 _ETCD_CLIENTS = Hosts("etcd and control-plane hosts", lambda _, host: host.is_etcd or host.is_control_plane)
 _CONTROL_PLANE = Hosts("control-plane hosts", lambda _, host: host.is_control_plane)
+_KUBELET_CLIENTS = replace(_CONTROL_PLANE, name="control-plane hosts; pods that read metrics", pods=True)
 _NODES = Hosts("nodes", lambda _, host: host.is_node)
 _VXLAN = Hosts("nodes, with flannel's VXLAN", _has_vxlan)
 _POLICIES = Hosts("nodes, with network policies", lambda c, host: host.is_node and enforce_policies(c.settings.addons))
@@ -54,6 +62,10 @@ _SYNCED = Hosts(
     lambda c, host: host.is_load_balancer and c.lvs is not None and c.lvs.connection_sync,
 )
 _REAL_SERVERS = Hosts("control-plane hosts, with LVS", lambda c, host: host.is_control_plane and c.lvs is not None)
+_TUNNEL_ENDS = Hosts(
+    "control-plane hosts, with LVS's `method: tunnel`",
+    lambda c, host: host.is_control_plane and c.lvs is not None and c.lvs.method == "tunnel",
+)
 _LOCAL_PROXIES = Hosts(
     "workers, with a local endpoint", lambda c, host: host.is_node and not host.is_control_plane and has_proxy(c, host)
 )
@@ -79,6 +91,8 @@ class Port:
     """The inventory key that changes the number."""
     listens: bool = True
     """Whether a process binds the port, so that it must be free. Otherwise the kernel handles the packets."""
+    required: bool = True
+    """Whether `preflight` refuses a firewall that blocks the port."""
 
 
 def declared_ports(settings: Settings) -> tuple[Port, ...]:
@@ -104,17 +118,18 @@ def declared_ports(settings: Settings) -> tuple[Port, ...]:
         Port(REGISTRY_SYNC, "Syncthing", "copies of the registry's images", _REGISTRIES, _CONTROL_PLANE),
         Port(ETCD_CLIENT, "etcd", "etcd's clients", _ETCD, _ETCD_CLIENTS),
         Port(ETCD_PEER, "etcd", "etcd's peers", _ETCD, _ETCD),
-        Port(KUBELET, "kubelet", "kubelet", _NODES, _CONTROL_PLANE),
-        # Not required by `preflight`: keepalived's isolation check also probes the apiservers and kubelets.
+        Port(KUBELET, "kubelet", "kubelet", _NODES, _KUBELET_CLIENTS),
         Port(
             KUBE_PROXY_HEALTH,
             "kube-proxy",
             "kube-proxy's health",
             _NODES,
-            Hosts(f"{_VIP.name}, external load balancers"),
+            Hosts(f"{_VIP.name}, external load balancers", holds_vip, outside="listed"),
+            required=False,  # keepalived's isolation check also probes the apiservers and kubelets
         ),
         Port(settings.flannel.port, "flannel", "flannel's VXLAN", _VXLAN, _NODES, "udp", "flannel.port"),
         Port(0, "keepalived", "VIP failover", _VIP, _VIP, "vrrp", listens=False),
+        Port(0, "IPVS", "the tunnel to the API", _TUNNEL_ENDS, _BALANCERS, "ipip", listens=False, required=False),
         Port(PROXY_FOR_DIRECTORS, "nginx", "the load balancers' connections", _REAL_SERVERS, _BALANCERS),
         Port(
             IPVS_SYNC, "IPVS", "connection sync, by multicast to 224.0.0.81", _SYNCED, _BALANCERS, "udp", listens=False
@@ -155,7 +170,8 @@ def ports_table() -> str:
         ("`applications.NAME.port`", "tcp", "application proxy", _EDGES.name, _CLIENTS.name),
     ]
     for port in declared_ports(settings):
-        number = f"{port.number or 'IP protocol 112'}{f' (`{port.setting}`)' if port.setting else ''}"
+        number = str(port.number or f"IP protocol {IP_PROTOCOLS[port.protocol]}")
+        number += f" (`{port.setting}`)" if port.setting else ""
         component = port.purpose if port.component in port.purpose else f"{port.component}: {port.purpose}"
         rows.append((number, port.protocol, component, port.on.name, port.sources.name))
     return "".join(f"| {' | '.join(row)} |\n" for row in rows)

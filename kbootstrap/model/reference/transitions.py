@@ -36,6 +36,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             """,
             "takes effect without a restart": """
                 host host.manage_hosts_file host.journal_max_use host.sysctls host.swap host.selinux etcd.defrag
+                host.firewall host.firewall_clients
                 etcd.defrag.schedule etcd.defrag.min_unused_percent etcd.defrag.min_unused_bytes
             """,
             "applies only to what is created afterward": """

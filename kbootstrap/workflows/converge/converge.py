@@ -33,6 +33,7 @@ from kbootstrap.workflows.converge.away import (
 )
 from kbootstrap.workflows.converge.etcd_join import JOIN_FACTS, joining_hosts
 from kbootstrap.workflows.converge.etcd_move import leaving_members, require_no_move, require_same_cluster
+from kbootstrap.workflows.converge.firewall_peers import connect_firewall_peers, with_admissions
 from kbootstrap.workflows.converge.former_settings import report_former_settings
 from kbootstrap.workflows.converge.immutable import immutable_facts, require_immutable_unchanged
 from kbootstrap.workflows.converge.ingresses import ingress_facts, warn_of_ingresses
@@ -111,8 +112,12 @@ class PlaybookRequest:
 
 def plan(cluster: Cluster, goal: PlaybookRequest, emit: Sink) -> Plan:
     """Return the changes that the playbook would make now. Only reads from the hosts."""
-    with connect_in_service(cluster, goal.limit, emit, goal.including) as hosts:
+    with (
+        connect_in_service(cluster, goal.limit, emit, goal.including) as hosts,
+        connect_firewall_peers(hosts, goal.playbook, emit) as peers,
+    ):
         found = check_and_plan(hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit), emit).plan
+        found = with_admissions(cluster, found, peers)
         warn_of_drain_blockers(cluster, hosts.connections, Drains(drained_nodes(found)), emit)
         return found
 
@@ -149,7 +154,8 @@ def converge(
     owner = new_owner(command)
     with (
         connect_in_service(cluster, goal.limit, emit, goal.including) as hosts,
-        locked_run(cluster, hosts.connections, owner, emit) as run,
+        connect_firewall_peers(hosts, goal.playbook, emit) as peers,
+        locked_run(cluster, {**hosts.connections, **peers}, owner, emit) as run,
     ):
         cluster, connections, goal = hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit)
         wanted = {host.name for host in apply_limit(cluster, goal.limit)}
@@ -157,6 +163,8 @@ def converge(
         cluster = before(cluster, targets, owner)
         try:
             plan_ctx = check_and_plan(cluster, connections, goal, run.emit)
+            if peers:
+                plan_ctx = replace(plan_ctx, plan=with_admissions(cluster, plan_ctx.plan, peers))
             if approved is not None:
                 require_same_plan(approved, cluster, plan_ctx.plan)
             require_drains(cluster, connections, Drains(drained_nodes(plan_ctx.plan), allowed), run.emit)
@@ -165,7 +173,8 @@ def converge(
             raise
         run.allowed, run.confirm = allowed, confirm
         with around(cluster, connections, plan_ctx, run.emit):
-            executed = execute_plan(cluster, connections, plan_ctx, run)
+            changed = {name: peer for name, peer in peers.items() if plan_ctx.plan.tasks_on(name)}
+            executed = execute_plan(cluster, {**connections, **changed}, plan_ctx, run)
         if any("rbac" in phase.components for phase in goal.playbook.phases):
             sync_records(cluster, connections, run.emit)
         return executed

@@ -24,6 +24,7 @@ from kbootstrap.workflows.converge.converge import (
     check_and_plan,
     require_same_plan,
 )
+from kbootstrap.workflows.converge.firewall_peers import connect_firewall_peers, with_admissions
 from kbootstrap.workflows.converge.losses import Confirm, confirm_losses, decline
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import Drains, Evictions, drained_nodes, list_evictions, require_drains
@@ -57,12 +58,15 @@ def preview(
     The `before` hook must not change the hosts. A real run may write to hosts before it plans; `amend` adds the
     changes that would result from those writes to the plan.
     """
-    with connect_in_service(cluster, goal.limit, emit, goal.including) as hosts:
+    with (
+        connect_in_service(cluster, goal.limit, emit, goal.including) as hosts,
+        connect_firewall_peers(hosts, goal.playbook, emit) as peers,
+    ):
         cluster, connections, goal = hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit)
         require_unlocked(connections)
         targets = {host.name: connections[host.name] for host in apply_limit(cluster, goal.limit)}
         cluster = before(cluster, targets, new_owner(command))
-        plan = amend(check_and_plan(cluster, connections, goal, emit).plan, targets)
+        plan = with_admissions(cluster, amend(check_and_plan(cluster, connections, goal, emit).plan, targets), peers)
         require_quorum_without_away(cluster, plan)  # again, for the changes that `amend` adds
         if approved is not None:
             require_same_plan(approved, cluster, plan)

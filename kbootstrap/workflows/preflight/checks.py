@@ -15,7 +15,7 @@ from kbootstrap.workflows.preflight.disks import check_disks, disk_facts
 from kbootstrap.workflows.preflight.distro import DISTRO_FACTS, check_distro
 from kbootstrap.workflows.preflight.dns import DNS_FACTS, check_dns
 from kbootstrap.workflows.preflight.finding import HostCheck, PreflightFinding
-from kbootstrap.workflows.preflight.firewalls import FIREWALL_FACTS, check_firewalls
+from kbootstrap.workflows.preflight.firewalls import check_firewalls, firewall_facts
 from kbootstrap.workflows.preflight.kernel import check_kernel, kernel_facts
 from kbootstrap.workflows.preflight.machine import check_machine, machine_facts
 from kbootstrap.workflows.preflight.network import check_network, check_uniqueness, network_facts
@@ -50,7 +50,7 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         *(DNS_FACTS if host.is_node else ()),
         *SOFTWARE_FACTS,
         *runtime_facts(cluster, host),
-        *FIREWALL_FACTS,
+        *firewall_facts(cluster, host),
         SysctlSettings(),
     ]
 

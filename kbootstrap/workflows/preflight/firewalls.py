@@ -1,57 +1,148 @@
-"""Check that host firewalls allow the cluster's traffic."""
+"""Check that host firewalls allow the cluster's traffic, or that `up` can open them."""
 
-from collections.abc import Iterator
-from ipaddress import IPv4Network
+from collections.abc import Callable, Iterator, Sequence
+from ipaddress import IPv4Network, collapse_addresses
+from typing import Any
 
-from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.network import datagrams
-from kbootstrap.facts.network.ufw import Packet, Ufw
-from kbootstrap.facts.system.services import RunningServices
+from kbootstrap.components.node.other_networks import BRIDGE
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.network import firewalld
+from kbootstrap.facts.network.firewall import Firewall, Packet
+from kbootstrap.facts.network.ufw import Ufw
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.reference.ports import declared_ports
+from kbootstrap.model.reference.openings import host_openings, manages_firewall
+from kbootstrap.model.reference.ports import IP_PROTOCOLS, declared_ports
+from kbootstrap.steps.firewall import FACTS, RECORD, OpenPorts
+from kbootstrap.steps.firewalld import needs_reload
 from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 
-FIREWALLD = RunningServices(("firewalld.service",))
-VRRP = str(datagrams.VRRP)
-"""The IP protocol number of VRRP."""
-FIREWALL_FACTS = (Ufw(), FIREWALLD, IS_MANAGED)
+_KEY = "host: {firewall: manage}"
+_ALLOW = {
+    "ufw": "ufw allow from $from",
+    "firewalld": "for p in --permanent ''; do firewall-cmd $p --zone=trusted --change-source=$from; done",
+}
+"""Shell that accepts everything from the address `$from`, now and after a reboot."""
+
+
+def firewall_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """Return the facts that `check_firewalls` and `is_yet_to_open` need."""
+    managed = (*FACTS, *firewalld.PERMANENT) if manages_firewall(cluster, host) else ()
+    return (Ufw(), firewalld.ZONES, firewalld.POLICIES, firewalld.FirewalldFiles(), RECORD, IS_MANAGED, *managed)
 
 
 def check_firewalls(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
-    """Report firewalld, and ufw rules that block cluster traffic. A host that is already in a cluster only gets a
-    warning, because the traffic may be allowed by other means."""
-    if facts[FIREWALLD]:
-        yield PreflightFinding(
-            host.name,
-            "services",
-            "filters packets with firewalld",
-            "allow all ports between the hosts, and traffic from the pod and Service CIDRs",
-            fatal=False,
-        )
-    if (ufw := facts[Ufw()]) is None:
+    """Report the user's rules that block the cluster's traffic, and what keeps `up` from managing a firewall."""
+    if facts[firewalld.ZONES] == {}:
+        hint = "on the host: firewall-cmd --state; journalctl -u firewalld"
+        yield PreflightFinding(host.name, "services", "firewalld is running, but does not list its zones", hint)
         return
-    if blocked := [(source, packet) for source, packet in required_packets(cluster, host) if not ufw.allows(packet)]:
-        source, packet = blocked[0]
-        more = f" and {len(blocked) - 1} more" if len(blocked) > 1 else ""
-        what = "VRRP" if packet.protocol == VRRP else f"{packet.protocol} port {packet.port}"
-        senders = dict.fromkeys(str(packet.source).removesuffix("/32") for _, packet in blocked)
+    strict = facts[firewalld.FirewalldFiles()].options.get("StrictForwardPorts", "no")
+    if host.is_node and strict.lower() in ("yes", "true"):
         yield PreflightFinding(
             host.name,
             "services",
-            f"its firewall (ufw) blocks traffic that the cluster needs: {what} from {source}{more}",
-            f"on the host: for from in {' '.join(senders)}; do ufw allow from $from; done",
+            "firewalld has StrictForwardPorts, which rejects all traffic to Services",
+            "on the host: set StrictForwardPorts=no in /etc/firewalld/firewalld.conf, then firewall-cmd --reload",
             fatal=not facts[IS_MANAGED],
         )
+    active = _active_firewalls(cluster, host, facts)
+    check = _check_managed if manages_firewall(cluster, host) else _check_unmanaged
+    yield from check(cluster, host, facts, active)
+
+
+def is_yet_to_open(cluster: Cluster, host: Host, facts: Facts) -> bool:
+    """Whether the host has an active firewall in which `up` has ports to open, so that probing them proves nothing."""
+    if not manages_firewall(cluster, host) or not _active_firewalls(cluster, host, facts):
+        return False
+    return OpenPorts(host_openings(cluster, host)).diff(facts, frozenset()) is not None
+
+
+def _active_firewalls(cluster: Cluster, host: Host, facts: Facts) -> dict[str, Firewall]:
+    own = facts[Identity()].interface_of(host.address)
+    zones = firewalld.inbound_rules(facts, own.name if own else "", BRIDGE, cluster.settings.network.pods)
+    return {name: rules for name, rules in (("ufw", facts[Ufw()]), ("firewalld", zones)) if rules is not None}
+
+
+def _check_unmanaged(
+    cluster: Cluster, host: Host, facts: Facts, active: dict[str, Firewall]
+) -> Iterator[PreflightFinding]:
+    """A host that is already in a cluster only gets a warning, because the traffic may be allowed by other means;
+    unless those are kbootstrap's rules, which `up` would now remove."""
+    for name, rules in active.items():
+        what = _describe_blocked(cluster, host, rules.blocks)
+        if not (what := what or ("forwarded traffic of pods" if host.is_node and not rules.forwards_pods else "")):
+            continue
+        sources = collapse_addresses(opening.source for opening in host_openings(cluster, host, outside=False))
+        listed = " ".join(str(source).removesuffix("/32") for source in sources)
+        had_key = facts[RECORD].exists
+        blocks = "would, without kbootstrap's rules, block" if had_key else "blocks"
+        yield PreflightFinding(
+            host.name,
+            "services",
+            f"its firewall ({name}) {blocks} traffic that the cluster needs: {what}",
+            f"{'keep' if had_key else 'set'} {_KEY}, or on the host: for from in {listed}; do {_ALLOW[name]}; done",
+            fatal=had_key or not facts[IS_MANAGED],
+        )
+
+
+def _check_managed(
+    cluster: Cluster, host: Host, facts: Facts, active: dict[str, Firewall]
+) -> Iterator[PreflightFinding]:
+    if not active:
+        yield PreflightFinding(
+            host.name,
+            "services",
+            f"has {_KEY}, but neither ufw nor firewalld is active: nothing is filtered",
+            "install one of them, run `kbootstrap up`, allow SSH in it, and then enable it",
+            fatal=False,
+        )
+    for name, rules in active.items():
+        if what := _describe_blocked(cluster, host, rules.denies):
+            listing = "ufw status numbered" if name == "ufw" else "firewall-cmd --list-all-zones"
+            yield PreflightFinding(
+                host.name,
+                "services",
+                f"a rule in its firewall ({name}) denies traffic that the cluster needs: {what}",
+                f"your rules come before kbootstrap's: delete that rule, or narrow it; on the host: {listing}",
+                fatal=not facts[IS_MANAGED],
+            )
+    if needs_reload(facts) and (unsaved := firewalld.unsaved_objects(facts)):
+        yield PreflightFinding(
+            host.name,
+            "services",
+            f"firewalld must be reloaded once, but runtime and permanent settings differ in: {', '.join(unsaved)}",
+            "on the host: firewall-cmd --runtime-to-permanent keeps the first, firewall-cmd --reload the second",
+        )
+    client = facts[Identity()].ssh_client
+    is_entry = host == (cluster.vip_hosts or cluster.control_planes)[0]
+    if active and is_entry and cluster.settings_for(host).host.firewall_clients is None:
+        yield PreflightFinding(
+            host.name,
+            "services",
+            "kbootstrap opens the API to the cluster alone, not to kubectl elsewhere or an external load balancer",
+            f"list those in host: {{firewall_clients: [{client or 'ADDRESS'}/32]}}; an empty list ends this warning",
+            fatal=False,
+        )
+
+
+def _describe_blocked(cluster: Cluster, host: Host, is_blocked: Callable[[Packet], bool]) -> str:
+    """Describe the required packets that are blocked; empty if none is."""
+    if not (blocked := [(source, packet) for source, packet in required_packets(cluster, host) if is_blocked(packet)]):
+        return ""
+    source, packet = blocked[0]
+    what = "VRRP" if packet.protocol == IP_PROTOCOLS["vrrp"] else f"{packet.protocol} port {packet.port}"
+    return f"{what} from {source}{f' and {len(blocked) - 1} more' if len(blocked) > 1 else ''}"
 
 
 def required_packets(cluster: Cluster, host: Host) -> Iterator[tuple[str, Packet]]:
     """Yield the packets that must reach the host, with their senders."""
-    ports = [port for port in declared_ports(cluster.settings) if port.on.include(cluster, host)]
+    ports = [port for port in declared_ports(cluster.settings) if port.required and port.on.include(cluster, host)]
     for peer in cluster.hosts:
         for port in ports:
             if port.sources.include(cluster, peer) and peer != host:
-                protocol = VRRP if port.protocol == "vrrp" else port.protocol
+                protocol = IP_PROTOCOLS.get(port.protocol, port.protocol)
                 yield peer.name, Packet(IPv4Network(peer.address), protocol, port.number)
     if host.is_control_plane and host.is_node:
         yield "pods", Packet(cluster.settings.network.pods, "tcp", cluster.settings.endpoint.port)

@@ -3,7 +3,7 @@
 These checks take seconds, so only the `preflight` command runs them.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import Any
 
@@ -16,6 +16,7 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.latency import SyncLatency
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference import ports
+from kbootstrap.model.reference.openings import manages_firewall
 from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 PINGED_PEERS = 3
@@ -40,9 +41,9 @@ def peer_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return [*found, *_name_guards(cluster, host).values()]
 
 
-def check_peers(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
-    """Report connectivity problems, conflicting VRRP routers and slow disks."""
-    yield from _connectivity(cluster, host, facts)
+def check_peers(cluster: Cluster, host: Host, facts: Facts, closed: Collection[str] = ()) -> Iterator[PreflightFinding]:
+    """Report connectivity problems, conflicting VRRP routers and slow disks. `up` is yet to open the `closed` hosts."""
+    yield from _connectivity(cluster, host, facts, closed)
     yield from _vrrp_conflicts(cluster, host, facts)
     if host.is_etcd:
         yield from _slow_disk(host, facts[SyncLatency(disks.ETCD.location(cluster, host))])
@@ -57,7 +58,7 @@ def _ports_to(cluster: Cluster, host: Host, peer: Host) -> Iterator[int]:
     """Yield the ports that `host` will connect to on `peer`. One is enough to test connectivity."""
     if peer.is_control_plane:
         yield cluster.settings.endpoint.port
-    elif peer.is_node:
+    elif peer.is_node and (host.is_node or not manages_firewall(cluster, peer)):
         yield ports.KUBELET
     if host.is_etcd and peer.is_etcd:
         yield etcd.PEER_PORT
@@ -69,10 +70,10 @@ def _pinged(cluster: Cluster, host: Host) -> tuple[IPv4Address, ...]:
     return tuple(peer.address for peer in cluster.peers(host)[:PINGED_PEERS])
 
 
-def _connectivity(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def _connectivity(cluster: Cluster, host: Host, facts: Facts, closed: Collection[str]) -> Iterator[PreflightFinding]:
     """Report blocked ports, MTU mismatches and host names that do not resolve."""
     names = {peer.address: peer.name for peer in cluster.peers(host)}
-    states = facts[_ports(cluster, host)]
+    states = {peer: state for peer, state in facts[_ports(cluster, host)].items() if names[peer.address] not in closed}
     blocked = [f"{names[peer.address]}:{peer.port}" for peer, state in states.items() if state == "blocked"]
     if blocked:
         yield PreflightFinding(

@@ -19,6 +19,7 @@ from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_f
 from kbootstrap.workflows.preflight.checks import preflight_facts, preflight_findings
 from kbootstrap.workflows.preflight.datagrams import lost_datagrams
 from kbootstrap.workflows.preflight.finding import PreflightFinding
+from kbootstrap.workflows.preflight.firewalls import is_yet_to_open
 from kbootstrap.workflows.preflight.peers import check_peers, peer_facts
 
 SHOWN_LINES = 5
@@ -58,7 +59,8 @@ def run_preflight(cluster: Cluster, emit: Sink) -> PreflightReport:
         emit(Note(f"{len(connections)} of {len(cluster.hosts)} hosts reached"))
         outcomes = on_all(connections, lambda name, connection: _gather_facts(cluster, name, connection))
         looks = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, InitialFacts)}
-        lost = list(lost_datagrams(cluster, {name: connections[name] for name in looks}))
+        closed = _yet_to_open(cluster, looks)
+        lost = list(lost_datagrams(cluster, {name: connections[name] for name in looks if name not in closed}))
     failures |= {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
     return PreflightReport(host_reports(cluster, looks, failures, lost), time.monotonic() - began)
 
@@ -71,6 +73,10 @@ def _gather_facts(cluster: Cluster, name: str, connection: Connection) -> Initia
         return replace(look, facts=look.facts.merged(read_facts(connection, peer_facts(cluster, host))))
     except KbootstrapError as error:
         return error
+
+
+def _yet_to_open(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> set[str]:
+    return {name for name, look in looks.items() if is_yet_to_open(cluster, cluster.host(name), look.facts)}
 
 
 def unusable_keys(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[PreflightFinding]:
@@ -98,8 +104,9 @@ def host_reports(
 ) -> tuple[HostReport, ...]:
     """Return each host with its findings, including `more`. `failures` are the hosts that could not be read."""
     found = [*preflight_findings(cluster, looks), *unusable_keys(cluster, looks), *more]
+    closed = _yet_to_open(cluster, looks)
     for name, look in looks.items():
-        found += check_peers(cluster, cluster.host(name), look.facts)
+        found += check_peers(cluster, cluster.host(name), look.facts, closed)
     for name, failure in failures.items():
         output = "; ".join((failure.output or "").split("\n")[-SHOWN_LINES:])
         message = f"{failure.message}: {output}" if output else failure.message

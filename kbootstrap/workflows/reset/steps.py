@@ -44,6 +44,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.firewall import REMOVE_RULES
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import REPLACED, Step, quote
 
@@ -160,6 +161,7 @@ def network(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         ),
         *_remove_ipvs_service(cluster, host),
         *_release_vips(cluster),
+        *REMOVE_RULES,
     ]
 
 

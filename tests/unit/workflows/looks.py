@@ -10,13 +10,15 @@ from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.disks import DataPlacement, Placement
+from kbootstrap.facts.network.firewalld import FirewalldFiles, FirewalldObjects
 from kbootstrap.facts.network.neighbours import Neighbour
 from kbootstrap.facts.network.ports import Listeners
 from kbootstrap.facts.network.resolver import NameServers, Resolver, ResolverLists
-from kbootstrap.facts.network.ufw import Ufw
+from kbootstrap.facts.network.ufw import Ufw, UfwLoaded
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.services import EnabledUnits, RunningServices, Service
 from kbootstrap.facts.system.swap import SwapAtBoot
 from kbootstrap.facts.system.sysctls import SysctlSettings
@@ -25,7 +27,6 @@ from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.planning.planner import InitialFacts
 from kbootstrap.workflows.preflight.checks import preflight_facts, preflight_findings
-from kbootstrap.workflows.preflight.firewalls import FIREWALLD
 from kbootstrap.workflows.preflight.software import IN_CONTAINER, IS_MANAGED, STATIC_PODS
 
 VIP = IPv4Address("198.18.0.100")
@@ -96,11 +97,15 @@ def _good(fact: Fact[Any]) -> object:
         case DiskSpace():
             return FREE_SPACE
         case RunningServices():
-            return () if fact == FIREWALLD else (Service("chrony.service", managed=False),)
+            return (Service("chrony.service", managed=False),)
         case Listeners() | EnabledUnits() | SwapAtBoot() | SysctlSettings():
             return ()
         case Neighbour() | Ufw():
             return None
+        case FirewalldObjects() | FirewalldFiles() | UfwLoaded():
+            return fact.value(b"")
+        case PathState():
+            return ABSENT
         case Resolver():
             return ResolverLists(NameServers(("198.18.0.1",)))
     raise AssertionError(f"{fact} is new: say what it is on a good host")

@@ -1,4 +1,4 @@
-"""ufw is checked by how its rules treat the cluster's traffic."""
+"""ufw and firewalld are checked by how their rules treat the cluster's traffic."""
 
 from dataclasses import replace
 from typing import Any
@@ -6,10 +6,15 @@ from typing import Any
 import pytest
 
 from kbootstrap.facts.fact import Fact
+from kbootstrap.facts.network.firewalld import PERMANENT, POLICIES, ZONES, FirewalldFiles
 from kbootstrap.facts.network.ufw import Ufw
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.steps.firewall import RECORD
+from kbootstrap.workflows.preflight.firewalls import is_yet_to_open
 from kbootstrap.workflows.preflight.software import IS_MANAGED
+from tests.unit.model.test_openings import managed
+from tests.unit.steps.test_firewall import file, with_policies
 from tests.unit.workflows.looks import cluster, findings, host, host_facts, initial_facts, warnings
 
 CLUSTER = cluster()
@@ -47,7 +52,8 @@ def test_a_disabled_ufw_is_ignored() -> None:
 def test_a_ufw_that_allows_only_ssh_is_rejected_with_a_fix() -> None:
     [message] = refused("w1")
     assert "w1: its firewall (ufw) blocks traffic that the cluster needs: tcp port 10250 from cp1" in message
-    assert "for from in 198.18.0.11 198.18.0.12 198.18.0.13; do ufw allow from $from; done" in message
+    assert "set host: {firewall: manage}, or on the host: for from in 10.244.0.0/16 198.18.0.11 " in message
+    assert " 198.18.0.12/31 198.18.0.21; do ufw allow from $from; done" in message
 
 
 @pytest.mark.parametrize(
@@ -69,7 +75,7 @@ def test_the_first_matching_rule_or_the_default_policy_decides() -> None:
     assert refused("w1", policy='DEFAULT_INPUT_POLICY="ACCEPT"\n') == []
     [message] = refused("cp1", "-s 198.18.0.0/24")
     assert "tcp port 6443 from pods\n" in message
-    assert "for from in 10.244.0.0/16; do" in message
+    assert "for from in 10.244.0.0/16 " in message
 
 
 @pytest.mark.parametrize(
@@ -89,3 +95,91 @@ def test_lvs_needs_ports_of_its_own(name: str, rules: list[str], lacks: str) -> 
 
 def test_a_running_cluster_only_gets_a_warning() -> None:
     assert len(refused("w1", visited=True)) == 1
+
+
+MANAGED = managed()
+FILES = """\
+DefaultZone=public
+/usr/lib/firewalld/services/ssh.xml:<port protocol="tcp" port="22"/
+/usr/lib/firewalld/services/kubelet.xml:<port protocol="tcp" port="10250"/
+/usr/lib/firewalld/services/node.xml:<port protocol="tcp" port="1"/
+/etc/firewalld/services/node.xml:<include service="kubelet"/
+/etc/firewalld/services/node.xml:<port port="8472" protocol="udp"/
+"""
+
+
+def zone(name: str, *rich: str, target: str = "default", **settings: str) -> str:
+    """Return a zone as `firewall-cmd --list-all-zones` prints it."""
+    rows = "".join(f"  {key}: {value}\n" for key, value in {"target": target, "interfaces": "", **settings}.items())
+    return f"{name} (active)\n{rows}  rich rules: \n" + "".join(f"\t{rule}\n" for rule in rich) + "\n"
+
+
+PUBLIC = zone("public", services="ssh")
+TRUSTED_PODS = zone("trusted", target="ACCEPT", sources="10.244.0.0/16")
+
+
+def firewalld(zones: str, saved: str | None = None, options: str = "") -> dict[Fact[Any], object]:
+    return {
+        ZONES: ZONES.value(f"\n{zones}".encode()),
+        PERMANENT[0]: ZONES.value(f"\n{saved or zones}".encode()),
+        POLICIES: {},
+        FirewalldFiles(): FirewalldFiles().value(f"{FILES}{options}".encode()),
+    }
+
+
+def errors(facts: dict[Fact[Any], object], of: Cluster = CLUSTER) -> str:
+    found = findings(of, initial_facts(of, w1=host_facts(of, "w1", facts)))
+    return "\n".join(f"{problem.message}\n{problem.hint}" for problem in found)
+
+
+@pytest.mark.parametrize(
+    ("zones", "blocked"),
+    [
+        (PUBLIC, "tcp port 10250 from cp1"),
+        (PUBLIC + zone("trusted", target="ACCEPT", sources="198.18.0.0/24 10.244.0.0/16 fd00::/8"), ""),
+        (PUBLIC + zone("trusted", target="ACCEPT", sources="198.18.0.0/24"), "forwarded traffic of pods"),
+        (zone("public", services="node") + TRUSTED_PODS, ""),
+        (zone("public", services="node") + zone("trusted", target="ACCEPT", interfaces="cni0"), ""),
+        (zone("public", services="kubelet") + TRUSTED_PODS, "udp port 8472 from cp1"),
+        (zone("public", services="node") + zone("home", sources="198.18.0.12") + TRUSTED_PODS, "10250 from cp2"),
+        (PUBLIC + zone("work", interfaces="eth0", ports="10000-11000/tcp 8472/udp") + TRUSTED_PODS, ""),
+        (zone("public", 'rule family="ipv4" source ipset="nodes" accept') + TRUSTED_PODS, ""),
+        (zone("public", 'rule service name="kubelet" drop', services="node") + TRUSTED_PODS, "10250 from cp1"),
+        ("", "does not list its zones"),
+    ],
+)
+def test_firewalld_is_checked_by_its_zones(zones: str, blocked: str) -> None:
+    message = errors(firewalld(zones))
+    assert blocked in message
+    assert bool(message) == bool(blocked)
+
+
+def test_a_managed_firewall_is_refused_only_for_a_rule_that_denies() -> None:
+    assert errors(firewalld(PUBLIC + zone("drop", target="DROP", sources="198.18.0.0/24")), MANAGED) == ""
+    assert refused("w1", of=MANAGED) == []
+    denying = zone("public", 'rule family="ipv4" source address="198.18.0.13" reject')
+    assert "denies traffic that the cluster needs: tcp port 10250 from cp3" in errors(firewalld(denying), MANAGED)
+
+
+def test_unsaved_settings_are_refused_only_before_a_reload() -> None:
+    unsaved = firewalld(PUBLIC, saved=zone("public"))
+    assert "settings differ in: public" in errors(unsaved, MANAGED)
+    assert errors(unsaved | with_policies(), MANAGED) == ""
+    assert errors(firewalld(zone("public", interfaces="eth0"), saved=zone("public")), MANAGED) == ""
+
+
+def test_strict_forward_ports_are_refused() -> None:
+    assert "StrictForwardPorts=no" in errors(firewalld(PUBLIC, options="StrictForwardPorts=yes\n"), MANAGED)
+
+
+def test_the_key_cannot_be_removed_while_the_cluster_depends_on_its_rules() -> None:
+    assert "keep host: {firewall: manage}" in errors(firewalld(PUBLIC) | {RECORD: file(""), IS_MANAGED: True})
+
+
+def test_ports_are_not_probed_while_up_is_yet_to_open_them() -> None:
+    def is_skipped(of: Cluster, facts: dict[Fact[Any], object]) -> bool:
+        return is_yet_to_open(of, of.host("w1"), host_facts(of, "w1", facts).facts)
+
+    assert is_skipped(MANAGED, firewalld(PUBLIC))
+    assert not is_skipped(MANAGED, {})
+    assert not is_skipped(CLUSTER, firewalld(PUBLIC))

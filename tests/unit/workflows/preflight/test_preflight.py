@@ -26,7 +26,6 @@ from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubele
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
 from kbootstrap.workflows.preflight.clocks import Clock, consensus
 from kbootstrap.workflows.preflight.disks import REQUIREMENTS
-from kbootstrap.workflows.preflight.firewalls import FIREWALLD
 from kbootstrap.workflows.preflight.network import check_network, network_facts
 from kbootstrap.workflows.preflight.software import (
     AT_BOOT,
@@ -396,7 +395,6 @@ def test_static_pods_of_users_are_not_another_kubernetes(name: str, found: bool,
 @pytest.mark.parametrize(
     ("changed", "words"),
     [
-        ({FIREWALLD: (Service("firewalld.service", managed=False),)}, "firewalld"),
         ({RUNNING: ()}, "no time service"),
     ],
 )

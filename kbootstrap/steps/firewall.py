@@ -1,0 +1,91 @@
+"""Steps that open and close ports in a host's ufw or firewalld. Neither is ever enabled or disabled.
+
+Ports are opened at the start of a run and closed at its end, because hosts use their former roles in between. A record
+on the host lists the openings that kbootstrap has made.
+"""
+
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from typing import Any
+
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.system.paths import STATE_DIR, PathState
+from kbootstrap.model.reference.openings import Opening, parse_openings
+from kbootstrap.steps import firewalld, ufw
+from kbootstrap.steps.command import Command
+from kbootstrap.steps.file import File
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
+
+RECORD = PathState(STATE_DIR / "firewall")
+FACTS: tuple[Fact[Any], ...] = (RECORD, *ufw.FACTS, *firewalld.FACTS)
+
+REMOVE_RULES: tuple[Step, ...] = (
+    ufw.NO_BLOCK,
+    Command(
+        "remove kbootstrap's firewall rules",
+        f"{ufw.UNLOAD}\n{firewalld.REMOVE}\nrm -f {RECORD.path}",
+        unless=f"[ ! -e {RECORD.path} ]",
+    ),
+)
+
+
+def recorded_openings(seen: Facts) -> set[Opening]:
+    """Return the openings that kbootstrap has made on the host."""
+    return parse_openings(seen[RECORD].content.decode(errors="replace"))
+
+
+@dataclass(frozen=True, slots=True)
+class OpenPorts:
+    """A step that adds `openings` to the recorded ones, and reverts manual edits of the rules."""
+
+    openings: frozenset[Opening]
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return FACTS
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        recorded = recorded_openings(seen)
+        wanted = recorded | self.openings
+        parts = [
+            _record(seen, wanted, touched),
+            *ufw.changes(seen, wanted, None),
+            *firewalld.changes(seen, wanted, None),
+        ]
+        title = "open ports in the firewall" if wanted != recorded else "restore kbootstrap's firewall rules"
+        return _combine(title, parts, wanted, [f"+ {opening}" for opening in sorted(wanted - recorded)])
+
+
+@dataclass(frozen=True, slots=True)
+class ClosePorts:
+    """A step that removes all recorded openings but `openings`. It must follow an `OpenPorts` step for the same."""
+
+    openings: frozenset[Opening]
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return FACTS
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        wanted, stale = self.openings, recorded_openings(seen) - self.openings
+        if not stale:
+            return None
+        loaded = wanted | stale
+        parts = [*ufw.changes(seen, wanted, loaded), *firewalld.changes(seen, wanted, loaded)]
+        lines = [f"- {opening}" for opening in sorted(stale)]
+        return _combine("close ports in the firewall", [*parts, _record(seen, wanted, touched)], wanted, lines)
+
+
+def _record(seen: Facts, openings: AbstractSet[Opening], touched: Paths) -> Change | None:
+    return File(RECORD.path, "".join(f"{opening}\n" for opening in sorted(openings)).encode()).diff(seen, touched)
+
+
+def _combine(title: str, parts: list[Change | None], wanted: AbstractSet[Opening], lines: list[str]) -> Change | None:
+    """Return one change for all parts. Its diff has `lines` and the titles of the parts."""
+    if not (due := [part for part in parts if part is not None]):
+        return None
+    return Change(
+        title,
+        "\n".join(part.script for part in due),
+        fingerprint("firewall", *sorted(wanted), *(part.title for part in due)),
+        diff="\n".join((*lines, *(part.title for part in due))),
+    )

@@ -1,0 +1,169 @@
+"""Default-deny firewalls with `host: {firewall: manage}`: ufw, firewalld 1 (as in EL 9) and firewalld 2 (EL 10)."""
+
+import json
+import re
+import socket
+from ipaddress import IPv4Network
+
+import pytest
+
+from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
+from kbootstrap.lab.spec import Options, standard
+from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+
+SUBNET = IPv4Network("198.18.171.0/24")
+UFW, FIREWALLD = ["cp1", "w1"], ["cp2", "cp3"]
+MEMBERS = ["cp1", "cp2", "cp3"]
+MANAGE = {"host": {"firewall": "manage"}}
+WITHOUT_W1 = {**MANAGE, "hosts": {"w1": None}}
+USERS_PORT, UNDECLARED_PORT = 8080, 8081
+REFUSED = 5
+
+RULES = """\
+cat /etc/ufw/*.rules; ls /etc/firewalld/policies
+if systemctl is-active --quiet firewalld; then
+  firewall-cmd --list-all-zones; firewall-cmd --get-active-policies
+  nft list table inet firewalld | grep -E 'saddr|dport' | sort
+else iptables -S | sort; fi"""
+"""Prints the saved and the loaded rules."""
+
+ONLY_FIREWALLS = """\
+name: firewalls
+phases: [{phase: open, components: [firewall]}, {phase: close, components: [firewall-cleanup]}]
+"""
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    """Hosts that accept only SSH and one port of the user's. cp3 drops packets, and cp2 rejects them."""
+    options = Options(packages=("ufw", "firewalld"))
+    spec = standard(name=f"{PREFIX}fw", subnet=SUBNET, options=options, workers=1, release=["cp3=trixie"])
+    made = beds(spec, {"hosts": {name: {"roles": ["control-plane", "worker"]} for name in MEMBERS}})
+    made.on_all(
+        f"set -e; systemctl disable --now firewalld; ufw allow 22/tcp; ufw allow {USERS_PORT}/tcp; ufw --force enable",
+        UFW,
+    )
+    made.on_all(
+        f"""set -e; systemctl start firewalld; firewall-cmd --permanent --add-port={USERS_PORT}/tcp
+        [ "$(hostname)" != cp3 ] || firewall-cmd --permanent --set-target=DROP
+        firewall-cmd --reload""",
+        FIREWALLD,
+    )
+    (made.directory / "firewalls.yml").write_text(ONLY_FIREWALLS)
+    return made
+
+
+@pytest.fixture(scope="module")
+def users_rules(bed: Bed) -> dict[str, str]:
+    return bed.on_all(RULES)
+
+
+def reached(bed: Bed, source: str, ports: list[int], hosts: list[str] = MEMBERS) -> set[tuple[str, int]]:
+    """Return the hosts and ports that the firewalls let `source` reach, whether or not something listens."""
+    peers = {PeerPort(bed.spec.hosts[name].address, port): name for name in hosts if name != source for port in ports}
+    fact = PeerPorts(tuple(peers))
+    states = fact.value(bed.ssh(source, fact.command).encode())
+    return {(peers[peer], peer.port) for peer, state in states.items() if state != "blocked"}
+
+
+def require_only_members(bed: Bed) -> None:
+    """Assert that the members reach each other's declared ports, and that w1 reaches only the user's."""
+    declared = [2379, 2380, 6443, 10250]
+    probed = [*declared, USERS_PORT, UNDECLARED_PORT]
+    assert reached(bed, "w1", probed) == {(name, USERS_PORT) for name in MEMBERS}
+    for source in ("cp1", "cp2"):
+        wanted = {(name, port) for name in MEMBERS if name != source for port in (*declared, USERS_PORT)}
+        assert reached(bed, source, probed) == wanted
+
+
+def apply_rules(bed: Bed, *options: str) -> None:
+    bed.run("playbook", "run", "firewalls.yml", *options).expect()
+
+
+def hints(bed: Bed) -> dict[str, str]:
+    """Return the command that `preflight` suggests for each host's firewall."""
+    hosts = json.loads(bed.run("preflight", "--json").expect(REFUSED).out)["hosts"]
+    found = (
+        (host["host"], re.search("on the host: (for from .*)", one["hint"]))
+        for host in hosts
+        for one in host["findings"]
+    )
+    return {name: match[1] for name, match in found if match}
+
+
+def test_cluster_comes_up(bed: Bed, users_rules: dict[str, str]) -> None:
+    bed.write(WITHOUT_W1)
+    bed.run("up").expect(0, "is ready")
+    require_only_members(bed)
+    with pytest.raises(OSError, match=r"timed out|No route"):
+        socket.create_connection((str(bed.spec.vip), 6443), 1)
+
+
+def test_cluster_survives_reloads(bed: Bed) -> None:
+    bed.on_all("ufw reload", UFW)
+    bed.on_all("firewall-cmd --reload", FIREWALLD)
+    assert bed.plan() == {}
+    bed.run("up").expect(0, "is ready")
+    bed.run("verify").expect()
+
+
+def test_cluster_admits_a_host_that_joins_with_a_limit(bed: Bed) -> None:
+    bed.write(MANAGE)
+    bed.run("up", "--limit", "w1").expect()
+    wait_until(lambda: "w1" in bed.ready_nodes(), seconds=60, what="w1 is Ready")
+    assert reached(bed, "w1", [2379, 6443]) == {(name, 6443) for name in MEMBERS}
+
+
+def test_cluster_closes_ports_to_a_removed_host_and_admits_clients(bed: Bed, users_rules: dict[str, str]) -> None:
+    bed.change({"host": {"firewall_clients": [f"{bed.spec.control_machine}/32"]}})
+    bed.run("node", "remove", "w1", "--yes", "--no-verify").expect()
+    require_only_members(bed)
+    assert bed.ssh("w1", RULES) == users_rules["w1"]
+    socket.create_connection((str(bed.spec.vip), 6443), 5).close()
+
+
+def test_cluster_reset_leaves_the_users_rules(bed: Bed, users_rules: dict[str, str]) -> None:
+    bed.run("reset", "--yes").expect()
+    assert bed.on_all(RULES) == users_rules
+
+
+def test_rules_wait_for_unsaved_settings(bed: Bed, users_rules: dict[str, str]) -> None:
+    bed.write(WITHOUT_W1)
+    bed.on_all("firewall-cmd --add-port=9999/tcp", FIREWALLD)
+    bed.run("up").expect(REFUSED, "cp2: firewalld must be reloaded once", "cp3: firewalld must", "differ in: public")
+    bed.on_all("firewall-cmd --remove-port=9999/tcp", FIREWALLD)
+    bed.run("preflight").expect(0, "firewall_clients: [198.18.171.1/32]")
+    assert bed.on_all(RULES) == users_rules
+
+
+def test_rules_are_repaired_and_survive_a_reboot(bed: Bed) -> None:
+    bed.write(WITHOUT_W1)
+    bed.on_all("iptables -N CNI-TEST && iptables -A CNI-TEST -j RETURN", FIREWALLD)
+    apply_rules(bed)
+    bed.on_all("iptables -D CNI-TEST -j RETURN && iptables -X CNI-TEST", FIREWALLD)  # our reload has kept it
+    bed.ssh("cp1", "iptables -D kbootstrap-input 1; iptables -I kbootstrap-input -p tcp --dport 2379 -j DROP")
+    bed.ssh(
+        "cp2", """firewall-cmd --policy=kbootstrap-input --add-rich-rule='rule port port=8081 protocol=tcp accept'"""
+    )
+    bed.ssh("cp3", "rm /etc/firewalld/policies/kbootstrap-input.xml && firewall-cmd --reload")
+    bed.run("playbook", "run", "firewalls.yml", "--dry-run").expect(CHANGES, "restore kbootstrap's firewall rules")
+    apply_rules(bed)
+    require_only_members(bed)
+    for name in ("cp1", "cp2"):
+        with bed.without_power(name):
+            pass
+    wait_until(lambda: bed.ssh("cp2", "firewall-cmd --state", check=False) == "running", seconds=60, what="firewalld")
+    bed.run("playbook", "run", "firewalls.yml", "--dry-run").expect()
+    bed.run("preflight").expect()
+
+
+def test_rules_vanish_with_the_key_once_the_hints_are_followed(bed: Bed) -> None:
+    bed.write({"hosts": {"w1": None}})
+    commands = hints(bed)
+    assert sorted(commands) == MEMBERS
+    for name, command in commands.items():
+        bed.ssh(name, f"set -e; {command}")
+    apply_rules(bed)
+    assert [name for name, rules in bed.on_all(RULES).items() if "kbootstrap" in rules] == []
+    bed.run("preflight").expect()

@@ -1,0 +1,92 @@
+"""The changes that open and close ports in ufw and firewalld. The suite `firewalls` runs them."""
+
+from collections.abc import Collection, Mapping
+from ipaddress import IPv4Network
+from typing import Any
+
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.network.firewalld import POLICIES
+from kbootstrap.facts.network.ufw import UfwLoaded
+from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
+from kbootstrap.model.reference.openings import INPUT, PODS, Opening
+from kbootstrap.steps.firewall import FACTS, RECORD, ClosePorts, OpenPorts
+from kbootstrap.steps.ufw import RULES_FILE
+
+ETCD = Opening(INPUT, "tcp", "2379", IPv4Network("198.18.0.11/32"))
+VRRP = Opening(INPUT, "112", "", IPv4Network("198.18.0.12/31"))
+RICH_ETCD = 'rule family="ipv4" source address="198.18.0.11/32" port port="2379" protocol="tcp" accept'
+RICH_VRRP = 'rule family="ipv4" source address="198.18.0.12/31" protocol value="112" accept'
+LOADED_VRRP = """\
+loaded
+-A ufw-after-input -p udp -m udp --dport 137 -j ufw-skip-to-policy-input
+-A ufw-after-input -j kbootstrap-input
+-A ufw-after-forward -j kbootstrap-pods
+-N kbootstrap-input
+-A kbootstrap-input -s 198.18.0.12/31 -p vrrp -j ACCEPT
+"""
+
+
+def file(text: str) -> PathStat:
+    return PathStat("file", 0o644, "root", "root", text.encode())
+
+
+def facts(recorded: Collection[Opening] = (), more: Mapping[Fact[Any], object] | None = None) -> Facts:
+    values: dict[Fact[Any], object] = {fact: ABSENT if isinstance(fact, PathState) else None for fact in FACTS}
+    if recorded:
+        values[RECORD] = file("".join(f"{opening}\n" for opening in sorted(recorded)))
+    return Facts({**values, **(more or {})})
+
+
+def with_ufw(loaded: str) -> dict[Fact[Any], object]:
+    return {PathState(RULES_FILE): file("*filter\nCOMMIT\n"), UfwLoaded(): UfwLoaded().value(loaded.encode())}
+
+
+def with_policies(*rules: str, ports: str = "") -> dict[Fact[Any], object]:
+    listing = "".join(
+        f"{name} (active)\n  priority: 30000\n  target: CONTINUE\n  ingress-zones: ANY\n  egress-zones: {egress}\n"
+        f"  ports: {ports}\n  masquerade: no\n  rich rules: \n" + "".join(f"\t{rule}\n" for rule in own) + "\n"
+        for name, egress, own in ((INPUT, "HOST", rules), (PODS, "ANY", ()))
+    )
+    return {POLICIES: POLICIES.value(listing.encode())}
+
+
+def script(step: OpenPorts | ClosePorts, seen: Facts) -> str:
+    change = step.diff(seen, frozenset())
+    return change.script if change else ""
+
+
+def test_a_host_without_a_firewall_only_gets_the_record() -> None:
+    change = OpenPorts(frozenset({ETCD})).diff(facts(), frozenset())
+    assert change is not None
+    assert change.diff == f"+ {INPUT}: from 198.18.0.11/32 protocol tcp port 2379\nwrite {RECORD.path}"
+    assert script(OpenPorts(frozenset({ETCD})), facts([ETCD])) == ""
+
+
+def test_ufw_is_loaded_only_if_it_is_enabled_and_its_rules_differ() -> None:
+    step = OpenPorts(frozenset({VRRP}))
+    for loaded in ("", LOADED_VRRP):
+        assert "after.rules" in script(step, facts([VRRP], with_ufw(loaded)))
+        assert "iptables-restore" not in script(step, facts([VRRP], with_ufw(loaded)))
+    for edited in (f"{LOADED_VRRP}-A {INPUT} -j DROP\n", LOADED_VRRP.replace(f"-A ufw-after-input -j {INPUT}\n", "")):
+        assert "iptables-restore" in script(step, facts([VRRP], with_ufw(edited)))
+
+
+def test_former_ports_stay_open_until_they_are_closed() -> None:
+    seen = facts([VRRP], with_ufw(LOADED_VRRP) | with_policies(RICH_VRRP))
+    opening, closing = script(OpenPorts(frozenset({ETCD})), seen), script(ClosePorts(frozenset({ETCD})), seen)
+    assert f"--add-rich-rule='{RICH_ETCD}'" in opening
+    assert "-p 112 -j ACCEPT" in opening
+    assert "--remove" not in opening
+    assert f"--remove-rich-rule='{RICH_VRRP}'" in closing
+    assert "--dport 2379 -j ACCEPT" in closing
+    assert "-p 112" not in closing
+    assert "--add" not in closing
+    assert script(ClosePorts(frozenset({ETCD, VRRP})), seen) == ""
+
+
+def test_firewalld_is_reloaded_only_if_a_policy_is_missing_or_edited() -> None:
+    step = OpenPorts(frozenset({ETCD}))
+    assert "firewall-cmd" not in script(step, facts([ETCD], with_policies(RICH_ETCD)))
+    assert "--reload" not in script(step, facts([ETCD], with_policies(RICH_VRRP)))
+    assert "--reload" in script(step, facts([ETCD], with_policies(RICH_ETCD, ports="80/tcp")))
+    assert "--reload" in script(step, facts([ETCD], {POLICIES: {}}))

@@ -1,0 +1,43 @@
+"""Hosts outside `--limit` admit the run's hosts, and change nothing else."""
+
+from dataclasses import replace
+
+import pytest
+
+from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.events import Event, Note
+from kbootstrap.model.reference.openings import host_openings
+from kbootstrap.workflows.converge import firewall_peers
+from kbootstrap.workflows.converge.away import Targets
+from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from tests.fakes import FakeConnection
+from tests.unit.model.test_openings import managed
+from tests.unit.steps.test_firewall import facts
+
+CLUSTER = managed()
+UP = builtin_playbook("up")
+
+
+def test_only_the_selected_host_is_admitted_where_kbootstrap_has_rules(monkeypatch: pytest.MonkeyPatch) -> None:
+    before = replace(CLUSTER, hosts=CLUSTER.hosts[:1])
+    peers = {name: FakeConnection(name) for name in ("cp1", "cp2")}
+    seen = {id(peers["cp1"]): facts(host_openings(before, before.host("cp1"))), id(peers["cp2"]): facts()}
+    monkeypatch.setattr(firewall_peers, "read_facts", lambda connection, _facts: seen[id(connection)])
+    plan = firewall_peers.with_admissions(
+        CLUSTER, Plan(UP, (Task("firewall", "w1", ()), Task("nodes", "w1", ()))), peers
+    )
+    assert [(task.phase, task.host) for task in plan.tasks] == [
+        ("firewall", "w1"),
+        ("firewall", "cp1"),
+        ("nodes", "w1"),
+    ]
+    *added, _ = plan.tasks[1].changes[0].diff.splitlines()
+    assert {line.split()[3] for line in added} == {"198.18.0.21/32"}
+
+
+def test_excluded_hosts_are_left_alone_and_unreachable_ones_are_reported() -> None:
+    events: list[Event] = []
+    hosts = Targets(CLUSTER, ("w1", "!cp2"), {name: FakeConnection(name) for name in ("cp1", "cp2", "w1")}, {})
+    with firewall_peers.connect_firewall_peers(hosts, UP, events.append) as peers:
+        assert list(peers) == ["cp1"]
+    assert [event.host for event in events if isinstance(event, Note)] == ["cp3"]
