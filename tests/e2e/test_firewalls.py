@@ -47,6 +47,7 @@ def bed(beds: BedFactory) -> Bed:
     made.on_all(
         f"""set -e; systemctl start firewalld; firewall-cmd --permanent --add-port={USERS_PORT}/tcp
         [ "$(hostname)" != cp3 ] || firewall-cmd --permanent --set-target=DROP
+        [ "$(hostname)" != cp3 ] || firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16
         firewall-cmd --reload""",
         FIREWALLD,
     )

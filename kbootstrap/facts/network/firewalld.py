@@ -88,6 +88,14 @@ def unsaved_objects(facts: Facts) -> list[str]:
     return changed
 
 
+def skips_policies(facts: Facts, bridge: str, pods: IPv4Network) -> bool:
+    """Whether policies miss pod traffic. firewalld 2 applies none between two interfaces that are bound to no zone."""
+    zones = (facts[ZONES] or {}).values()
+    sources = filter(None, (_network(source) for zone in zones for source in zone.get("sources", ())))
+    is_bound = any(map(pods.subnet_of, sources)) or any(bridge in zone.get("interfaces", ()) for zone in zones)
+    return not is_bound and any("ingress-priority" in zone for zone in zones)  # a setting since 2.0
+
+
 def inbound_rules(facts: Facts, interface: str, bridge: str, pods: IPv4Network) -> Firewall | None:
     """Return the user's rules for traffic that arrives on `interface`, or from `pods` on `bridge`; None if not running.
 

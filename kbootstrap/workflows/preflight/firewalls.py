@@ -108,6 +108,14 @@ def _check_managed(
                 f"your rules come before kbootstrap's: delete that rule, or narrow it; on the host: {listing}",
                 fatal=not facts[IS_MANAGED],
             )
+    pods = cluster.settings.network.pods
+    if host.is_node and firewalld.skips_policies(facts, BRIDGE, pods):
+        yield PreflightFinding(
+            host.name,
+            "services",
+            "firewalld 2 forwards pod traffic only if the pod CIDR is in a zone, and kbootstrap changes no zone",
+            f"on the host: for from in {pods}; do {_ALLOW['firewalld']}; done",
+        )
     if needs_reload(facts) and (unsaved := firewalld.unsaved_objects(facts)):
         yield PreflightFinding(
             host.name,

@@ -168,6 +168,12 @@ def test_unsaved_settings_are_refused_only_before_a_reload() -> None:
     assert errors(firewalld(zone("public", interfaces="eth0"), saved=zone("public")), MANAGED) == ""
 
 
+def test_firewalld_2_needs_the_pods_in_a_zone() -> None:
+    public = PUBLIC.replace("  target", "  ingress-priority: 0\n  target")
+    assert "for from in 10.244.0.0/16; do" in errors(firewalld(public), MANAGED)
+    assert errors(firewalld(public + TRUSTED_PODS), MANAGED) == ""
+
+
 def test_strict_forward_ports_are_refused() -> None:
     assert "StrictForwardPorts=no" in errors(firewalld(PUBLIC, options="StrictForwardPorts=yes\n"), MANAGED)
 
