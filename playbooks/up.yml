@@ -252,6 +252,6 @@ phases:
   - phase: addons               # the inventory's add-ons
     hosts: first-control-plane
     components: [inventory-objects, charts, custom-objects]
-    checks: [addons-ready]
+    checks: [addons-ready, registry-replicating]
     always: true
     after_all: [ready, registry-images]

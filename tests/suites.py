@@ -12,13 +12,15 @@ TESTS = Path(__file__).parent
 
 MAX_MINUTES = 30
 
+BACKUPS = ("age", "rclone")
+REGISTRY = ("registry", "syncthing", "crane")
 VOLUMES = ("local-path-provisioner", "busybox")
 ADDON_IMAGES = ("metrics-server", "traefik", *VOLUMES)
 MONITORING_IMAGES = (
     *("victoria-metrics", "vmalert", "vmagent", "alertmanager", "kube-state-metrics"),
-    *("victoria-logs", "vlagent"),
+    *("node_exporter", "victoria-logs", "vlagent"),
 )
-PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", "kube-router")
+PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", "kube-router", *BACKUPS)
 QEMU = ("qemu-system-x86",)
 VAGRANT = (
     *("vagrant", "vagrant-libvirt", "libvirt-daemon", "libvirt-daemon-driver-qemu", "libvirt-clients"),
@@ -60,6 +62,7 @@ SUITES = {
         "One cluster from the latest release to its reset; part of `make test`",
         9,
         "lifecycle",
+        artifacts=("age",),
         versions=(NEWER,),
         stop_at_failure=True,
     ),
@@ -106,22 +109,34 @@ SUITES = {
         "Encryption keys and CAs are edited and damaged by hand; their backup is restored",
         12,
         "keys",
+        artifacts=("age",),
         stop_at_failure=True,
     ),
-    "rotation": Suite("All keys are replaced; an older backup is restored", 22, "rotation", select="not killed"),
-    "rotation-kill": Suite("A rotation is paused, and killed at ten moments", 20, "rotation", select="killed"),
+    "rotation": Suite(
+        "All keys are replaced; an older backup is restored", 22, "rotation", artifacts=("age",), select="not killed"
+    ),
+    "rotation-kill": Suite(
+        "A rotation is paused, and killed at ten moments", 20, "rotation", artifacts=("age",), select="killed"
+    ),
     "rotation-obstacles": Suite(
         "Rotations with a frozen Secret, a company's CA and expired CAs; dedicated etcd, the registry",
         22,
         "rotation_obstacles",
-        artifacts=("metrics-server", "crane"),
+        artifacts=("metrics-server", "age", *REGISTRY),
         stop_at_failure=True,
     ),
     "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
-    "revocation": Suite("Kubeconfigs are revoked, also without the API and across a restore", 10, "revocation"),
+    "revocation": Suite(
+        "Kubeconfigs are revoked, also without the API and across a restore", 10, "revocation", artifacts=("age",)
+    ),
     "certificates": Suite("A timer renews short certificates; CAs from a company's PKI", 12, "own_ca renewal"),
     "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes"),
-    "etcd": Suite("etcd moves to its own hosts and back; alarms and damaged members", 18, "etcd_moves role_change"),
+    "etcd": Suite(
+        "etcd moves to its own hosts and back; alarms and damaged members",
+        18,
+        "etcd_moves role_change",
+        artifacts=("age",),
+    ),
     "changes": Suite(
         "A running cluster gets another VIP, domain, service CIDR and endpoint mode",
         20,
@@ -142,7 +157,7 @@ SUITES = {
         "Damage to nodes and objects: `status` names each kind, and its advice repairs it",
         22,
         "repairs",
-        artifacts=("local-path-provisioner", "busybox", "helm"),
+        artifacts=(*VOLUMES, "helm", "age"),
     ),
     "repairs-etcd": Suite(
         "The same for etcd and the API's endpoint", 16, "repairs_etcd", select="not test_a_member_is_replaced"
@@ -157,7 +172,9 @@ SUITES = {
         artifacts=(*ADDON_IMAGES, *MONITORING_IMAGES),
         stop_at_failure=True,
     ),
-    "takeover": Suite("Clusters and plans of the first release; backups of each release", 11, "takeover"),
+    "takeover": Suite(
+        "Clusters and plans of the first release; backups of each release", 11, "takeover", artifacts=("age",)
+    ),
     "upgrades": Suite("An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,)),
     "away": Suite(
         "A host is drained, powered off and resumed; an upgrade without two hosts",
@@ -169,15 +186,28 @@ SUITES = {
     "upgrade-path": Suite(
         "Upgrades through four versions; etcd downgrades", 22, "upgrade_path etcd_versions", versions=PATH
     ),
-    "backups": Suite("Backups to S3, SFTP and disk, of one and three members", 22, "backup backup_members"),
-    "restores": Suite("Rehearsals and restores, also of 100 MB", 20, "rehearsal restore backup_load"),
-    "continuous": Suite("Continuous backups: any moment, gaps, an absent target", 18, "continuous", artifacts=VOLUMES),
-    "objects": Suite(
-        "Restores of namespaces, volumes and the inventory", 22, "objects control_machine volumes", artifacts=VOLUMES
+    "backups": Suite(
+        "Backups to S3, SFTP and disk, of one and three members", 22, "backup backup_members", artifacts=BACKUPS
     ),
-    "total-loss": Suite("All hosts are lost under writes, five times", 20, "drills_total_loss", artifacts=VOLUMES),
-    "recover": Suite("Recovery from a surviving etcd member", 20, "recover", artifacts=VOLUMES),
-    "defrag": Suite("Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=VOLUMES),
+    "restores": Suite(
+        "Rehearsals and restores, also of 100 MB", 20, "rehearsal restore backup_load", artifacts=(*BACKUPS, *REGISTRY)
+    ),
+    "continuous": Suite(
+        "Continuous backups: any moment, gaps, an absent target", 18, "continuous", artifacts=(*VOLUMES, *BACKUPS)
+    ),
+    "objects": Suite(
+        "Restores of namespaces, volumes and the inventory",
+        22,
+        "objects control_machine volumes",
+        artifacts=(*VOLUMES, *BACKUPS),
+    ),
+    "total-loss": Suite(
+        "All hosts are lost under writes, five times", 20, "drills_total_loss", artifacts=(*VOLUMES, *BACKUPS)
+    ),
+    "recover": Suite("Recovery from a surviving etcd member", 20, "recover", artifacts=(*VOLUMES, *BACKUPS)),
+    "defrag": Suite(
+        "Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=(*VOLUMES, *BACKUPS)
+    ),
     "addons": Suite(
         "Add-ons, Helm charts, tenants, network policies, autoscaling",
         20,
@@ -209,21 +239,32 @@ SUITES = {
         "Invalid routes, a full disk, a proxy", 26, "outage_alerts", select="test_settings", artifacts=PLATFORM
     ),
     "isolation": Suite("A tenant's member tries the other tenant and the add-ons", 12, "isolation", artifacts=PLATFORM),
-    "registry": Suite("The cluster's own image registry", 12, "registry", artifacts=("crane",)),
+    "registry": Suite("The cluster's own image registry", 12, "registry", artifacts=REGISTRY),
+    "pinned": Suite(
+        "The registry and backups move from the distribution's packages to pinned binaries",
+        8,
+        "pinned_binaries",
+        artifacts=(*BACKUPS, *REGISTRY),
+        stop_at_failure=True,
+    ),
     "offline": Suite(
         "An air-gapped installation and upgrade from bundles",
         18,
         "offline",
         versions=(NEWER,),
-        artifacts=("metrics-server", "traefik", "crane"),
+        artifacts=("metrics-server", "traefik", "age", *REGISTRY),
     ),
-    "drills": Suite("Each drill passes", 21, "drills", select="test_it_passes"),
+    "drills": Suite("Each drill passes", 21, "drills", artifacts=("age",), select="test_it_passes"),
     "drills-safety": Suite(
-        "Drills that are refused, killed or interrupted; quorum loss", 14, "drills", select="not test_it_passes"
+        "Drills that are refused, killed or interrupted; quorum loss",
+        14,
+        "drills",
+        artifacts=("age",),
+        select="not test_it_passes",
     ),
-    "drills-fail": Suite("Each drill can fail", 25, "drills_fail"),
-    "drills-tier": Suite("Drills with load-balancer hosts", 20, "drills_tier"),
-    "schedules": Suite("Scheduled rehearsals and drills on an operations host", 10, "schedules"),
+    "drills-fail": Suite("Each drill can fail", 25, "drills_fail", artifacts=("age",)),
+    "drills-tier": Suite("Drills with load-balancer hosts", 20, "drills_tier", artifacts=("age",)),
+    "schedules": Suite("Scheduled rehearsals and drills on an operations host", 10, "schedules", artifacts=("age",)),
     "load-balancers": Suite(
         "Two load balancers: applications, a power cut, an upgrade",
         15,

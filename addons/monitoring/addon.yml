@@ -1,8 +1,8 @@
 description: "metrics of hosts, the cluster and applications, with dashboards, and alerts by chat, pager and mail"
 kubernetes: {since: "1.25"}
 images: [victoria-metrics, vmalert, alertmanager, kube-state-metrics]
-programs: [vmagent]
-packages: [openssl, prometheus-node-exporter]
+programs: [vmagent, node_exporter]
+packages: [openssl]
 namespace: monitoring
 private: true
 ready: [statefulsets/monitoring, statefulsets/own-alerts, deployments/kube-state-metrics]

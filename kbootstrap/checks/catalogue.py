@@ -11,7 +11,7 @@ from kbootstrap.checks.check import Check
 from kbootstrap.checks.vip import vip_condition
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.reference.ports import ETCD_CLIENT
+from kbootstrap.model.reference.ports import ETCD_CLIENT, REGISTRY_SYNC
 from kbootstrap.model.sections.addons import PART_OF, enabled_addons
 
 KUBECTL = "/usr/local/bin/kubectl"
@@ -200,6 +200,20 @@ def policies_enforced(_scope: CheckContext) -> Check:
     return Check("policies-enforced", probe, deadline=90, hint="on the host: journalctl -u kube-router")
 
 
+def registry_replicating(scope: CheckContext) -> Check:
+    """Check that the host's Syncthing is connected to the other selected hosts of the cluster's registry, if any."""
+    cluster = scope.cluster
+    peers = (host.name for host in scope.hosts if host.is_control_plane and host.name != scope.host.name)
+    probe = " ".join((f"{LIBEXEC}/registry-copies connected", *(name for name in peers if name not in cluster.away)))
+    return Check(
+        "registry-replicating",
+        probe if cluster.settings.registry.on else "",
+        deadline=60,
+        interval=1,
+        hint=f"allow TCP port {REGISTRY_SYNC} between control-plane hosts; on each: journalctl -u kube-registry-copies",
+    )
+
+
 def endpoint_ready(scope: CheckContext) -> Check:
     """Check that the API responds at the address that clients use."""
     cluster, endpoint = scope.cluster, scope.cluster.settings.endpoint
@@ -303,6 +317,7 @@ CHECKS: Mapping[str, Callable[[CheckContext], Check]] = {
     "leaders-elected": leaders_elected,
     "kubelet-healthy": kubelet_healthy,
     "policies-enforced": policies_enforced,
+    "registry-replicating": registry_replicating,
     "boot-id-reported": boot_id_reported,
     "node-ready": node_ready,
     "endpoint-ready": endpoint_ready,

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Step
@@ -48,6 +49,10 @@ class Binaries:
         """Return the step that points the `current` link to the directory of the delivered version."""
         return Link(self.current, self._directory(ctx).name)
 
+    def install(self, ctx: HostContext) -> list[Step]:
+        """Return the steps that deliver the binaries and activate them at once."""
+        return [*self.deliver(ctx), self.activate(ctx)]
+
     def inputs(self, ctx: HostContext) -> tuple[PurePosixPath, ...]:
         """The paths that change with the binaries' version or content, and so trigger a restart of their unit."""
         return (self.current, self._sums(ctx))
@@ -78,6 +83,25 @@ HELM = Binaries("helm", ("helm",))
 CRANE = Binaries("crane", ("crane",))
 VMAGENT = Binaries("vmagent", ("vmagent",))
 KUBE_ROUTER = Binaries("kube-router", ("kube-router",))
+NODE_EXPORTER = Binaries("node-exporter", ("node_exporter",))
+AGE = Binaries("age", ("age",))
+RCLONE = Binaries("rclone", ("rclone",))
+REGISTRY = Binaries("distribution", ("registry",))
+SYNCTHING = Binaries("syncthing", ("syncthing",))
+
+
+def backup_binaries(cluster: Cluster) -> tuple[Binaries, ...]:
+    """The binaries that the cluster's backup scripts run."""
+    backup = cluster.settings.backup
+    if not backup.on:
+        return ()
+    return (AGE, RCLONE) if backup.targets else (AGE,)
+
+
+def optional_binaries(cluster: Cluster) -> tuple[str, ...]:
+    """The names of the binaries that the cluster's backups and its registry need."""
+    wanted = (*backup_binaries(cluster), *((REGISTRY, SYNCTHING) if cluster.settings.registry.on else ()))
+    return tuple(name for binaries in wanted for name in binaries.names)
 
 
 def control_plane_binaries(ctx: HostContext) -> list[Step]:

@@ -100,6 +100,7 @@ DAEMONS = (
     Daemon(
         backup.TIMER,
         lambda cluster, host: host.is_etcd and cluster.settings.backup.schedule is not None,
+        binaries=(binaries.AGE,),
         files=None,
         triggers=(backup.SERVICE, backup.FAILURE_SERVICE),
         stops_for_restore=True,
@@ -145,9 +146,9 @@ DAEMONS = (
     ),
     Daemon(nginx.UNIT, has_proxy, files=(nginx.CONFIG, endpoint.SERVERS)),
     Daemon(endpoint.UNIT, has_proxy),
-    Daemon(registry.UNIT, has_registry, files=(registry.DIRECTORY,)),  # the images stay: they are user data
+    Daemon(registry.UNIT, has_registry, binaries=(binaries.REGISTRY,), files=(registry.DIRECTORY,)),  # images stay
     Daemon(replication.FREE_SPACE_UNIT, has_registry, files=(replication.PROGRAM,)),
-    Daemon(replication.UNIT, has_registry),
+    Daemon(replication.UNIT, has_registry, binaries=(binaries.SYNCTHING,)),
     Daemon(registry.NGINX_UNIT, has_registry),
     Daemon(edge.UNIT, has_application_proxy, files=(edge.DIRECTORY, edge.ROTATION)),
     Daemon(lvs.ADDRESS_UNIT, is_real_server),
@@ -197,7 +198,7 @@ DAEMONS = (
     Daemon(
         logs.UNIT, _with_addon(logs.ADDON), credentials=(reporting.CERTIFICATE,), files=(logs.SCRIPT, logs.UPLOAD_STATE)
     ),
-    Daemon(metrics.EXPORTER_UNIT, _with_addon(metrics.ADDON)),
+    Daemon(metrics.EXPORTER_UNIT, _with_addon(metrics.ADDON), binaries=(binaries.NODE_EXPORTER,)),
     Daemon(metrics.TEXTFILE_UNIT, _with_addon(metrics.ADDON), files=(metrics.TEXTFILE_SCRIPT,)),
     Daemon(
         metrics.AGENT_UNIT,

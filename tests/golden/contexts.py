@@ -20,7 +20,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
 from kbootstrap.model.proxy_config import http_proxy
-from kbootstrap.model.sections.addons import enabled_addons, images, known_addons, programs
+from kbootstrap.model.sections.addons import enabled_addons, known_addons
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.ca import Pki
@@ -29,6 +29,7 @@ from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, secretbox
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.pki.keys import private_pem
 from kbootstrap.steps.step import Step
+from kbootstrap.workflows.planning.artifacts import wanted_artifacts
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 KUBERNETES = Version(1, 36, 4)
@@ -260,7 +261,7 @@ def ctx(of: Cluster, name: str) -> HostContext:
             Path("/cache") / ref.name,
             release.image_reference(ref.name) if ref.kind == "image" else None,
         )
-        for ref in (*release.refs(), *map(release.ref, (*images(of.settings.addons), *programs(of.settings.addons))))
+        for ref in wanted_artifacts(of)
     }
     facts, way = Facts({Identity(): identity(member)}), http_proxy(of, "s3/cret")
     return HostContext(of, member, facts, release, artifacts, pki(), NOW, files=FILES, http_proxy=way)

@@ -136,12 +136,11 @@ def load(bundle: File, signer: Signer = None) -> None:
     Later runs then do not need `--bundle`.
     """
     from kbootstrap.artifacts.bundles.signature import read_public_keys  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.artifacts.store.cache import default_cache  # noqa: PLC0415
-    from kbootstrap.workflows.bundles.use import open_verified  # noqa: PLC0415
+    from kbootstrap.workflows.bundles.use import load_bundle, open_verified  # noqa: PLC0415
 
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle load {bundle}") as emit:
-        open_verified(bundle, trusted, emit).load(default_cache(), emit)
+        load_bundle(open_verified(bundle, trusted, emit), emit)
     Output().print(f"{bundle} is in the cache: `kbootstrap artifacts list` shows it.", markup=False)
 
 

@@ -8,7 +8,14 @@ from pathlib import PurePosixPath
 from kbootstrap.components.binaries import CRICTL, KUBECTL, LIBEXEC
 from kbootstrap.components.cluster.kubectl import CACHE
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE, rclone_config, remote_path, sftp_servers
+from kbootstrap.components.control_plane.backup import (
+    BUSY_EXIT_CODE,
+    SEARCH_PATH,
+    install_binaries,
+    rclone_config,
+    remote_path,
+    sftp_servers,
+)
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.installed.volume_backups import LAST_RESULT, STATE
@@ -51,6 +58,7 @@ class VolumeBackupScript:
     targets: Mapping[str, str]
     servers: Mapping[str, str]
     query: str
+    search_path: str = SEARCH_PATH
     state: PurePosixPath = STATE
     last: PurePosixPath = LAST_RESULT
     rclone: PurePosixPath = RCLONE
@@ -73,6 +81,7 @@ def volume_backup(ctx: HostContext) -> list[Step]:
     targets = {name: target.for_volumes() for name, target in wanted.targets.items()}
     known = {name: KNOWN_HOSTS / name for name, target in targets.items() if target.has_host_key}
     return [
+        *install_binaries(ctx),
         Directory(STATE, 0o700),
         Directory(KNOWN_HOSTS, 0o700),
         *(File(known[name], ctx.files[one.known_hosts], 0o600) for name, one in targets.items() if one.known_hosts),

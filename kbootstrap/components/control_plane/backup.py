@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePath, PurePosixPath
 from types import MappingProxyType
 
+from kbootstrap.components import binaries
 from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.etcd import UNIT as ETCD_UNIT
@@ -14,11 +15,14 @@ from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.node.reservations import MARKER
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
+from kbootstrap.errors import ArtifactError
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.model.sections.backup import Backup, Target
+from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import KEY_FILES
@@ -44,6 +48,8 @@ KNOWN_HOSTS = DIRECTORY / ".known_hosts"
 """A file for each SFTP target: its host keys, from the inventory or from the first contact."""
 RECORDER_STATE = DIRECTORY / CHANGES / ".state"
 LAST_RESULT = DIRECTORY / "last.json"
+SEARCH_PATH = f"{binaries.AGE.current}:{binaries.RCLONE.current}"
+"""What the backup scripts put first in PATH. restic also looks for rclone there."""
 BUSY_EXIT_CODE = 75
 """The script's exit code while another backup is running (EX_TEMPFAIL)."""
 
@@ -63,6 +69,9 @@ _DEFAULTS: Mapping[str, Mapping[str, str]] = MappingProxyType(
         "sftp": {"disable_hashcheck": "true"},  # uploads are read back anyway, and many servers run no commands
     }
 )
+
+_CHECKS_HOST_KEYS = Version(1, 54, 0)
+"""Earlier versions of rclone ignore `known_hosts_file`."""
 
 _READ_METRICS = f"eval \"$(sed -n 's/^readonly METRICS=/METRICS=/p' {SCRIPT})\""
 """Shell code that sets METRICS to the directory that the installed script writes to."""
@@ -87,6 +96,7 @@ class BackupScript:
     changes_hours: int
     images: str = ""
     """The image registry's directory, if its images are backed up too."""
+    search_path: str = SEARCH_PATH
     directory: PurePosixPath = DIRECTORY
     seen: PurePosixPath = TARGET_CACHE
     known: PurePosixPath = KNOWN_HOSTS
@@ -134,7 +144,19 @@ def backup(ctx: HostContext) -> list[Step]:
         return []
     if not wanted.on:
         return uninstall()
-    return [*_files(ctx, wanted), *_schedule(ctx, wanted), *_recorder(wanted)]
+    return [*install_binaries(ctx), *_files(ctx, wanted), *_schedule(ctx, wanted), *_recorder(ctx, wanted)]
+
+
+def install_binaries(ctx: HostContext) -> list[Step]:
+    """Install age and, if there are targets, rclone. Raises ArtifactError if that rclone would not check host keys."""
+    if any(target.has_host_key for target in ctx.cluster.settings.backup.targets.values()):
+        rclone = ctx.artifacts["rclone"].ref
+        if Version.parse(rclone.version) < _CHECKS_HOST_KEYS:
+            raise ArtifactError(
+                f"{rclone} cannot check the host key of an SFTP target",
+                hint="create a new bundle with this version of kbootstrap, or remove `artifacts.versions.rclone`",
+            )
+    return [step for wanted in binaries.backup_binaries(ctx.cluster) for step in wanted.install(ctx)]
 
 
 def uninstall() -> list[Step]:
@@ -256,7 +278,7 @@ def _schedule(ctx: HostContext, wanted: Backup) -> list[Step]:
     return [*files, Unit(TIMER, tuple(file.path for file in files))]
 
 
-def _recorder(wanted: Backup) -> list[Step]:
+def _recorder(ctx: HostContext, wanted: Backup) -> list[Step]:
     """Run the service that records etcd's changes, if backups are continuous."""
     if not wanted.continuous:
         return _remove_recorder()
@@ -270,7 +292,11 @@ def _recorder(wanted: Backup) -> list[Step]:
         stop_seconds=10,
         options=_sandbox(wanted),
     )
-    return service.steps(RECORDER, SCRIPT, unit_path(SERVICE), unit_path(FAILURE_SERVICE))
+    steps = service.steps(RECORDER, SCRIPT, unit_path(SERVICE), unit_path(FAILURE_SERVICE))
+    if settings_of(ctx.cluster.settings.addons, "monitoring") is None:
+        return steps
+    metrics = shlex.quote(str(wanted.metrics))  # the sandbox makes it writable only if it exists at the start
+    return [Command(f"create {metrics}", f"(umask 022; mkdir -p {metrics})", unless=f"[ -d {metrics} ]"), *steps]
 
 
 def _retire(*units: str) -> list[Step]:

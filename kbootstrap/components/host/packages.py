@@ -3,6 +3,7 @@
 The names here are Debian's; other distributions rename them.
 """
 
+from collections.abc import Mapping
 from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
@@ -14,7 +15,7 @@ from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes, has_application_proxy, has_proxy, has_registry
-from kbootstrap.model.sections.addons import known_addons
+from kbootstrap.model.sections.addons import known_addons, settings_of
 from kbootstrap.model.sections.addons import packages as of_addons
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
@@ -30,9 +31,9 @@ _PROXY = ("nginx", "libnginx-mod-stream", "procps")
 _VIP = ("keepalived", "nftables")
 _LVS = ("ipvsadm", "kmod")
 _EDGE = ("nginx", "libnginx-mod-stream", "logrotate")
-_REGISTRY = ("docker-registry", "nginx", "syncthing")
-_BACKUP = ("age", "jq")
-_VOLUME_BACKUP = (*_BACKUP, "rclone", "restic")
+_REGISTRY = ("nginx",)
+_BACKUP = ("jq",)
+_VOLUME_BACKUP = (*_BACKUP, "restic")
 _SFTP = ("openssh-client",)
 """For ssh-keyscan."""
 _ADDONS = {package for addon in known_addons().values() for package in addon.packages}
@@ -59,12 +60,22 @@ def packages(ctx: HostContext) -> list[Step]:
     """Install the packages for the host's roles."""
     environment = ctx.http_proxy.environment if ctx.http_proxy else {}
     wanted = _needed_packages(ctx.cluster, ctx.host, ctx.facts)
-    services = {name: unit for name, unit in _SERVICES.items() if name in wanted}
+    services = {name: unit for name, unit in _SERVICES.items() if name in (*wanted, *_former_packages(ctx))}
     steps: list[Step] = [disable_package_unit(name, unit) for name, unit in services.items()]
     if services:
         disabled = "".join(f"disable {unit}\n" for unit in services.values())
         steps += [Directory(PRESET.parent), File(PRESET, disabled.encode())]
     return [*steps, Packages(wanted, ctx.packages, services, environment, ctx.distro), _START_DBUS]
+
+
+def _former_packages(ctx: HostContext) -> list[str]:
+    """The installed packages that earlier releases needed here. An update must still not start their units."""
+    needed = {
+        "docker-registry": has_registry(ctx.cluster, ctx.host),
+        "prometheus-node-exporter": settings_of(ctx.cluster.settings.addons, "monitoring") is not None,
+    }
+    installed: Mapping[str, str] = ctx.facts.get(InstalledPackages(), {})
+    return [name for name in installed if needed.get(name)]
 
 
 def disable_package_unit(name: str, unit: str) -> Command:
@@ -112,11 +123,10 @@ def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tu
         wanted.update(_REGISTRY)
     if host.is_etcd and cluster.settings.backup.on:
         wanted.update(_BACKUP)
-        if cluster.settings.backup.targets:
-            wanted.add("rclone")
     if backs_up_volumes(cluster, host):
         wanted.update(_VOLUME_BACKUP)
-    if "rclone" in wanted and any(target.has_host_key for target in cluster.settings.backup.targets.values()):
+    backs_up = host.is_etcd or backs_up_volumes(cluster, host)
+    if backs_up and any(target.has_host_key for target in cluster.settings.backup.targets.values()):
         wanted.update(_SFTP)
     wanted.update(of_addons(cluster.settings.addons))
     return distro.package_names(wanted)

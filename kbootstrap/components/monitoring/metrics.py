@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any
 
-from kbootstrap.components.binaries import LIBEXEC, VMAGENT
+from kbootstrap.components.binaries import LIBEXEC, NODE_EXPORTER, VMAGENT
 from kbootstrap.components.certificates import local_apiserver
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import backup
-from kbootstrap.components.host.system import CONFIG_DIR
+from kbootstrap.components.host.system import CONFIG_DIR, system_user
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.reporting import CERTIFICATE, KEY, api_url, storage_pod_paths
 from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service, flags, unit_path, unit_word
@@ -36,7 +36,10 @@ CONFIG = CONFIG_DIR / "metrics.yaml"
 UNSENT = STATE_DIR / "unsent-metrics"
 TEXTFILE_SCRIPT = LIBEXEC / "host-metrics"
 EXPORTER_USER = "prometheus"
-"""Created by the node_exporter package."""
+"""The user of Debian's package too, so that the exporter can read the same text files."""
+EXPORTER_HOME = NODE_EXPORTER.current.parent
+_IGNORED_MOUNTS = "^/(dev|proc|run|sys|media|var/lib/docker/.+|var/lib/containers/storage/.+)($|/)"
+"""The default would add series for the mounts of every pod in /run."""
 
 _DROP_BUCKETS = {"source_labels": ["__name__"], "regex": ".+_bucket", "action": "drop"}
 """Drops histogram buckets: an apiserver has tens of thousands. Sums and counts are kept, which give averages."""
@@ -72,13 +75,14 @@ def metrics(ctx: HostContext) -> list[Step]:
     own = HostMetricsScript(textfile, HOST_JOURNAL if ctx.host.is_control_plane else None)
     exporter, writer, agent = _exporter(ctx, directory), _textfile_writer(ctx, textfile), _agent(ctx)
     return [
-        *VMAGENT.deliver(ctx),
-        VMAGENT.activate(ctx),
+        *NODE_EXPORTER.install(ctx),
+        *VMAGENT.install(ctx),
+        system_user(EXPORTER_USER, EXPORTER_HOME),
         Directory(CONFIG.parent),
         Directory(UNSENT),
         File(CONFIG, yaml_file(_config(ctx))),
         File(TEXTFILE_SCRIPT, render("monitoring/host-metrics.sh.j2", own), 0o755),
-        *exporter.steps(EXPORTER_UNIT),
+        *exporter.steps(EXPORTER_UNIT, *NODE_EXPORTER.inputs(ctx)),
         *writer.steps(TEXTFILE_UNIT, TEXTFILE_SCRIPT),
         *agent.steps(AGENT_UNIT, *VMAGENT.inputs(ctx), CONFIG, CERTIFICATE, paths.CA_CERTIFICATE),
     ]
@@ -90,9 +94,10 @@ def _exporter(ctx: HostContext, directory: PurePosixPath) -> Service:
         description="metrics of the host",
         documentation="https://github.com/prometheus/node_exporter",
         command=(
-            "/usr/bin/prometheus-node-exporter",
+            str(NODE_EXPORTER.path()),
             f"--web.listen-address=127.0.0.1:{ports.NODE_EXPORTER}",
             f"--collector.textfile.directory={directory}",
+            f"--collector.filesystem.mount-points-exclude={_IGNORED_MOUNTS}",
             "--collector.netdev.address-info",  # shows which host holds a virtual IP
             "--collector.systemd",
             "--collector.systemd.unit-include=.+[.]service",

@@ -94,4 +94,4 @@ def registry_images(ctx: HostContext) -> list[Step]:
         return []
     server = own_servers(ctx.cluster, ctx.host)[0].address.removeprefix("https://")
     password = own_password(ctx.pki)
-    return [*CRANE.deliver(ctx), CRANE.activate(ctx), *(PushedImage(image, server, password) for image in ctx.images)]
+    return [*CRANE.install(ctx), *(PushedImage(image, server, password) for image in ctx.images)]

@@ -7,6 +7,7 @@ images to the other hosts.
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from kbootstrap.components.binaries import REGISTRY
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.kube_apiserver import SERVING
@@ -27,7 +28,6 @@ from kbootstrap.steps.unit import Unit
 
 UNIT = "kube-registry.service"
 NGINX_UNIT = "kube-registry-nginx.service"
-PROGRAM = "/usr/bin/docker-registry"
 DIRECTORY = CONFIG_DIR / "registry"
 CONFIG = DIRECTORY / "registry.yaml"
 NGINX_CONFIG = DIRECTORY / "nginx.conf"
@@ -97,8 +97,9 @@ def _storage(ctx: HostContext) -> list[Step]:
     service = Service(
         description="Image registry",
         documentation="https://distribution.github.io/distribution/about/configuration/",
-        command=(PROGRAM, "serve", str(CONFIG)),
+        command=(str(REGISTRY.path()), "serve", str(CONFIG)),
         limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
+        environment={"OTEL_TRACES_EXPORTER": "none"},  # by default it sends traces to localhost, and logs each failure
         options={
             **STRICT_SANDBOX,
             "User": USER,
@@ -110,7 +111,7 @@ def _storage(ctx: HostContext) -> list[Step]:
         },
     )
     config = render_file("registry/registry.yaml.j2", images=REGISTRY_STORAGE, socket=SOCKET)
-    return [File(CONFIG, config), *service.steps(UNIT, CONFIG)]
+    return [*REGISTRY.install(ctx), File(CONFIG, config), *service.steps(UNIT, *REGISTRY.inputs(ctx), CONFIG)]
 
 
 def _nginx(ctx: HostContext) -> list[Step]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 
-from kbootstrap.components.binaries import LIBEXEC
+from kbootstrap.components.binaries import LIBEXEC, SYNCTHING
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service
@@ -30,8 +30,8 @@ DISK_FULL_MARKER = PurePosixPath("/run/kube-registry-room/full")
 PROGRAM = LIBEXEC / "registry-copies"
 CATCH_UP_SECONDS = 60
 """How long a returning host may sync before it serves clients. Syncing continues afterward."""
-CONFIG_VERSION = 36
-"""The configuration format of the oldest supported Syncthing. Newer versions convert it."""
+CONFIG_VERSION = 35
+"""The configuration format of Syncthing 1.18, the oldest in bundles of earlier releases. Newer versions convert it."""
 MAX_DISK_PERCENT = 85
 """Disk usage in percent up to which images are accepted. The kubelet evicts pods at 90, and etcd needs free space."""
 DISK_CHECK_SECONDS = 5
@@ -92,7 +92,7 @@ def replication(ctx: HostContext) -> list[Step]:
     service = Service(
         description="Copies of the image registry's images on other hosts",
         documentation="https://docs.syncthing.net",
-        command=("/usr/bin/syncthing", "serve", f"--config={RUNTIME}", f"--data={INDEX}", "--no-browser"),
+        command=(str(SYNCTHING.path()), "serve", f"--config={RUNTIME}", f"--data={INDEX}", "--no-browser"),
         limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
         environment={"STNORESTART": "1", "STNOUPGRADE": "1", "STNODEFAULTFOLDER": "1", "HOME": str(DATA)},
         before_start=(f"+{PROGRAM} prepare",),
@@ -105,9 +105,10 @@ def replication(ctx: HostContext) -> list[Step]:
         },
     )
     return [
+        *SYNCTHING.install(ctx),
         Directory(DIRECTORY, 0o700),
         *files,
-        *service.steps(UNIT, *(file.path for file in files)),
+        *service.steps(UNIT, *SYNCTHING.inputs(ctx), *(file.path for file in files)),
         *_disk_watcher(ctx),
     ]
 

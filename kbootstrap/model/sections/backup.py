@@ -22,9 +22,9 @@ _SECRETS = re.compile(
 """Matches the options of rclone 1.76 that hold a secret, and likely names of future ones."""
 _OPTION = re.compile(r"[a-z0-9_]+")
 _UNIT = re.compile(r"([A-Za-z0-9:_.\\@-]|%[A-Za-z])+\.(service|target|path|socket|timer|mount|automount|swap|slice)")
-_HOST_KEY_OPTIONS = frozenset({"known_hosts_file", "host_keys", "pin_host_key", "ssh", "socks_proxy", "http_proxy"})
-"""Options of rclone's sftp backend that rule out managing the host key: they either verify it in another way, or use a
-proxy, behind which it cannot be fetched."""
+_HOST_KEY_OPTIONS = frozenset({"known_hosts_file", "host_keys", "ssh"})
+"""Options of rclone's sftp backend that verify the host key in another way. `pin_host_key` does not: it records the
+key in rclone's configuration, of which each run gets a new copy."""
 _TARGET = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 
 

@@ -15,6 +15,7 @@ from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.facts.installed.changes import CHANGES
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
+from kbootstrap.workflows.backups.host_keys import known_hosts
 from kbootstrap.workflows.planning.artifacts import read_inventory_files, release_of
 from kbootstrap.workflows.planning.local_commands import local_binary
 
@@ -33,6 +34,8 @@ class TargetDirectory:
     path: str
     config: Path
     binary: str = "rclone"
+    host_keys: Path | None = None
+    """The known_hosts file of an SFTP server."""
 
     def names(self) -> Sequence[str]:
         """List the file names; empty if the directory does not exist."""
@@ -91,6 +94,8 @@ class TargetDirectory:
         self, *arguments: str, stdin: bytes = b"", timeout: float = COPY_SECONDS
     ) -> subprocess.CompletedProcess[bytes]:
         command = [self.binary, *_OPTIONS, "--config", str(self.config), *arguments]
+        if self.host_keys:  # as a flag: rclone before 1.54 refuses it, but would ignore it in the configuration
+            command.append(f"--sftp-known-hosts-file={self.host_keys}")
         # Without the variables that could select other accounts than those in the inventory.
         env = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_"))}
         try:
@@ -101,8 +106,17 @@ class TargetDirectory:
     def _require_success(self, result: subprocess.CompletedProcess[bytes], what: str) -> str:
         if result.returncode != 0:
             lines = result.stderr.decode(errors="replace").strip().splitlines()
-            raise CommandFailed(f"backup target {self.name}: {what}", output="\n".join(lines[-3:]))
+            raise CommandFailed(
+                f"backup target {self.name}: {what}", output="\n".join(lines[-3:]), hint=self._hint(result.stderr)
+            )
         return result.stdout.decode(errors="replace")
+
+    def _hint(self, errors: bytes) -> str | None:
+        if b"unknown flag: --sftp-known" in errors:
+            return "rclone before 1.54 cannot check host keys: update it, or remove it so that kbootstrap gets its own"
+        if b"knownhosts: key" in errors:
+            return f"the server's host key is not in {self.host_keys}: if you trust it, put it there (ssh-keyscan)"
+        return None
 
 
 @contextmanager
@@ -120,13 +134,9 @@ def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[Targ
     with private_dir() as directory:
         config = directory / "rclone.conf"
         config.touch(mode=0o600)
-        known_hosts = {name: target.known_hosts for name, target in remote.items() if target.known_hosts}
-        for name, target in remote.items():
-            if target.has_host_key and name not in known_hosts:
-                message = f"the host key of the target {name} is not checked here: set its known_hosts in the inventory"
-                emit(Note(message, level="warning"))
-        config.write_bytes(rclone_config(settings, read_inventory_files(cluster), known_hosts) if remote else b"")
+        keys = {name: known_hosts(cluster.name, name, one, emit) for name, one in remote.items() if one.has_host_key}
+        config.write_bytes(rclone_config(settings, read_inventory_files(cluster), {}) if remote else b"")
         yield tuple(
-            TargetDirectory(name, remote_path(name, target, cluster.name), config, rclone)
+            TargetDirectory(name, remote_path(name, target, cluster.name), config, rclone, keys.get(name))
             for name, target in remote.items()
         )

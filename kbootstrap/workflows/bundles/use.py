@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from pathlib import Path
 
+from kbootstrap.artifacts.bundles.former_packages import unpack_former_packages
 from kbootstrap.artifacts.bundles.reading import Bundle, open_bundle
 from kbootstrap.artifacts.bundles.signature import verify_signature
 from kbootstrap.artifacts.catalogue import load_catalogue
@@ -33,13 +34,19 @@ def open_verified(path: Path, trusted: Sequence[str], emit: Sink) -> Bundle:
     return bundle
 
 
+def load_bundle(bundle: Bundle, emit: Sink) -> None:
+    """Copy a bundle's artifacts into the cache. Raises ArtifactError."""
+    bundle.load(default_cache(), emit)
+    unpack_former_packages(bundle.contents, default_cache(), emit)
+
+
 def use_bundle(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink) -> Cluster:
     """Load a bundle into the cache and return the cluster configured to use only its artifacts.
 
     Raises InvalidInput and ArtifactError, also if the bundle lacks an artifact.
     """
     bundle = open_verified(path, trusted, emit)
-    bundle.load(default_cache(), emit)
+    load_bundle(bundle, emit)
     versions = _other_versions(cluster, bundle, emit) | dict(cluster.settings.artifacts.versions.items())
     cluster = with_artifact_settings(cluster, source="cache", images="depot", packages="depot", versions=versions)
     try:

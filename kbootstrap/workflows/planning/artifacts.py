@@ -37,7 +37,7 @@ TEST_IMAGE = "agnhost"
 
 _CONTROL_PLANE = (
     *(binaries.APISERVER, binaries.CONTROLLER_MANAGER, binaries.SCHEDULER),
-    *(binaries.KUBECTL, binaries.HELM, binaries.CRANE),
+    *(binaries.KUBECTL, binaries.HELM, binaries.CRANE, binaries.REGISTRY, binaries.SYNCTHING),
 )
 _NODE = (
     *(binaries.CONTAINERD, binaries.RUNC, binaries.CRICTL, binaries.CNI_PLUGINS),
@@ -112,7 +112,8 @@ def with_artifact_settings(cluster: Cluster, **overrides: object) -> Cluster:
 def wanted_artifacts(cluster: Cluster, *more: str) -> tuple[ArtifactRef, ...]:
     """Return the catalog artifacts that the cluster's hosts run, plus those in `more`."""
     release, addons = release_of(cluster), cluster.settings.addons
-    return (*release.refs(), *map(release.ref, (*images(addons), *programs(addons), *more)))
+    optional = (*images(addons), *programs(addons), *binaries.optional_binaries(cluster), *more)
+    return (*release.refs(), *map(release.ref, optional))
 
 
 def needed_by(hosts: Collection[Host], wanted: Sequence[ArtifactRef]) -> list[ArtifactRef]:

@@ -11,6 +11,7 @@ from datetime import datetime, timedelta
 
 from tenacity import RetryError, Retrying, retry_if_not_result, stop_after_delay, wait_fixed
 
+from kbootstrap.components.binaries import REGISTRY
 from kbootstrap.components.host.system import REGISTRY_STORAGE
 from kbootstrap.components.registry import registry, replication
 from kbootstrap.engine.lock import hold_lock, new_owner
@@ -33,6 +34,8 @@ SYNC_SECONDS = 600.0
 SCAN_DELAY_SECONDS = 3.0
 """Syncthing scans changes after a delay of one second."""
 
+_REGISTRY = f'"$(command -v {REGISTRY.path()} || echo docker-registry)"'
+"""Until its next `up`, a cluster of an earlier release runs the distribution's package."""
 _BLOCK_PUSHES = (
     f"trap 'rm -f {registry.READ_ONLY_MARKER}' EXIT; touch {registry.READ_ONLY_MARKER} && echo closed && cat"
 )
@@ -55,7 +58,7 @@ def clean_registry(cluster: Cluster, emit: Sink, now: datetime, untagged: timede
         before = _size(first)
         if untagged is not None:
             _delete_untagged(first, now - untagged)
-        command = f"runuser -u {replication.USER} -- {registry.PROGRAM} garbage-collect {registry.CONFIG} >/dev/null"
+        command = f"runuser -u {replication.USER} -- {_REGISTRY} garbage-collect {registry.CONFIG} >/dev/null"
         first.run(command, timeout=COLLECT_SECONDS).require()
         _require_in_sync(connections)
         return before - _size(first)

@@ -22,6 +22,7 @@ from kbootstrap.components.host import system as host_files
 from kbootstrap.components.host.distro import NETWORK_MANAGER_FILE, RELOAD_NETWORK_MANAGER, RESTORE_SELINUX
 from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import PRESET
+from kbootstrap.components.monitoring.metrics import EXPORTER_HOME, EXPORTER_USER
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet
 from kbootstrap.components.node.network_policies import delete_ipsets, list_ipsets
 from kbootstrap.components.node.other_networks import (
@@ -302,6 +303,7 @@ def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
     """Return the steps that revert /etc/hosts, kernel and journal settings, system users, swap and OS packages."""
     kernel = (host_files.MODULES_FILE, host_files.SYSCTL_LINK, SYSCTL_FILE, flannel.OFFLOAD_RULE)
     files = (*kernel, host_files.JOURNAL_FILE, edge.ROTATION)
+    users = ((etcd.USER, etcd.DATA), (replication.USER, replication.DATA), (EXPORTER_USER, EXPORTER_HOME))
     steps: list[Step] = [
         *host_entries(""),
         _run_if_found(
@@ -315,7 +317,7 @@ def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
             f"ls {NETWORK_MANAGER_FILE}",
         ),
         RESTORE_SELINUX,
-        *(_remove_user(name, home) for name, home in ((etcd.USER, etcd.DATA), (replication.USER, replication.DATA))),
+        *(_remove_user(name, home) for name, home in users),
     ]
     if cluster.settings_for(host).host.swap == "disable":
         steps.append(

@@ -13,7 +13,9 @@ from kbootstrap.model.versions import Version
 def programs(name: str) -> dict[Version, Path]:
     """All cached versions that this machine can run, newest first. Skips the test if there is none."""
     root = default_cache().root
-    entries = [entry for entry in Index(root / "index.json").read().values() if entry.name == name]
+    entries = [
+        entry for entry in Index(root / "index.json").read().values() if entry.name == name and entry.kind != "package"
+    ]
     found = {
         Version.parse(entry.version): root / "sha256" / entry.sha256 for entry in entries if _is_native(root, entry)
     }

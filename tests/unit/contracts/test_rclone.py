@@ -13,7 +13,7 @@ import pytest
 from kbootstrap.components.control_plane.backup import rclone_config, script_variables
 from kbootstrap.errors import CommandFailed
 from kbootstrap.model.sections.backup import Backup
-from kbootstrap.workflows.backups.targets import TargetDirectory
+from kbootstrap.workflows.backups.targets import TargetDirectory, target_sources
 from tests.golden.contexts import cluster, ctx, host
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.transport.conftest import Server
@@ -34,6 +34,9 @@ def store() -> Iterator[str]:
             self.send_response(200 if there else 404)
             self.end_headers()
             self.wfile.write((found if there else missing).encode())
+
+        def do_HEAD(self) -> None:
+            self.send_error(404)
 
         def log_message(self, format: str, *args: object) -> None: ...
 
@@ -90,6 +93,25 @@ def test_an_sftp_server_keeps_its_host_key(make_server: Callable[..., Server], t
     code, _, errors = world.run("refresh")
     assert code == 1
     assert "vault cannot be read: the server's host key does not match those in" in errors
+
+
+def test_this_machine_checks_the_host_key_too(
+    make_server: Callable[..., Server], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    server = make_server(Subsystem="sftp internal-sftp")
+    options = {"host": "127.0.0.1", "port": str(server.port), "user": getpass.getuser(), "pin_host_key": "true"}
+    target = {"type": "sftp", "path": str(tmp_path), "options": {**options, "key_file": str(server.user_key)}}
+    of, notes = cluster((), {"backup": {"recipients": [RECIPIENT], "targets": {"vault": target}}}), []
+    with target_sources(of, notes.append) as (vault,):
+        assert list(vault.names()) == []
+    server.stop()
+    server.make_host_key()
+    server.start()
+    with target_sources(of, notes.append) as (vault,), pytest.raises(CommandFailed) as caught:
+        vault.names()
+    assert f"host key is not in {tmp_path}/state" in (caught.value.hint or "")
+    assert len(notes) == 1, "of the first contact"
 
 
 def test_images_are_backed_up_and_restored(tmp_path: Path) -> None:

@@ -32,6 +32,7 @@ from kbootstrap.steps.file import File
 from tests.debian_programs import unpacked
 from tests.golden.contexts import cluster, ctx
 from tests.unit.components.endpoint_world import until
+from tests.unit.contracts import cached
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
 pytestmark = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
@@ -95,7 +96,7 @@ class Registry:
 @pytest.fixture(scope="module")
 def registries() -> Iterator[tuple[Registry, Registry]]:
     """The registries of two control-plane hosts."""
-    programs = unpacked("docker-registry", "syncthing")
+    programs = _binary("registry", "docker-registry"), _binary("syncthing", "syncthing")
     roles = frozenset({Role.CONTROL_PLANE, Role.ETCD})
     members = tuple(Host(f"cp{number}", IPv4Address(f"{NET}.{number}"), roles) for number in (1, 2))
     settings = {"registry": {"users": {"ci": {"file": "/password"}}}}
@@ -106,7 +107,15 @@ def registries() -> Iterator[tuple[Registry, Registry]]:
         yield tuple(_run(at / member.name, cluster(members, settings), member, programs, stack) for member in members)
 
 
-def _run(at: Path, of, member: Host, programs: Path, stack: ExitStack) -> Registry:
+def _binary(name: str, package: str) -> Path:
+    """The pinned binary if it is cached, else Debian's, as in the bundles of earlier releases: a build is slow."""
+    try:
+        return cached.program(name)
+    except pytest.skip.Exception:
+        return unpacked(package) / "usr/bin" / package
+
+
+def _run(at: Path, of, member: Host, programs: tuple[Path, Path], stack: ExitStack) -> Registry:
     here = replace(ctx(of, member.name), now=datetime.now(UTC))
     user = pwd.getpwuid(os.getuid()).pw_name
     places = {
@@ -137,14 +146,15 @@ def _run(at: Path, of, member: Host, programs: Path, stack: ExitStack) -> Regist
         (at / f"{name}.crt").write_bytes(certificate)
         (at / f"{name}.key").write_bytes(key)
     subprocess.run(["bash", at / "config" / replication.PROGRAM.name, "prepare"], check=True)
-    syncthing = [programs / "usr/bin/syncthing", "serve", f"--config={at}/syncthing", f"--data={at}/data/known"]
+    syncthing = [programs[1], "serve", f"--config={at}/syncthing", f"--data={at}/data/known"]
     for command in (
-        [programs / "usr/bin/docker-registry", "serve", at / "config/registry.yaml"],
+        [programs[0], "serve", at / "config/registry.yaml"],
         [NGINX, "-c", at / "config/nginx.conf", "-g", "daemon off;"],
         [*syncthing, "--no-browser"],
     ):
         log = stack.enter_context((at / f"{Path(command[0]).name}.log").open("w"))
         environment = {**os.environ, "HOME": str(at), "STNORESTART": "1", "STNOUPGRADE": "1", "STNODEFAULTFOLDER": "1"}
+        environment["OTEL_TRACES_EXPORTER"] = "none"
         process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         stack.callback(process.wait, 20)
         stack.callback(process.terminate)
@@ -236,6 +246,14 @@ def test_a_returning_host_syncs_before_it_serves_clients(registries) -> None:
     peerless.write_text(program.read_text().replace("in-step() {", "in-step() { return 1;"))
     late = subprocess.run(["timeout", "3", "bash", peerless, "catch-up"], check=False)
     assert late.returncode == 124, "others are there, and have more"
+
+
+def test_hosts_without_a_connection_are_named(registries) -> None:
+    first, _ = registries
+    connected = ["bash", first.directory / "config" / replication.PROGRAM.name, "connected"]
+    until(lambda: subprocess.run([*connected, "cp2"], check=False).returncode == 0)
+    failed = subprocess.run([*connected, "cp2", "cp3"], capture_output=True, text=True, check=False)
+    assert (failed.returncode, failed.stdout) == (1, "the registry's images are not replicated to: cp3\n")
 
 
 def test_the_node_certificate_is_where_containerd_expects_it() -> None:
