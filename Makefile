@@ -77,7 +77,7 @@ unit: $(VENV)/.installed ## Run all unit and golden tests
 binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH) $(KUBERNETES)  # what runs beside it comes first
 	@chrt --idle 0 $(FETCH) $(NEWER)
-	@chrt --idle 0 $(FETCH) $(KUBERNETES) helm crane
+	@chrt --idle 0 $(FETCH) $(KUBERNETES) helm crane age
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
 	@$(BIN)/pytest --numprocesses=auto tests/unit/contracts
