@@ -272,7 +272,7 @@ SUITES = {
         versions=(NEWER,),
     ),
     "arm64": Suite(
-        "An emulated arm64 worker joins an amd64 control plane and is upgraded",
+        "An amd64 control plane, an emulated arm64 worker and a dnf worker are upgraded and verified",
         25,
         "arm64",
         versions=(NEWER,),

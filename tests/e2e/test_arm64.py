@@ -1,4 +1,4 @@
-"""An emulated arm64 worker with cgroup v2 joins an amd64 control plane, carries traffic and is upgraded."""
+"""One cluster of an amd64 Debian control plane, an emulated arm64 worker and a dnf worker, with settings by group."""
 
 import json
 from ipaddress import IPv4Network
@@ -14,16 +14,27 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.versions import DEFAULT, NEWER
 
-ARCHITECTURES = {"cp1": "amd64", "w1": "arm64"}
+ARCHITECTURES = {"cp1": "amd64", "w1": "arm64", "w2": "amd64"}
+GROUPS = {
+    "arm": {"hosts": ["w1"], "kubelet": {"config": {"maxPods": 30}}},
+    "rocky": {
+        "hosts": ["w2"],
+        "kubelet": {"config": {"maxPods": 60}},
+        "host": {"firewall": "manage", "selinux": "permissive"},
+    },
+}
 SECONDS = 3600
 """Timeout for a command. The worker is emulated, and the first run builds its binaries."""
 
 
 @pytest.fixture(scope="module")
 def mixed(beds: BedFactory) -> Bed:
-    spec = standard(name=f"{PREFIX}arm64", subnet=IPv4Network("198.18.164.0/24"), control_planes=1, workers=1)
+    subnet = IPv4Network("198.18.164.0/24")
+    spec = standard(name=f"{PREFIX}arm64", subnet=subnet, control_planes=1, workers=2, like=["w2=rhel"])
     worker = spec.hosts["w1"].model_copy(update={"vm": Hardware(memory=2048, arch="arm64")})
-    bed = beds(spec.model_copy(update={"hosts": {**spec.hosts, "w1": worker}}), {"timeouts": {"scale": 8}})
+    settings = {"timeouts": {"scale": 8}, "groups": GROUPS}
+    bed = beds(spec.model_copy(update={"hosts": {**spec.hosts, "w1": worker}}), settings)
+    bed.ssh("w2", "systemctl start firewalld; nm-online --wait-for-startup --quiet")
     bed.run("up", timeout=SECONDS).expect()
     return bed
 
@@ -34,7 +45,7 @@ def node_info(bed: Bed, key: str) -> dict[str, str]:
 
 
 def require_traffic(bed: Bed) -> None:
-    """Start a pod on each node, and have each ask the other for its name."""
+    """Start a pod on each node, and have the one on arm64 and the others ask each other for their names."""
     cluster = load_inventory(bed.inventory)
     with connect_reachable(cluster) as (connections, _), serve_image(cluster, connections, ignore) as image:
         for connection in connections.values():
@@ -50,7 +61,7 @@ def require_traffic(bed: Bed) -> None:
         return all(pod["status"]["phase"] == "Running" for pod in pods)
 
     wait_until(running, seconds=300, what="a pod runs on each node")
-    for source, target in (("w1", "cp1"), ("cp1", "w1")):
+    for source, target in (("w1", "cp1"), ("cp1", "w1"), ("w1", "w2"), ("w2", "w1")):
         dial = f"dial?request=hostname&protocol=http&host={addresses[target]}&port=8080"
         request = f"curl --silent --max-time 20 'http://{addresses[source]}:8080/{dial}'"
         wait_until(
@@ -61,10 +72,12 @@ def require_traffic(bed: Bed) -> None:
     bed.kubectl("delete pods --all --grace-period=1 --wait=false")
 
 
-def test_the_worker_is_ready(mixed: Bed) -> None:
+def test_the_nodes_are_ready_with_the_settings_of_their_groups(mixed: Bed) -> None:
     assert node_info(mixed, "architecture") == ARCHITECTURES
     assert mixed.ssh("w1", "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs"
     assert "libseccomp" in mixed.ssh("w1", "/opt/kbootstrap/runc/current/runc --version")
+    pods = "get nodes cp1 w1 w2 --output=jsonpath={..capacity.pods}"
+    assert mixed.kubectl(pods).split() == ["110", "30", "60"]
     mixed.require_converged()
 
 
@@ -78,3 +91,7 @@ def test_both_architectures_are_upgraded(mixed: Bed) -> None:
     assert node_info(mixed, "kubeletVersion") == dict.fromkeys(ARCHITECTURES, f"v{NEWER}")
     mixed.require_converged()
     require_traffic(mixed)
+
+
+def test_verify(mixed: Bed) -> None:
+    mixed.note(mixed.run("verify", timeout=SECONDS).expect(0, "tests passed").text)
