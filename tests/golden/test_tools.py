@@ -186,7 +186,7 @@ def keepalived_text(config: File) -> str:
     interface = next((name for _, name in socket.if_nameindex() if name != "lo"), None)
     if interface is None:
         pytest.skip("this machine has no network interface")
-    text = re.sub(r"interface \w+", f"interface {interface}", config.content.decode())
+    text = re.sub(r"(interface|dev) \w+", rf"\1 {interface}", config.content.decode())
     text = re.sub(r"lvs_sync_daemon \w+", f"lvs_sync_daemon {interface}", text)
     text = text.replace("script_user nobody nogroup", "script_user root")
     return re.sub(r'script "/opt[^"]*"', 'script "/bin/true"', text)

@@ -218,7 +218,7 @@ def test_the_router_id_comes_from_the_vip_unless_it_is_given() -> None:
     assert router_id(IPv4Address("10.0.1.0")) == 255
     given = text(keepalived.keepalived(ctx(TOPOLOGIES["five-etcd"], "cp1")), "keepalived.conf")
     assert "virtual_router_id 7" in given
-    assert "interface bond0" in given
+    assert "/32 dev bond0" in given
 
 
 def test_only_control_plane_hosts_hold_the_vip() -> None:
