@@ -63,8 +63,10 @@ def react(request: Request) -> Reaction:
 
 
 def test_every_request_is_recorded(tmp_path: Path) -> None:
-    with serving(tmp_path, react) as server:
-        recording = recorded(spec(server), 1.0)
+    recording, deadline = Recording(("new", "kept", "write"), replicas_wanted=1), time.monotonic() + 30
+    with serving(tmp_path, react) as server, probing(spec(server), recording):
+        while len(server.requests) < 120 and time.monotonic() < deadline:  # on a busy machine the prober backs off
+            time.sleep(0.1)
     samples, account = recording.samples(), recording.account
     for track in samples.tracks:
         requests = [one for one in server.requests if one.path == f"/{track.name}"]
