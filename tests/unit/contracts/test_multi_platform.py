@@ -3,7 +3,6 @@
 import json
 import socket
 import subprocess
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -47,8 +46,8 @@ def test_the_pushed_image_has_the_platforms_of_the_nodes(registry: str, tmp_path
     assert single.digest == crane("digest", f"{registry}/app:amd64").strip()
     assert cached_layouts(names, ["amd64"], cache) == (both, single)
 
-    with tarfile.open(both.archive.path) as archive:
-        archive.extractall(tmp_path / "layout", filter="data")
+    (tmp_path / "layout").mkdir()
+    subprocess.run(["tar", "-xf", both.archive.path, "-C", tmp_path / "layout"], check=True)
     crane("push", tmp_path / "layout", f"{registry}/copy:1")
     assert crane("digest", f"{registry}/copy:1").strip() == both.digest
     images = json.loads(crane("manifest", f"{registry}/copy:1"))["manifests"]

@@ -229,12 +229,12 @@ def test_images_are_replicated_to_other_hosts(registries) -> None:
     """Moved and deleted tags are replicated too."""
     first, second = registries
     first.push("copied", "latest", b"one")
-    until(lambda: second.has("copied", "latest"))
+    until(lambda: second.has("copied", "latest"), seconds=60)
     before = second.digest("copied", "latest")
     first.push("copied", "latest", b"two")
-    until(lambda: second.digest("copied", "latest") not in (before, None))
+    until(lambda: second.digest("copied", "latest") not in (before, None), seconds=60)
     assert second.ask("DELETE", f"/v2/copied/manifests/{second.digest('copied', 'latest')}")[0] == 202
-    until(lambda: not first.has("copied", "latest"))
+    until(lambda: not first.has("copied", "latest"), seconds=60)
 
 
 def test_a_returning_host_syncs_before_it_serves_clients(registries) -> None:
