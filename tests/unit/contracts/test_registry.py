@@ -127,6 +127,7 @@ def _run(at: Path, of, member: Host, programs: tuple[Path, Path], stack: ExitSta
         str(component.RUNTIME): f"{at}/run",
         str(component.DIRECTORY): f"{at}/config",
         str(replication.DATA): f"{at}/data",
+        f">{100 - replication.MAX_DISK_PERCENT}</minDiskFree>": ">0</minDiskFree>",  # this machine's disk may be fuller
         "user www-data;": f"user {user};",
         f"owner={replication.USER}": f"owner={user}",
     }
@@ -229,12 +230,12 @@ def test_images_are_replicated_to_other_hosts(registries) -> None:
     """Moved and deleted tags are replicated too."""
     first, second = registries
     first.push("copied", "latest", b"one")
-    until(lambda: second.has("copied", "latest"), seconds=60)
+    until(lambda: second.has("copied", "latest"), seconds=30)
     before = second.digest("copied", "latest")
     first.push("copied", "latest", b"two")
-    until(lambda: second.digest("copied", "latest") not in (before, None), seconds=60)
+    until(lambda: second.digest("copied", "latest") not in (before, None))
     assert second.ask("DELETE", f"/v2/copied/manifests/{second.digest('copied', 'latest')}")[0] == 202
-    until(lambda: not first.has("copied", "latest"), seconds=60)
+    until(lambda: not first.has("copied", "latest"))
 
 
 def test_a_returning_host_syncs_before_it_serves_clients(registries) -> None:
