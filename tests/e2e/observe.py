@@ -28,7 +28,7 @@ grep -l kbootstrap /etc/hosts /etc/systemd/system/* 2>/dev/null
 grep -oE '/(run/containerd|var/lib/kubelet/pods)/' /proc/mounts | sort -u
 ip -brief link | grep -oE '^(flannel|cni0)[^@ ]*'
 ls /run/netns 2>/dev/null | grep -o '^cni-' | sort -u
-ps -eo comm=,args= | grep -oE '^(etcd|kube|flanneld|nginx|keepalived)[^ ]*|/opt/kbootstrap/[^ ]*' | sort -u
+ps -eo comm=,args= | grep -oE '^(etcd|kube|flanneld|nginx|keepalived)[^ ]*|/opt/k[b]ootstrap/[^ ]*' | sort -u
 true"""
 
 
