@@ -53,14 +53,10 @@ def require_traffic(bed: Bed) -> None:
     for node in ARCHITECTURES:
         placement = json.dumps({"spec": {"nodeName": node, "tolerations": [{"operator": "Exists"}]}})
         bed.kubectl(f"run on-{node} --image={image.reference} --overrides='{placement}' -- netexec")
-    addresses = {}
-
-    def running() -> bool:
-        pods = json.loads(bed.kubectl("get pods --output=json"))["items"]
-        addresses.update({pod["spec"]["nodeName"]: pod["status"].get("podIP") for pod in pods})
-        return all(pod["status"]["phase"] == "Running" for pod in pods)
-
-    wait_until(running, seconds=300, what="a pod runs on each node")
+    ready = "kubectl wait --for=condition=Ready pods --all --timeout=600s || { kubectl describe pods; false; }"
+    bed.ssh("cp1", ready, timeout=660)
+    pods = json.loads(bed.kubectl("get pods --output=json"))["items"]
+    addresses = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in pods}
     for source, target in (("w1", "cp1"), ("cp1", "w1"), ("w1", "w2"), ("w2", "w1")):
         dial = f"dial?request=hostname&protocol=http&host={addresses[target]}&port=8080"
         request = f"curl --silent --max-time 20 'http://{addresses[source]}:8080/{dial}'"
@@ -69,7 +65,7 @@ def require_traffic(bed: Bed) -> None:
             seconds=120,
             what=f"the pod on {source} reaches the one on {target}",
         )
-    bed.kubectl("delete pods --all --grace-period=1 --wait=false")
+    bed.ssh("cp1", "kubectl delete pods --all --grace-period=1", timeout=300)
 
 
 def test_the_nodes_are_ready_with_the_settings_of_their_groups(mixed: Bed) -> None:
