@@ -69,4 +69,4 @@ def test_up_names_a_host_that_gets_no_copies(bed: Bed) -> None:
     rules = "type filter hook input priority 0; tcp dport 22000 drop; tcp sport 22000 drop;"
     bed.ssh("cp3", "nft -f -", stdin=f"table inet blocked {{\nchain input {{ {rules} }}\n}}\n")
     bed.ssh("cp1", f"systemctl restart {COPIES}")
-    bed.run("up").expect(1, "images are not replicated to: cp3", "22000")
+    bed.run("up").expect(7, "images are not replicated to: cp3", "22000")
