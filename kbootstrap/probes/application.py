@@ -2,9 +2,9 @@
 
 import http.client
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 from typing import Any
 
@@ -22,6 +22,7 @@ LABEL = "kbootstrap.io/probe"
 OWNER = "kbootstrap-probe"
 
 NAMESPACES = "/api/v1/namespaces"
+NODES = "/api/v1/nodes"
 
 NAME = "application"
 """The name of the Deployment and the other objects, and the value of their `app` label."""
@@ -49,7 +50,7 @@ INTERVAL = 0.2
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """The settings of the test application that probes request. With one worker, it may also run on control planes.
+    """The settings of the test application that probes request.
 
     `ingress_classes` are the classes of the controllers that route requests to it by hostname.
     """
@@ -92,6 +93,26 @@ class ProbeNamespace:
     def pods(self) -> str:
         """The API path of the application's pods."""
         return f"{NAMESPACES}/{self.namespace}/pods?labelSelector=app%3D{NAME}"
+
+
+def fit_to_nodes(application: Application, nodes: Sequence[Object], drains: Sequence[Collection[str]]) -> Application:
+    """Adapt the application so that its budget cannot block a drain, of one node or of a batch in `drains`.
+
+    If the untainted nodes do not suffice, it tolerates the control plane. If that does not either, it has no budget.
+    """
+
+    def survives(*tolerated: str) -> bool:
+        usable = {node["metadata"]["name"] for node in nodes if _taints(node) <= {*tolerated}}
+        usable -= {*application.avoided_nodes}
+        return len(usable) > 1 and all(usable - {*batch} for batch in drains)
+
+    budget = application.ready_always if survives(application.control_plane_taint) else 0
+    return replace(application, on_control_plane=not survives(), ready_always=budget)
+
+
+def _taints(node: Object) -> set[str]:
+    """The keys of the taints that keep pods off a node. Cordoned and unready nodes have such taints too."""
+    return {taint["key"] for taint in node["spec"].get("taints", ()) if taint["effect"] != "PreferNoSchedule"}
 
 
 @contextmanager

@@ -32,7 +32,7 @@ PACKAGES = "{name: packages, description: the packages alone, phases: [{phase: p
 
 @pytest.fixture(scope="module")
 def bed(beds: BedFactory) -> Iterator[Bed]:
-    spec = standard(name=f"{PREFIX}laptop", subnet=IPv4Network("198.18.187.0/24"), control_planes=1, workers=0)
+    spec = standard(name=f"{PREFIX}laptop", subnet=IPv4Network("198.18.188.0/24"), control_planes=1, workers=0)
     roots = beds(spec, {"backup": {"recipients": [str(KEY.to_public())]}, "timeouts": {"scale": 4}})
     # Real hosts install these themselves. A lab host has no package sources, and the stand-in no apt.
     (roots.directory / "packages.yml").write_text(PACKAGES)
@@ -79,8 +79,9 @@ def test_restore_checks_the_snapshot_locally(bed: Bed) -> None:
     assert bed.kubectl("get secret kept --output=name") == "secret/kept"
 
 
-def test_upgrade(bed: Bed) -> None:
-    bed.run("upgrade", "--to", NEWER).expect()
+def test_the_only_node_is_upgraded(bed: Bed) -> None:
+    upgraded = bed.run("upgrade", "--to", NEWER).expect(7, "tests passed")  # 7: clients noticed
+    assert "applications will be down" in words(upgraded)
     assert f"v{NEWER}" in bed.kubectl("get nodes")
     assert objects(bed) == ["kustomize", "helm"]
     bed.require_converged()

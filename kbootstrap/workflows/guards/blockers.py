@@ -97,6 +97,17 @@ def budget_blockers(workload: Workload, nodes: Collection[str]) -> list[Problem]
     return [*_budgets(permanent, pods), *_overlapping_budgets(workload.budgets, pods)]
 
 
+def only_node_blockers(workload: Workload, node: str) -> Iterator[Problem]:
+    """Report the PodDisruptionBudgets that allow some evictions from a cluster's only node, but never the last."""
+    pods = workload.evicted_from({node})
+    for budget in workload.budgets:
+        if budget.allowed and budget.desired and any(budget.covers(pod) for pod in pods):
+            yield Problem(
+                f"PodDisruptionBudget {budget.description}, but {node} is the only node",
+                hint="add a node, or accept the outage: set `minAvailable: 0` or delete the budget",
+            )
+
+
 def transient_blockers(workload: Workload, batches: Sequence[Collection[str]]) -> list[Problem]:
     """Report what currently blocks the drains, given that the nodes of a batch are drained together."""
     pods = workload.evicted_from({node for batch in batches for node in batch})

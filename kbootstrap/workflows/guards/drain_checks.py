@@ -15,6 +15,7 @@ from kbootstrap.workflows.guards.blockers import (
     Workload,
     budget_blockers,
     data_loss_blockers,
+    only_node_blockers,
     read_workload,
     transient_blockers,
     wait_for_blockers,
@@ -69,6 +70,7 @@ def drain_blockers(
         permanent = [
             *data_loss_blockers(workload, drains.names, drains.allowed),
             *budget_blockers(workload, drains.names),
+            *(only_node_blockers(workload, *drains.names) if len(cluster.nodes) == 1 else ()),
         ]
         return permanent, transient_blockers(workload, drains.nodes)
 

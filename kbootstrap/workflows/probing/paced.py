@@ -16,20 +16,19 @@ from kbootstrap.probes.pace import (
     was_delayed,
 )
 from kbootstrap.probes.recording import Recording
-from kbootstrap.probes.spec import RATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 
 
 @contextmanager
 def probe_paced(
-    cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, rate: float | None
+    cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, settings: ProbeSettings
 ) -> Iterator[Recording]:
-    """Probe the cluster's availability at up to `rate` requests per second; measure a baseline before yielding.
+    """Probe the cluster's availability at up to the settings' rate; measure a baseline before yielding.
 
     If responses stay slow or requests could not be sent, the recording explains why failures are inconclusive.
     """
-    with probe_cluster(cluster, connections, emit, ProbeSettings(rate=rate or RATE)) as recording:
+    with probe_cluster(cluster, connections, emit, settings) as recording:
         if not recording.unclear:
             time.sleep(BASELINE_SECONDS)
             if slowest := wait_until_fast(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_TIMEOUT):

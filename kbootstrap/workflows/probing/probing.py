@@ -16,10 +16,12 @@ from kbootstrap.probes import kinds
 from kbootstrap.probes.api import Api
 from kbootstrap.probes.application import (
     HOST,
+    NODES,
     PREFIX,
     Application,
     ProbeNamespace,
     deployed_application,
+    fit_to_nodes,
     wait_until_responding,
 )
 from kbootstrap.probes.application import NAME as APPLICATION
@@ -50,9 +52,6 @@ from kbootstrap.workflows.probing.routes import TUNNEL_RATE, Entry, Origin, Rout
 USER = CertificateSpec("kbootstrap-probe", ("system:masters",), client=True)
 """The probes' identity in the audit log. The group bypasses RBAC."""
 
-REPLICA_HOSTS = 2
-"""Workers needed to keep the application available while one of them is drained."""
-
 CONFIG_MAP = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "{name}"}})
 
 WRITE_NEW_RATE = 10.0
@@ -79,6 +78,7 @@ class ProbeSettings:
 
     `fault_hosts` returns the hosts where a fault will be injected. It is called once the application runs, before the
     first request. If there are alternatives, no requests are sent from these workers or to these etcd members.
+    `drains` are the batches of nodes that will be drained together.
     """
 
     rate: float = RATE
@@ -94,6 +94,7 @@ class ProbeSettings:
     """A constant rate for the direct writes to etcd, without ramp-up or backoff; 0 paces them like the other probes."""
     worker_rate: float = 0.0
     fault_hosts: Callable[[], Collection[str]] = tuple
+    drains: Sequence[Collection[str]] = ()
     readers: Mapping[str, Reader] = field(default_factory=dict)
 
 
@@ -113,7 +114,10 @@ def probe_cluster(
         endpoint = routes.endpoint()
         credentials = issue_credentials(_control_plane(cluster, connections), CLUSTER_CA, USER, cluster.endpoint_host)
         api = Api(endpoint, credentials)
-        application = _application(cluster, connections, emit)
+        nodes = api.get(NODES, resourceVersion="0")["items"] or ()
+        application = fit_to_nodes(_application(cluster, connections, emit), nodes, settings.drains)
+        if not application.ready_always and settings.drains:
+            emit(Note("no other node can take the pods of a drained one: applications will be down", level="warning"))
         stage = stack.enter_context(deployed_application(api, application, f"{PREFIX}-{secrets.token_hex(3)}", emit))
         ports = routes.to_application(settings.entry, stage.node_port)
         wait_until_responding(ports, application.path, cluster.settings.timeouts.scale)
@@ -167,12 +171,9 @@ def _application(cluster: Cluster, connections: Mapping[str, Connection], emit: 
             {node.name: connections[node.name] for node in cluster.nodes if node.name in connections},
             lambda _, connection: image.import_on(connection),
         )
-    workers = [host for host in cluster.nodes if host.is_worker and host.name in connections]
     others = tuple(node.name for node in cluster.nodes if node.name not in connections)
     classes = tuple(cluster_wide_controllers(cluster.settings.addons))
-    return Application(
-        image.reference, on_control_plane=len(workers) < REPLICA_HOSTS, ingress_classes=classes, avoided_nodes=others
-    )
+    return Application(image.reference, ingress_classes=classes, avoided_nodes=others)
 
 
 def _request_probes(origin: Origin, stage: ProbeNamespace, rate: float) -> Iterator[Probe]:

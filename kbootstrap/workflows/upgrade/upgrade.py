@@ -22,6 +22,7 @@ from kbootstrap.model.sections.addons import incompatible_addons
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.edit import text_with_version
 from kbootstrap.probes.recording import Observation
+from kbootstrap.probes.spec import RATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import execute_plan, locked_run
 from kbootstrap.workflows.converge.away import (
@@ -61,6 +62,7 @@ from kbootstrap.workflows.guards.drain_checks import (
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning.planner import PlanContext, build_plan
 from kbootstrap.workflows.probing.paced import probe_paced
+from kbootstrap.workflows.probing.probing import ProbeSettings
 
 DRAIN_GUARDS = frozenset({DRAINED, "out-of-balancers"})
 """The guards that `--no-drain` skips."""
@@ -149,13 +151,15 @@ def upgrade(cluster: Cluster, options: UpgradeOptions, emit: Sink) -> UpgradeRes
     ):
         connections = hosts.connections
         rollout, plan_ctx, target = _prepare(hosts, options, run.emit)
-        require_drains(cluster, connections, _drains(rollout, options), run.emit)
+        drains = _drains(rollout, options)
+        require_drains(cluster, connections, drains, run.emit)
         run.owner, run.allowed = replace(owner, command=rollout.route.command), options.allowed
         run.skipped_guards = frozenset() if options.drain else DRAIN_GUARDS
         if not (options.probes and rollout.plan.changes):
             return UpgradeResult(owner.run, replace(rollout, plan=execute_plan(target, connections, plan_ctx, run)))
         failure: KbootstrapError | None = None
-        with probe_paced(target, connections, run.emit, options.rate) as recording:
+        settings = ProbeSettings(rate=options.rate or RATE, drains=drains.nodes)
+        with probe_paced(target, connections, run.emit, settings) as recording:
             try:
                 watched = replace(run, emit=recording.watch(run.emit))
                 rollout = replace(rollout, plan=execute_plan(target, connections, plan_ctx, watched))

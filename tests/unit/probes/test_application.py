@@ -17,6 +17,7 @@ from kbootstrap.probes.application import (
     Application,
     ProbeNamespace,
     deployed_application,
+    fit_to_nodes,
     manifests,
     wait_until_responding,
 )
@@ -29,6 +30,31 @@ APPLICATION = Application("registry.k8s.io/agnhost:1")
 
 def by_kind(made: Application) -> dict[str, dict]:  # type: ignore[type-arg]
     return {item["kind"]: item for item in manifests(made)}
+
+
+CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
+
+
+def node(name, *taints, effect="NoSchedule"):
+    return {"metadata": {"name": name}, "spec": {"taints": [{"key": key, "effect": effect} for key in taints]}}
+
+
+@pytest.mark.parametrize(
+    ("nodes", "drains", "tolerates", "budget"),
+    [
+        ([node("cp1", CONTROL_PLANE), node("w1"), node("w2")], [["w1"], ["w2"]], False, 1),
+        ([node("w1"), node("w2", "spot", effect="PreferNoSchedule")], [], False, 1),
+        ([node("cp1", CONTROL_PLANE), node("w1")], [], True, 1),
+        ([node("cp1", CONTROL_PLANE), node("w1"), node("w2", "gpu")], [], True, 1),
+        ([node("cp1", CONTROL_PLANE), node("w1"), node("away")], [], True, 1),
+        ([node("cp1", CONTROL_PLANE), node("w1"), node("w2")], [["w1", "w2"]], True, 1),
+        ([node("cp1")], [["cp1"]], True, 0),
+        ([node("cp1", CONTROL_PLANE, "node.kubernetes.io/unschedulable"), node("w1")], [], True, 0),
+    ],
+)
+def test_the_budget_never_blocks_a_drain(nodes, drains, tolerates, budget) -> None:
+    fitted = fit_to_nodes(replace(APPLICATION, avoided_nodes=("away",)), nodes, drains)
+    assert (fitted.on_control_plane, fitted.ready_always) == (tolerates, budget)
 
 
 def test_every_selector_finds_the_pods() -> None:

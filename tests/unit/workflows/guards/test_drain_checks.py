@@ -1,6 +1,7 @@
 """All blockers of a run's drains are reported together, before the first drain."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 import pytest
 
@@ -61,6 +62,17 @@ def test_permanent_blockers_are_not_waited_for(pods: str, budgets: list[Object])
     with pytest.raises(PreflightFailed):
         require(stage)
     assert len(stage.hosts["cp1"].ran) == 1
+
+
+def test_a_budget_that_needs_a_pod_blocks_only_the_last_node() -> None:
+    stage = Stage(VIP)
+    expect_workload(stage.hosts["cp1"], pod("web-1", node="cp1"), [budget("web", "web", 1, healthy=3)])
+    require(stage, Drains([{"cp1"}]))
+    with pytest.raises(PreflightFailed) as caught:
+        require_drains(replace(VIP, hosts=VIP.hosts[:1]), stage.hosts, Drains([{"cp1"}]), stage.events.append)
+    assert [problem.message for problem in caught.value.problems] == [
+        "PodDisruptionBudget default/web needs 2 healthy pods and has 3, but cp1 is the only node"
+    ]
 
 
 def test_nodes_without_pods_have_no_blockers() -> None:

@@ -39,18 +39,18 @@ class Hosts:
     def quick(self, *_: object) -> Jitter | None:
         return None if self.rates[-1] <= self.bear else Jitter("api-new", 0.1, 0.4, 1.0)
 
-    def upgrade(self, rate: float | None = None) -> str:
+    def upgrade(self, rate: float = 50) -> str:
         """Why failures would be inconclusive."""
-        with probe_paced(TOPOLOGIES["vip"], {}, self.events.append, rate) as recording:
+        with probe_paced(TOPOLOGIES["vip"], {}, self.events.append, ProbeSettings(rate)) as recording:
             self.events.append(Note("the work"))
             self.rates.append(recording.limit)
         return recording.observation().unclear
 
 
-@pytest.mark.parametrize(("rate", "ceiling"), [(None, 50), (15, 15)])
-def test_fast_hosts_are_measured(rate: float | None, ceiling: float, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("rate", [50, 15])
+def test_fast_hosts_are_measured(rate: float, monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, 50)
-    assert (hosts.upgrade(rate), hosts.rates) == ("", [ceiling, ceiling])
+    assert (hosts.upgrade(rate), hosts.rates) == ("", [rate, rate])
     assert hosts.events == [Note("the work")]
 
 

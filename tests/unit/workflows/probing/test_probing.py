@@ -26,6 +26,7 @@ from kbootstrap.workflows.probing.image import Image
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.fakes import FakeConnection
 from tests.unit.probes.server import OK, Reaction, Request, Server, answer, serving
+from tests.unit.probes.test_application import CONTROL_PLANE, node
 from tests.unit.workflows.looks import cluster
 
 POD = {"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}
@@ -60,6 +61,8 @@ class FakeCluster:
             return OK
         if path in self.deleted:
             return Reaction(answer("404 Not Found"))
+        if path.endswith("/nodes"):
+            return json_response({"items": [node("cp1", CONTROL_PLANE), node("w1")]})
         if path.endswith("/pods"):
             return json_response({"items": [POD] * self.ready})
         if path.endswith("/configmaps"):
@@ -255,10 +258,14 @@ def test_without_a_control_plane_host_there_is_no_certificate(world: World) -> N
         run(world)
 
 
-def test_with_one_worker_the_application_may_run_on_control_plane_hosts(world: World) -> None:
-    run(world)
-    request = [one for one in world.api.requests if one.method == "PATCH" and "/deployments/" in one.path]
-    assert b"tolerations" in request[0].body
+@pytest.mark.parametrize(("drained", "budget"), [(("w1",), 1), (("cp1", "w1"), 0)])
+def test_the_application_fits_the_nodes_in_the_api(drained: tuple[str, ...], budget: int, world: World) -> None:
+    run(world, replace(SETTINGS, drains=[drained]))
+    applied = [json.loads(one.body) for one in world.api.requests if one.method == "PATCH"]
+    specs = {one["kind"]: one.get("spec") for one in applied}
+    assert "tolerations" in specs["Deployment"]["template"]["spec"]
+    assert specs["PodDisruptionBudget"]["minAvailable"] == budget
+    assert ("applications will be down" in str(world.events)) == (not budget)
 
 
 @pytest.mark.parametrize(("connected", "avoided"), [(("w1", "w2"), ()), (("w1",), ("w2",))])
@@ -268,7 +275,7 @@ def test_the_application_avoids_nodes_without_a_connection(
     cluster = with_workers(world.cluster)
     names = (*(host.name for host in cluster.control_planes), *connected)
     application = probing._application(cluster, dict.fromkeys(names, world.connections["w1"]), world.events.append)
-    assert (application.avoided_nodes, application.on_control_plane) == (avoided, bool(avoided))
+    assert application.avoided_nodes == avoided
     assert ("nodeAffinity" in manifests(application)[0]["spec"]["template"]["spec"]["affinity"]) == bool(avoided)
 
 
