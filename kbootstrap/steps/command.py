@@ -26,3 +26,9 @@ class Command:
         if seen[Succeeds(self.unless)] and not any(path in touched for path in self.inputs):
             return None
         return Change(self.title, self.script, fingerprint("command", self.script), diff=self.script)
+
+
+def after_change(title: str, script: str, file: PurePosixPath, stamp: PurePosixPath) -> Command:
+    """Return a command that runs whenever `file` differs from `stamp`, the copy that its last run made."""
+    copy = f"mkdir -p {stamp.parent}\ncp {file} {stamp}"
+    return Command(title, f"{script}\n{copy}", unless=f"cmp -s {file} {stamp}", inputs=(file,))

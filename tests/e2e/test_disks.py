@@ -50,7 +50,7 @@ def require_marker(bed: Bed) -> None:
 
 @pytest.fixture(scope="module")
 def bed(beds: BedFactory) -> Bed:
-    spec = standard(name=f"{PREFIX}disks", subnet=IPv4Network("198.18.171.0/24"), workers=1)
+    spec = standard(name=f"{PREFIX}disks", subnet=IPv4Network("198.18.173.0/24"), workers=1)
     eviction = {"nodefs.available": "50Mi", "imagefs.available": "50Mi"}  # the lab's thresholds are the size of DISK
     settings = {"backup": {"recipients": [str(KEY.to_public())]}, "kubelet": {"config": {"evictionHard": eviction}}}
     made = beds(spec, settings)

@@ -19,7 +19,7 @@ SERVICES = "systemctl is-active firewalld NetworkManager"
 
 @pytest.fixture(scope="module")
 def bed(beds: BedFactory) -> Bed:
-    subnet = IPv4Network("198.18.171.0/24")
+    subnet = IPv4Network("198.18.172.0/24")
     spec = standard(name=f"{PREFIX}rhel", subnet=subnet, control_planes=1, workers=1, like=[f"{ROCKY}=rhel"])
     with_sudo = spec.hosts[ROCKY].model_copy(update={"login": "admin"})
     settings = {"host": {"firewall": "manage", "selinux": "permissive"}}

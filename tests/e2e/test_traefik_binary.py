@@ -189,10 +189,10 @@ def installed(apiserver: Apiserver, tmp_path_factory: pytest.TempPathFactory) ->
 def _unpack(directory: Path) -> None:
     """Extract the binary from the cached image."""
     with tarfile.open(program("traefik")) as image:
-        image.extractall(directory / "image", filter="data")
-    [layer] = (directory / "image").glob("*/layer.tar")
-    with tarfile.open(layer) as files:
-        files.extract("traefik", directory, filter="data")
+        [layer] = (name for name in image.getnames() if name.endswith("/layer.tar"))
+        with tarfile.open(fileobj=image.extractfile(layer)) as files:
+            (directory / "traefik").write_bytes(files.extractfile("traefik").read())
+    (directory / "traefik").chmod(0o755)
 
 
 def test_it_is_ready_when_it_knows_the_ingresses(installed: Installed) -> None:

@@ -5,7 +5,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.system.paths import STATE_DIR
-from kbootstrap.steps.command import Command
+from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.package import InstallModules
 from kbootstrap.steps.step import Step
@@ -53,11 +53,11 @@ def prepare_distro(ctx: HostContext, modules: Sequence[str]) -> list[Step]:
         steps += [
             Directory(NETWORK_MANAGER_FILE.parent),
             File(NETWORK_MANAGER_FILE, f"[keyfile]\nunmanaged-devices+={devices}\n".encode()),
-            Command(
+            after_change(
                 "reload NetworkManager's configuration",
-                f"{RELOAD_NETWORK_MANAGER}\ninstall -D -m 644 {NETWORK_MANAGER_FILE} {_NETWORK_MANAGER_STAMP}",
-                unless=f"cmp -s {NETWORK_MANAGER_FILE} {_NETWORK_MANAGER_STAMP}",
-                inputs=(NETWORK_MANAGER_FILE,),
+                RELOAD_NETWORK_MANAGER,
+                NETWORK_MANAGER_FILE,
+                _NETWORK_MANAGER_STAMP,
             ),
         ]
     return steps

@@ -10,7 +10,7 @@ from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
 from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.steps.command import Command
+from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.reboot import Reboot
 from kbootstrap.steps.step import Step
@@ -209,12 +209,7 @@ def _journal(max_use: str) -> list[Step]:
         Directory(JOURNAL_FILE.parent),
         File(JOURNAL_FILE, f"[Journal]\nSystemMaxUse={max_use}\n".encode()),
         # journald cannot be reloaded and its unit cannot be enabled, so a Unit step does not fit.
-        Command(
-            "restart systemd-journald",
-            f"systemctl restart systemd-journald\nmkdir -p {JOURNAL_STAMP.parent}\ncp {JOURNAL_FILE} {JOURNAL_STAMP}",
-            unless=f"cmp -s {JOURNAL_FILE} {JOURNAL_STAMP}",
-            inputs=(JOURNAL_FILE,),
-        ),
+        after_change("restart systemd-journald", "systemctl restart systemd-journald", JOURNAL_FILE, JOURNAL_STAMP),
     ]
 
 
