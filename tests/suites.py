@@ -11,6 +11,7 @@ from tests.e2e.versions import NEWER, PATH
 TESTS = Path(__file__).parent
 
 MAX_MINUTES = 30
+"""For every suite but `arm64`, whose emulated CPU sets its pace."""
 
 BACKUPS = ("age", "rclone")
 REGISTRY = ("registry", "syncthing", "crane")
@@ -273,7 +274,7 @@ SUITES = {
     ),
     "arm64": Suite(
         "An amd64 control plane, an emulated arm64 worker and a dnf worker are upgraded and verified",
-        25,
+        50,
         "arm64",
         versions=(NEWER,),
         packages=("qemu-system-arm", "gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"),
