@@ -27,7 +27,7 @@ class DisruptionBudget:
 
     def covers(self, pod: PodState) -> bool:
         """Whether this PodDisruptionBudget selects the pod."""
-        return pod.namespace == self.namespace and selects(self.selector, pod.label_values)
+        return pod.namespace == self.namespace and selects(self.selector, pod.labels)
 
     def blocks_eviction(self, pod: PodState) -> bool:
         """Whether the API would refuse to evict the pod now. Mirrors the logic of the eviction subresource."""

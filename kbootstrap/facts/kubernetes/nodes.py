@@ -93,13 +93,27 @@ class ApiState(CommandFact[ApiView | None]):
         found = {response.get("kind"): response for response in parse_responses(output)}
         if not {"NodeList", "LeaseList"} <= found.keys():
             return None
-        services = map(_unavailable_service, items(found.get("APIServiceList", {})))
         return ApiView(
             nodes=tuple(map(_parse_node, items(found["NodeList"]))),
             leases=tuple(map(_parse_lease, items(found["LeaseList"]))),
-            unavailable_services=tuple(service for service in services if service is not None),
+            unavailable_services=_unavailable_services(found.get("APIServiceList", {})),
             dns=replicas(found["Deployment"]) if "Deployment" in found else None,
         )
+
+
+@dataclass(frozen=True, slots=True)
+class UnavailableServices(CommandFact[tuple[ApiService, ...] | None]):
+    """The APIServices that are not available; None without an API response. Read on a control-plane host."""
+
+    concurrent = True
+    command = request_script([_API_SERVICES], retry=True)
+
+    def value(self, output: bytes) -> tuple[ApiService, ...] | None:
+        return next(map(_unavailable_services, parse_responses(output)), None)
+
+
+def _unavailable_services(response: Mapping[str, Any]) -> tuple[ApiService, ...]:
+    return tuple(filter(None, map(_unavailable_service, items(response))))
 
 
 def _parse_node(node: Mapping[str, Any]) -> NodeState:

@@ -1,27 +1,31 @@
-"""The health of the cluster's pods."""
+"""The health of pods, selected on the server so that the cost does not grow with the cluster."""
 
-import json
+import base64
+import gzip
+import io
+import zlib
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
+from typing import Any
+from urllib.parse import urlencode
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.grouping import grouped
 
-_FIELDS = (
-    ".metadata.namespace",
-    ".metadata.name",
-    ".metadata.ownerReferences[?(@.controller==true)].kind",
-    ".metadata.ownerReferences[?(@.controller==true)].name",
-    ".spec.nodeName",
-    ".status.phase",
-    ".metadata.deletionTimestamp",
-    '.status.conditions[?(@.type=="Ready")].status',
-    ".status.containerStatuses[*].state.waiting.reason",
-    ".metadata.labels",
-    ".spec.volumes[?(@.emptyDir)].name",
-)
-_JSONPATH = "{range .items[*]}" + '{"\\t"}'.join(f"{{{field}}}" for field in _FIELDS) + '{"\\n"}{end}'
-_END = "complete"
+ALL_PODS = "/api/v1/pods"
+
+LIST_SECONDS = 45
+"""Timeout for all queries together, before scaling. Shorter than the timeout for a batch of facts."""
+
+UNDRAINED_KINDS = ("DaemonSet", "Node")
+"""Owner kinds whose pods are not evicted: a DaemonSet recreates them at once; mirror pods (Node) come from files."""
+
+_TEMPLATE_HASH = "pod-template-hash"
+"""The label that the pods of one ReplicaSet of a Deployment share."""
+_DAEMON_GENERATION = "pod-template-generation"
+"""A label of the pods of DaemonSets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,15 +40,14 @@ class PodState:
     terminating: bool
     ready: bool
     waiting: str
-    labels: str
-    """The labels as JSON."""
+    labels: Mapping[str, str]
     empty_dirs: str = ""
     """The names of the pod's emptyDir volumes."""
 
     @property
-    def label_values(self) -> Mapping[str, str]:
-        """The pod's labels, parsed from JSON."""
-        return dict(json.loads(self.labels))
+    def is_evictable(self) -> bool:
+        """Whether a drain of its node evicts the pod. Terminating and finished pods do not count."""
+        return self.owner.partition(" ")[0] not in UNDRAINED_KINDS and not (self.terminating or self.has_ended)
 
     @property
     def has_ended(self) -> bool:
@@ -69,38 +72,67 @@ class PodState:
 
 @dataclass(frozen=True, slots=True)
 class PodStates(CommandFact[tuple[PodState, ...] | None]):
-    """All pods; None if the API did not respond. `kubectl` is a command preconfigured with a kubeconfig."""
+    """The pods that any of the `queries` lists; None unless the API answered all. Read on a control-plane host."""
 
     concurrent = True
 
-    kubectl: str
+    queries: tuple[str, ...]
 
     @property
     def command(self) -> str:
-        return f"{self.kubectl} get pods --all-namespaces --output=jsonpath='{_JSONPATH}' && echo {_END}"
+        # A consistent read waits for the watch cache to catch up with etcd, so only the first query needs to.
+        first, *others = self.queries
+        cached = (f"{query}{'&' if '?' in query else '?'}resourceVersion=0" for query in others)
+        return f"(\n{request_script([first, *cached], retry=True, seconds=LIST_SECONDS)}) | gzip -1 | base64"
 
     def value(self, output: bytes) -> tuple[PodState, ...] | None:
-        lines = output.decode(errors="replace").splitlines()
-        if not lines or lines[-1] != _END:
+        try:
+            with gzip.open(io.BytesIO(base64.b64decode(output))) as lines:
+                lists = [[*map(_parse_pod, items(response))] for line in lines for response in parse_responses(line)]
+        except (ValueError, OSError, EOFError, zlib.error):
             return None
-        rows = (line.split("\t") for line in lines if line.count("\t") == len(_FIELDS) - 1)
-        return tuple(_parse_pod(row) for row in rows)
+        if len(lists) != len(self.queries):
+            return None
+        return tuple({(pod.namespace, pod.name): pod for pods in lists for pod in pods}.values())
 
 
-def _parse_pod(row: list[str]) -> PodState:
-    namespace, name, kind, owner, node, phase, deleted, ready, waiting, labels, empty_dirs = row
+def _parse_pod(item: Mapping[str, Any]) -> PodState:
+    metadata, spec, status = item["metadata"], item["spec"], item.get("status", {})
+    owners = (f"{one['kind']} {one['name']}" for one in metadata.get("ownerReferences", ()) if one.get("controller"))
+    waiting = (one.get("state", {}).get("waiting", {}).get("reason") for one in status.get("containerStatuses", ()))
     return PodState(
-        namespace=namespace,
-        name=name,
-        owner=f"{kind} {owner}" if kind else f"Pod {name}",
-        node=node,
-        phase=phase,
-        terminating=bool(deleted),
-        ready=ready == "True",
-        waiting=waiting,
-        labels=labels or "{}",
-        empty_dirs=empty_dirs,
+        namespace=metadata["namespace"],
+        name=metadata["name"],
+        owner=next(owners, f"Pod {metadata['name']}"),
+        node=spec.get("nodeName", ""),
+        phase=status.get("phase", ""),
+        terminating="deletionTimestamp" in metadata,
+        ready=any((one["type"], one["status"]) == ("Ready", "True") for one in status.get("conditions", ())),
+        waiting=" ".join(filter(None, waiting)),
+        labels=metadata.get("labels", {}),
+        empty_dirs=" ".join(volume["name"] for volume in spec.get("volumes", ()) if "emptyDir" in volume),
     )
+
+
+def on_node(name: str) -> str:
+    """Return the query for the pods of a node, which the apiserver serves from an index."""
+    return f"{ALL_PODS}?{urlencode({'fieldSelector': f'spec.nodeName={name}'})}"
+
+
+def with_labels(namespace: str, selector: str) -> str:
+    """Return the query for the pods of a namespace that match a label selector."""
+    return f"/api/v1/namespaces/{namespace}/pods?{urlencode({'labelSelector': selector})}"
+
+
+def replica_queries(pods: Collection[PodState]) -> Iterator[str]:
+    """Yield queries that cover the other replicas of these pods, and the pods that replace them after an eviction."""
+    moving = (pod for pod in pods if pod.is_evictable and pod.has_controller)
+    for namespace, group in grouped(moving, lambda pod: pod.namespace).items():
+        hashes = {pod.labels.get(_TEMPLATE_HASH, "") for pod in group}
+        if named := sorted(filter(None, hashes)):
+            yield with_labels(namespace, f"{_TEMPLATE_HASH} in ({','.join(named)})")
+        if "" in hashes:  # other controllers label their pods in their own ways
+            yield with_labels(namespace, f"!{_TEMPLATE_HASH},!{_DAEMON_GENERATION}")
 
 
 def newly_unhealthy(before: Collection[PodState], now: Collection[PodState]) -> list[PodState]:

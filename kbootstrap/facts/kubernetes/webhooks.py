@@ -5,17 +5,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import items, list_path, parse_responses, request_script
 from kbootstrap.facts.kubernetes.budgets import selects
-from kbootstrap.facts.kubernetes.pods import PodState
+from kbootstrap.facts.kubernetes.pods import PodState, with_labels
 
-_GROUP = "/apis/admissionregistration.k8s.io/v1"
-_QUERIES = (
-    f"{_GROUP}/mutatingwebhookconfigurations",
-    f"{_GROUP}/validatingwebhookconfigurations",
-    "/api/v1/services",
-    "/api/v1/namespaces",
-)
+_GROUP = "admissionregistration.k8s.io/v1"
+_CONFIGURATIONS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
 _ANY = "*"
 
 
@@ -34,14 +29,21 @@ class Webhook:
     namespaces: frozenset[str]
     object_selector: Mapping[str, Any]
 
+    @property
+    def pods_query(self) -> str | None:
+        """The API query for the pods behind the Service; None if there is no Service."""
+        if self.selector is None:
+            return None
+        return with_labels(self.service[0], ",".join(map("=".join, self.selector["matchLabels"].items())))
+
     def is_served_by(self, pod: PodState) -> bool:
         """Whether the pod serves this webhook."""
         healthy = pod.ready and not pod.terminating
-        return healthy and pod.namespace == self.service[0] and selects(self.selector, pod.label_values)
+        return healthy and pod.namespace == self.service[0] and selects(self.selector, pod.labels)
 
     def applies_to(self, pod: PodState) -> bool:
         """Whether recreating the pod requires this webhook."""
-        return pod.namespace in self.namespaces and selects(self.object_selector, pod.label_values)
+        return pod.namespace in self.namespaces and selects(self.object_selector, pod.labels)
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,24 +51,43 @@ class Webhooks(CommandFact[tuple[Webhook, ...] | None]):
     """Admission webhooks that are served by pods and can block pod creation; None if the API did not respond.
 
     Read on a control-plane host. Webhooks with `matchConditions` are omitted: only the apiserver can evaluate them.
+    Only the `services` (namespace, name) are looked up. Without any, the result tells which Services to ask for.
     """
 
     concurrent = True
-    command = request_script(_QUERIES, retry=True)
+
+    services: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def queries(self) -> list[str]:
+        """The API lists that the fact reads."""
+        services = [
+            f"/api/v1/namespaces/{space}/services?fieldSelector=metadata.name%3D{name}" for space, name in self.services
+        ]
+        namespaces = ["/api/v1/namespaces"] if services else []
+        return [*(list_path(_GROUP, kind) for kind in _CONFIGURATIONS), *namespaces, *services]
+
+    @property
+    def command(self) -> str:
+        return request_script(self.queries, retry=True)
 
     def value(self, output: bytes) -> tuple[Webhook, ...] | None:
-        lists = {response.get("kind", ""): items(response) for response in parse_responses(output)}
-        if len(lists) != len(_QUERIES):
+        responses = [*parse_responses(output)]
+        if len(responses) != len(self.queries):
             return None
-        namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in lists["NamespaceList"]}
+
+        def listed(kind: str) -> list[Mapping[str, Any]]:
+            return [item for one in responses if one.get("kind") == f"{kind}List" for item in items(one)]
+
+        namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in listed("Namespace")}
         selectors = {
             (item["metadata"]["namespace"], item["metadata"]["name"]): item["spec"].get("selector")
-            for item in lists["ServiceList"]
+            for item in listed("Service")
         }
         return tuple(
             webhook
-            for kind in ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
-            for configuration in lists[f"{kind}List"]
+            for kind in _CONFIGURATIONS
+            for configuration in listed(kind)
             for webhook in _parse_webhooks(kind, configuration, namespaces, selectors)
         )
 

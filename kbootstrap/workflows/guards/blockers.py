@@ -2,25 +2,23 @@
 
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import TypeVar
 
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.manifests import MANAGED_BY
 from kbootstrap.errors import CheckFailed, Problem
-from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudget, DisruptionBudgets
-from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState
-from kbootstrap.facts.kubernetes.pods import PodState, PodStates
+from kbootstrap.facts.kubernetes.nodes import ApiService, UnavailableServices
+from kbootstrap.facts.kubernetes.pods import PodState, PodStates, on_node
 from kbootstrap.facts.kubernetes.webhooks import Webhook, Webhooks
+from kbootstrap.grouping import grouped
 from kbootstrap.transport.connection import Connection
 
-_PODS = PodStates(kubectl(""))
-_BUDGETS = DisruptionBudgets(kubectl(""))
-_WEBHOOKS = Webhooks()
-_API = ApiState()
+T = TypeVar("T")
 
-UNDRAINED_KINDS = ("DaemonSet", "Node")
-"""Owner kinds whose pods are not evicted: a DaemonSet recreates them at once; mirror pods (Node) come from files."""
+_BUDGETS = DisruptionBudgets(kubectl(""))
 
 SYSTEM_NAMESPACE = "kube-system"
 """The namespace of Kubernetes components. They can recreate anything that they keep in an emptyDir."""
@@ -46,35 +44,47 @@ NO_LOSSES = AllowedLosses()
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """The pods of a cluster, and the objects that determine whether they can move."""
+    """The pods of some nodes and of the admission webhooks, and the objects that determine whether pods can move."""
 
     pods: tuple[PodState, ...]
-    budgets: tuple[DisruptionBudget, ...]
     webhooks: tuple[Webhook, ...]
-    dead_services: tuple[ApiService, ...]
+    budgets: tuple[DisruptionBudget, ...] = ()
+    dead_services: tuple[ApiService, ...] = ()
 
     def evicted_from(self, nodes: Collection[str]) -> list[PodState]:
-        """Return the pods that a drain of these nodes evicts, excluding terminating and finished pods."""
-        return [
-            pod
-            for pod in self.pods
-            if pod.node in nodes
-            and pod.owner.partition(" ")[0] not in UNDRAINED_KINDS
-            and not (pod.terminating or pod.has_ended)
-        ]
+        """Return the pods that a drain of these nodes evicts."""
+        names = {*nodes}
+        return [pod for pod in self.pods if pod.node in names and pod.is_evictable]
 
 
-def read_workload(api: Connection) -> Workload:
-    """Query the API from a control-plane host. Raises CheckFailed if the response is incomplete."""
-    seen = read_facts(api, (_PODS, _BUDGETS, _WEBHOOKS, _API))
-    pods, webhooks, view = seen[_PODS], seen[_WEBHOOKS], seen[_API]
-    if pods is None or webhooks is None or view is None:
+def read_pods(api: Connection, nodes: Collection[str]) -> Workload:
+    """Read the pods of these nodes, and the webhooks with theirs. Raises CheckFailed if a response is incomplete."""
+    on_nodes = PodStates(tuple(map(on_node, sorted(nodes))))
+    seen = read_facts(api, (on_nodes, Webhooks()))
+    pods, webhooks = _known(api, seen, on_nodes), _known(api, seen, Webhooks())
+    if webhooks:
+        resolved = Webhooks(tuple(sorted({webhook.service for webhook in webhooks})))
+        webhooks = _known(api, read_facts(api, (resolved,)), resolved)
+    if queries := sorted({query for webhook in webhooks if (query := webhook.pods_query)}):
+        serving = PodStates(tuple(queries))
+        pods += tuple(pod for pod in _known(api, read_facts(api, (serving,)), serving) if pod.node not in nodes)
+    return Workload(pods, webhooks)
+
+
+def read_workload(api: Connection, nodes: Collection[str]) -> Workload:
+    """Like `read_pods`, with the cluster's PodDisruptionBudgets and unavailable APIServices."""
+    workload, seen = read_pods(api, nodes), read_facts(api, (_BUDGETS, UnavailableServices()))
+    return replace(workload, budgets=seen[_BUDGETS], dead_services=_known(api, seen, UnavailableServices()))
+
+
+def _known(api: Connection, seen: Facts, fact: Fact[T | None]) -> T:
+    if (value := seen[fact]) is None:
         raise CheckFailed(
             "cannot list pods from the API, so it is unknown whether they can be evicted",
             host=api.name,
             hint="`kbootstrap status` shows what is wrong with the API; nothing was evicted",
         )
-    return Workload(pods, seen[_BUDGETS], webhooks, view.unavailable_services)
+    return value
 
 
 def wait_for_blockers(check: Callable[[], tuple[Sequence[Problem], Sequence[Problem]]], scale: float) -> list[Problem]:
@@ -124,7 +134,7 @@ def data_loss_blockers(workload: Workload, nodes: Collection[str], allowed: Allo
     kbootstrap's own pods are exempt: it recreates them on demand.
     """
     for pod in workload.evicted_from(nodes):
-        if pod.label_values.get(MANAGED_BY) == FIELD_MANAGER:
+        if pod.labels.get(MANAGED_BY) == FIELD_MANAGER:
             continue
         where = f"{pod.namespace}/{pod.name} on {pod.node}"
         if not (pod.has_controller or allowed.force):
@@ -140,8 +150,9 @@ def data_loss_blockers(workload: Workload, nodes: Collection[str], allowed: Allo
 
 
 def _budgets(budgets: Iterable[DisruptionBudget], pods: Sequence[PodState]) -> Iterator[Problem]:
+    by_namespace = grouped(pods, lambda pod: pod.namespace)
     for budget in budgets:
-        if any(budget.blocks_eviction(pod) for pod in pods):
+        if any(budget.blocks_eviction(pod) for pod in by_namespace.get(budget.namespace, ())):
             yield Problem(
                 f"PodDisruptionBudget {budget.description}: it allows no evictions",
                 hint="fix its unready pods, or allow their eviction with `unhealthyPodEvictionPolicy: AlwaysAllow`"
@@ -151,8 +162,9 @@ def _budgets(budgets: Iterable[DisruptionBudget], pods: Sequence[PodState]) -> I
 
 
 def _overlapping_budgets(budgets: Sequence[DisruptionBudget], pods: Sequence[PodState]) -> Iterator[Problem]:
+    by_namespace = grouped(budgets, lambda budget: budget.namespace)
     for pod in pods:
-        covering = [f"{budget.namespace}/{budget.name}" for budget in budgets if budget.covers(pod)]
+        covering = [f"{one.namespace}/{one.name}" for one in by_namespace.get(pod.namespace, ()) if one.covers(pod)]
         if len(covering) > 1 and pod.phase == "Running":
             yield Problem(
                 f"{pod.namespace}/{pod.name} on {pod.node} has several PodDisruptionBudgets: {', '.join(covering)}",

@@ -6,7 +6,13 @@ from contextlib import contextmanager, suppress
 from kbootstrap.components.cluster.cordons import cordon, uncordon
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Problem
-from kbootstrap.workflows.guards.blockers import data_loss_blockers, read_workload, wait_for_blockers, webhook_blockers
+from kbootstrap.workflows.guards.blockers import (
+    data_loss_blockers,
+    read_pods,
+    read_workload,
+    wait_for_blockers,
+    webhook_blockers,
+)
 from kbootstrap.workflows.guards.context import GuardContext
 
 UNCORDON_SECONDS = 60.0
@@ -95,7 +101,7 @@ def _require_safe_eviction(ctx: GuardContext) -> None:
     node = {ctx.host.name}
 
     def check() -> tuple[list[Problem], list[Problem]]:
-        workload = read_workload(ctx.api)
+        workload = read_pods(ctx.api, node)
         return [*data_loss_blockers(workload, node, ctx.allowed)], [*webhook_blockers(workload, node)]
 
     problems = wait_for_blockers(check, ctx.scale)
@@ -111,7 +117,7 @@ def _require_safe_eviction(ctx: GuardContext) -> None:
 def _blocking_budgets(ctx: GuardContext) -> list[str]:
     """Describe the PodDisruptionBudgets that block evictions from this node; empty if the API cannot be read."""
     try:
-        workload = read_workload(ctx.api)
+        workload = read_workload(ctx.api, {ctx.host.name})
     except KbootstrapError:
         return []
     pods = workload.evicted_from({ctx.host.name})

@@ -7,6 +7,7 @@ from kbootstrap.engine.batching import split_into_batches
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import CheckFailed, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
+from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.guards.blockers import (
@@ -64,7 +65,7 @@ def drain_blockers(
         return []
 
     def check() -> tuple[list[Problem], list[Problem]]:
-        workload = _workload(cluster, connections)
+        workload = _workload(cluster, connections, drains.names)
         if not workload.evicted_from(drains.names):
             return [], []
         permanent = [
@@ -104,19 +105,20 @@ def list_evictions(cluster: Cluster, connections: Mapping[str, Connection], drai
     if not nodes:
         return {}
     try:
-        workload = _workload(cluster, connections)
+        workload = _workload(cluster, connections, drains.names)
     except CheckFailed:
         return dict.fromkeys(nodes)
-    return {node: [f"{pod.namespace}/{pod.name}" for pod in workload.evicted_from({node})] for node in nodes}
+    by_node = grouped(workload.evicted_from(nodes), lambda pod: pod.node)
+    return {node: [f"{pod.namespace}/{pod.name}" for pod in by_node.get(node, ())] for node in nodes}
 
 
-def _workload(cluster: Cluster, connections: Mapping[str, Connection]) -> Workload:
+def _workload(cluster: Cluster, connections: Mapping[str, Connection], nodes: Collection[str]) -> Workload:
     """Read the pods and what may block their eviction, from the first control-plane host that can query the API."""
     failure = CheckFailed("no control-plane host is connected, so the API cannot be queried")
     for host in cluster.control_planes:
         if host.name in connections:
             try:
-                return read_workload(connections[host.name])
+                return read_workload(connections[host.name], {*nodes})
             except CheckFailed as error:
                 failure = error
     raise failure

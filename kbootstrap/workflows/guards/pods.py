@@ -4,10 +4,9 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.kubernetes.pods import PodState, PodStates, newly_unhealthy
+from kbootstrap.facts.kubernetes.pods import ALL_PODS, PodState, PodStates, newly_unhealthy, on_node, replica_queries
 from kbootstrap.workflows.guards.context import GuardContext
 
 SETTLE_SECONDS = 180.0
@@ -15,23 +14,26 @@ SETTLE_SECONDS = 180.0
 
 POLL_SECONDS = 1.0
 
-_PODS = PodStates(kubectl(""))
-
 
 @contextmanager
 def no_new_failures(ctx: GuardContext) -> Iterator[None]:
     """After the block, wait until no pod owner has more unhealthy pods than before. Raises CheckFailed, listing them.
 
-    The check is skipped if the pods could not be listed before the block.
+    On a node, only the owners of its pods are watched. The check is skipped if the pods could not be listed before
+    the block.
     """
-    before = _pods(ctx)
+    queries: tuple[str, ...] = (on_node(ctx.host.name) if ctx.host.is_node else ALL_PODS,)
+    before = _pods(ctx, queries)
+    if before and ctx.host.is_node and (replicas := [*replica_queries(before)]):
+        queries = (*queries, *replicas)
+        before = _pods(ctx, queries)
     yield
     if before is None:
         ctx.note("the pods could not be listed beforehand, so new pod failures cannot be detected")
         return
     deadline = time.monotonic() + SETTLE_SECONDS * ctx.scale
     while True:
-        after = _pods(ctx)
+        after = _pods(ctx, queries)
         failing = None if after is None else newly_unhealthy(before, after)
         if failing == []:
             return
@@ -45,5 +47,6 @@ def no_new_failures(ctx: GuardContext) -> Iterator[None]:
         time.sleep(POLL_SECONDS)
 
 
-def _pods(ctx: GuardContext) -> tuple[PodState, ...] | None:
-    return read_facts(ctx.api, (_PODS,))[_PODS]
+def _pods(ctx: GuardContext, queries: tuple[str, ...]) -> tuple[PodState, ...] | None:
+    fact = PodStates(queries)
+    return read_facts(ctx.api, (fact,))[fact]

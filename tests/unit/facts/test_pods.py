@@ -1,4 +1,4 @@
-"""Pods and their disruption budgets, from shortened output of kubectl 1.36.4."""
+"""Pods and their disruption budgets."""
 
 import json
 from dataclasses import replace
@@ -9,16 +9,25 @@ from hypothesis import strategies as st
 
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudget, DisruptionBudgets, selects
 from kbootstrap.facts.kubernetes.pods import PodState, PodStates, newly_unhealthy
+from tests.unit.workflows.guards.workload import pod as line
+from tests.unit.workflows.guards.workload import pod_lists
 
-PODS = (
-    b"default\talone\t\t\tw1\tPending\t\t\t\t\t\n"
-    b"default\tdone\t\t\tw1\tSucceeded\t\tFalse\t\t\t\n"
-    b'default\tweb-5d8f-pppp9\tReplicaSet\tweb-5d8f\t\tPending\t\t\t\t{"app":"web"}\t\n'
-    b"default\tweb-5d8f-x2x4z\tReplicaSet\tweb-5d8f\tw1\tRunning\t\tFalse\tCrashLoopBackOff ImagePullBackOff\t"
-    b'{"app":"web","example.com/tier":"front"}\t\n'
-    b"kube-system\tproxy-abcde\tDaemonSet\tproxy\tcp1\tRunning\t2026-11-21T06:54:36Z\tTrue\t\t\t\n"
-    b"complete\n"
+LINES = (
+    line("alone", kind="", phase="Pending", ready=False, labels={}),
+    line("done", kind="", phase="Succeeded", ready=False),
+    line("web-5d8f-pppp9", owner="web-5d8f", node="", phase="Pending", ready=False),
+    line(
+        "web-5d8f-x2x4z",
+        owner="web-5d8f",
+        ready=False,
+        waiting="CrashLoopBackOff ImagePullBackOff",
+        labels={"app": "web", "example.com/tier": "front"},
+    ),
+    line("proxy-abcde", namespace="kube-system", kind="DaemonSet", deleted="2026-11-21T06:54:36Z"),
 )
+ITEMS = [json.loads(text) for text in LINES]
+PODS = pod_lists(ITEMS, ITEMS[:1])
+FACT = PodStates(("/one", "/other?labelSelector=app"))
 BUDGETS = {
     "apiVersion": "v1",
     "items": [
@@ -63,25 +72,25 @@ BUDGETS = {
 
 
 def pods() -> dict[str, PodState]:
-    found = PodStates("kubectl").value(PODS)
+    found = FACT.value(PODS)
     assert found is not None
     return {pod.name: pod for pod in found}
 
 
 def pod(owner: str, *, ready: bool = True, namespace: str = "default", phase: str = "Running") -> PodState:
-    return PodState(namespace, "any", owner, "w1", phase, terminating=False, ready=ready, waiting="", labels="{}")
+    return PodState(namespace, "any", owner, "w1", phase, terminating=False, ready=ready, waiting="", labels={})
 
 
 def test_pods() -> None:
     found = pods()
-    assert found["alone"] == PodState("default", "alone", "Pod alone", "w1", "Pending", False, False, "", "{}")
+    assert found["alone"] == PodState("default", "alone", "Pod alone", "w1", "Pending", False, False, "", {})
     crashing = found["web-5d8f-x2x4z"]
     assert (crashing.owner, crashing.node, crashing.waiting) == (
         "ReplicaSet web-5d8f",
         "w1",
         "CrashLoopBackOff ImagePullBackOff",
     )
-    assert json.loads(crashing.labels) == {"app": "web", "example.com/tier": "front"}
+    assert crashing.labels == {"app": "web", "example.com/tier": "front"}
     assert found["proxy-abcde"].terminating
     assert found["proxy-abcde"].ready
 
@@ -94,13 +103,22 @@ def test_unhealthy_pods_and_their_reasons() -> None:
     }
 
 
-@pytest.mark.parametrize("output", [b"", b"default\talone\t\t\tw1\tPending\t\t\t\t\t\n", PODS[:-1] + b"!\n"])
+@pytest.mark.parametrize("output", [b"", pod_lists(), pod_lists(ITEMS), PODS[:-9], PODS[:80]])
 def test_no_response_differs_from_no_pods(output: bytes) -> None:
-    assert PodStates("kubectl").value(output) is None
+    assert FACT.value(output) is None
 
 
 def test_a_cluster_without_pods() -> None:
-    assert PodStates("kubectl").value(b"complete\n") == ()
+    assert FACT.value(pod_lists([], [])) == ()
+
+
+def test_a_pod_that_two_queries_list_counts_once() -> None:
+    assert len(FACT.value(PODS)) == len(ITEMS)
+
+
+def test_only_the_first_query_is_a_consistent_read() -> None:
+    assert "/one?pretty=0" in FACT.command
+    assert "/other?labelSelector=app&resourceVersion=0" in FACT.command
 
 
 def test_a_pod_that_moves_may_change_its_name() -> None:

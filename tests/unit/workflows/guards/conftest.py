@@ -2,10 +2,21 @@ import secrets
 
 import pytest
 
+from kbootstrap.workflows.guards import blockers, pods
 from tests.unit.workflows.guards.stage import BOUNDARY
+from tests.unit.workflows.guards.workload import FakeApi
 
 
 @pytest.fixture(autouse=True)
 def boundary(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make fact batch scripts deterministic."""
     monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
+
+
+@pytest.fixture(autouse=True)
+def fake_api(monkeypatch: pytest.MonkeyPatch) -> FakeApi:
+    """Serve the guards' queries for pods from the states that `expect_workload` declares."""
+    fake = FakeApi()
+    for module in (blockers, pods):
+        monkeypatch.setattr(module, "read_facts", fake)
+    return fake

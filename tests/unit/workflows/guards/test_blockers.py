@@ -27,11 +27,11 @@ from tests.unit.workflows.guards.workload import (
 
 
 def workload(
-    pods: str, budgets: tuple[Object, ...] = (), webhooks: bytes = admission(), services: bytes = api()
+    pods: str, budgets: tuple[Object, ...] = (), webhooks: bytes = admission(), services: bytes = api(), nodes=("w1",)
 ) -> Workload:
     host = FakeConnection()
     expect_workload(host, pods, budgets, webhooks, services)
-    return read_workload(host)
+    return read_workload(host, nodes)
 
 
 def lost(pods: str, allowed: AllowedLosses = NO_LOSSES) -> list[str]:
@@ -161,7 +161,9 @@ def test_webhooks_that_would_have_no_backend(pods: str, webhooks: bytes, expecte
 
 
 def test_nodes_of_a_batch_are_checked_together() -> None:
-    found = workload(HOOK + pod("hook-2", namespace="guard", node="w2"), webhooks=admission(webhook()))
+    found = workload(
+        HOOK + pod("hook-2", namespace="guard", node="w2"), webhooks=admission(webhook()), nodes=("w1", "w2")
+    )
     assert blocked(found, {"w1"}, {"w2"}) == []
     assert "all its pods are on w1, w2" in blocked(found, {"w1", "w2"})[0]
 
@@ -171,7 +173,13 @@ def test_an_unavailable_apiservice_is_reported() -> None:
     assert message == "APIService v1beta1.metrics.k8s.io is not available: no endpoints"
 
 
-@pytest.mark.parametrize("answer", [b"", admission()[:-9]])
+@pytest.mark.parametrize("answer", [b"", admission()[:80], admission(webhook())[:-9]])
 def test_an_incomplete_response_does_not_permit_a_drain(answer: bytes) -> None:
     with pytest.raises(CheckFailed, match="unknown whether they can be evicted"):
         workload(pod("web-1"), webhooks=answer)
+
+
+def test_only_the_pods_of_the_nodes_and_of_webhooks_are_read(fake_api) -> None:
+    elsewhere = pod("web-2", node="w2") + pod("db-1", node="w2", namespace="guard")
+    workload(pod("web-1") + STARTING + elsewhere, webhooks=admission(webhook()))
+    assert fake_api.sent == {"web-1", "hook-2"}

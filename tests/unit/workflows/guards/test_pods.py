@@ -7,17 +7,15 @@ import pytest
 from kbootstrap.errors import CheckFailed, CommandFailed
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.workflows.guards import pods
-from kbootstrap.workflows.guards.pods import _PODS, no_new_failures
+from kbootstrap.workflows.guards.pods import no_new_failures
 from tests.golden.contexts import TOPOLOGIES
-from tests.unit.workflows.guards.stage import BROKEN, Stage, expect_facts
+from tests.unit.workflows.guards.stage import BROKEN, Stage
+from tests.unit.workflows.guards.workload import expect_workload, pod
 
-POD = "default\t{name}\tReplicaSet\t{owner}\tw1\tRunning\t\t{ready}\t{why}\t\t\n"
-HEALTHY, OTHER = (
-    POD.format(name="web-1", owner="web", ready="True", why=""),
-    POD.format(name="db-1", owner="db", ready="False", why="ImagePullBackOff"),
-)
-MOVED = POD.format(name="web-2", owner="web", ready="False", why="CrashLoopBackOff")
-BACK = MOVED.replace("False\tCrashLoopBackOff", "True\t")
+WEB = {"owner": "web", "labels": {"pod-template-hash": "5d8f"}}
+HEALTHY, OTHER = pod("web-1", **WEB), pod("db-1", owner="db", ready=False, waiting="ImagePullBackOff")
+MOVED = pod("web-2", **WEB, node="w2", ready=False, waiting="CrashLoopBackOff")
+BACK = pod("web-2", **WEB, node="w2")
 NO_RESPONSE = None
 
 
@@ -30,8 +28,8 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 def stage(*answers: str | None) -> Stage:
     """Set up the API's pod lists for successive queries. The last one repeats."""
     found = Stage(replace(TOPOLOGIES["vip"]))
-    for answer in answers:
-        expect_facts(found.hosts["cp1"], {_PODS: b"" if answer is None else f"{answer}complete\n".encode()})
+    for answer in (*answers[: bool(answers[0])], *answers):  # pods on the node lead to a second query, for replicas
+        expect_workload(found.hosts["cp1"], answer)
     return found
 
 
@@ -53,8 +51,8 @@ def query_count(found: Stage) -> int:
 def test_it_waits_until_no_pod_is_newly_unhealthy(answers: list[str | None], times: int) -> None:
     found = stage(*answers)
     with no_new_failures(found.ctx("w1")):
-        assert query_count(found) == 1
-    assert query_count(found) == times
+        before = query_count(found)
+    assert query_count(found) - before == times - 1
 
 
 def test_it_names_the_newly_unhealthy_pods() -> None:
@@ -62,7 +60,7 @@ def test_it_names_the_newly_unhealthy_pods() -> None:
     with pytest.raises(CheckFailed) as caught, no_new_failures(found.ctx("w1")):
         pass
     assert caught.value.host == "w1"
-    assert caught.value.output == "default/web-2 (CrashLoopBackOff on w1)"
+    assert caught.value.output == "default/web-2 (CrashLoopBackOff on w2)"
     assert "kubectl describe pod" in (caught.value.hint or "")
     assert query_count(found) > 2
 
@@ -86,7 +84,7 @@ def test_work_that_fails_is_not_waited_for() -> None:
     found = stage(HEALTHY, MOVED)
     with pytest.raises(CommandFailed, match="could not restart it"), no_new_failures(found.ctx("w1")):
         raise BROKEN
-    assert query_count(found) == 1
+    assert query_count(found) == 2
 
 
 def test_the_timeout_is_scaled() -> None:
@@ -96,3 +94,17 @@ def test_the_timeout_is_scaled() -> None:
     )
     with pytest.raises(CheckFailed, match="after 0 s"), no_new_failures(found.ctx("w1")):
         pass
+
+
+def test_only_the_owners_of_the_nodes_pods_are_watched(fake_api) -> None:
+    elsewhere = (
+        pod("shop-1", node="w2", labels={"pod-template-hash": "other"})
+        + pod("agent-2", kind="DaemonSet", node="w2", labels={"pod-template-generation": "1"})
+        + pod("queue-0", kind="StatefulSet", node="w2", namespace="other")
+    )
+    here = HEALTHY + pod("db-0", kind="StatefulSet") + pod("agent-1", kind="DaemonSet")
+    found = stage(here + elsewhere, BACK + pod("db-0", kind="StatefulSet", node="w2", ready=False) + elsewhere)
+    with pytest.raises(CheckFailed) as caught, no_new_failures(found.ctx("w1")):
+        pass
+    assert caught.value.output == "default/db-0 (Running on w2)"
+    assert fake_api.sent == {"web-1", "web-2", "db-0", "agent-1"}

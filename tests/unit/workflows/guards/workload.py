@@ -1,14 +1,22 @@
-"""Fake API output for a cluster's pods, budgets and webhooks, as a host prints it."""
+"""A fake API for pods, budgets and webhooks. It applies the selectors of each query, as the real one does."""
 
+import base64
+import gzip
 import json
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
+from urllib.parse import parse_qs, urlsplit
 
-from kbootstrap.workflows.guards.blockers import _API, _BUDGETS, _PODS, _WEBHOOKS
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.budgets import DisruptionBudgets
+from kbootstrap.facts.kubernetes.pods import PodStates
+from kbootstrap.facts.kubernetes.webhooks import Webhooks
 from tests.fakes import FakeConnection
-from tests.unit.workflows.guards.stage import expect_facts
 
 Object = dict[str, Any]
+
+NEXT_STATE = "the API's next state"
 
 
 def pod(
@@ -22,12 +30,40 @@ def pod(
     deleted: str = "",
     ready: bool = True,
     empty_dirs: str = "",
+    owner: str = "",
+    waiting: str = "",
 ) -> str:
     """Build a pod's line. Without a `kind` it has no controller; its label `app` is its name's first word."""
-    marks = json.dumps({"app": name.partition("-")[0]} if labels is None else labels)
-    owner = f"of-{name}" if kind else ""
-    fields = (namespace, name, kind, owner, node, phase, deleted, str(ready), "", marks, empty_dirs)
-    return "\t".join(fields) + "\n"
+    metadata = {
+        "namespace": namespace,
+        "name": name,
+        "labels": {"app": name.partition("-")[0]} if labels is None else labels,
+        "ownerReferences": [{"kind": kind, "name": owner or f"of-{name}", "controller": True}] if kind else [],
+        **({"deletionTimestamp": deleted} if deleted else {}),
+    }
+    spec = {"nodeName": node, "volumes": [{"name": volume, "emptyDir": {}} for volume in empty_dirs.split()]}
+    status = {
+        "phase": phase,
+        "conditions": [{"type": "Ready", "status": str(ready)}],
+        "containerStatuses": [{"state": {"waiting": {"reason": reason}}} for reason in waiting.split()],
+    }
+    return json.dumps({"metadata": metadata, "spec": spec, "status": status}) + "\n"
+
+
+def pod_lists(*lists: Sequence[Object]) -> bytes:
+    """Return what a host prints for these responses to pod queries."""
+    return base64.encodebytes(gzip.compress(_lines(*({"kind": "PodList", "items": items} for items in lists))))
+
+
+def _is_listed(item: Object, query: str) -> bool:
+    url, labels = urlsplit(query), item["metadata"]["labels"]
+    options = {key: value for key, [value] in parse_qs(url.query).items()}
+    if url.path not in ("/api/v1/pods", f"/api/v1/namespaces/{item['metadata']['namespace']}/pods"):
+        return False
+    if options.get("fieldSelector") not in (None, f"spec.nodeName={item['spec']['nodeName']}"):
+        return False
+    rules = re.findall(r"(!?)([\w./-]+)(?:=([\w.-]+)| in \((.*?)\))?", options.get("labelSelector", ""))
+    return all(key not in labels if no else labels.get(key) in (one or many).split(",") for no, key, one, many in rules)
 
 
 def budget(name: str, app: str, allowed: int, namespace: str = "default", healthy: int = 2, **spec: Any) -> Object:
@@ -79,27 +115,41 @@ METRICS: Object = {
 
 def api(*services: Object) -> bytes:
     """Return the API response with these APIServices."""
-    return _lines(
-        {"kind": "NodeList", "items": []},
-        {"kind": "LeaseList", "items": []},
-        {"kind": "APIServiceList", "items": [{"metadata": {"name": "v1."}, "spec": {}}, *services]},
-    )
+    return _lines({"kind": "APIServiceList", "items": [{"metadata": {"name": "v1."}, "spec": {}}, *services]})
 
 
 def expect_workload(
     host: FakeConnection,
-    pods: str = "",
+    pods: str | None = "",
     budgets: Sequence[Object] = (),
     webhooks: bytes = admission(),
     services: bytes = api(),
 ) -> None:
-    """Declare the response of the host's API. Each further call declares the next response."""
-    expect_facts(
-        host,
-        {
-            _PODS: f"{pods}complete\n".encode(),
-            _BUDGETS: json.dumps({"items": list(budgets)}).encode(),
-            _WEBHOOKS: webhooks,
-            _API: services,
-        },
-    )
+    """Declare the state of the host's API; each further call the next. Without `pods`, it does not list any."""
+    host.expect(NEXT_STATE, json.dumps([pods, budgets, webhooks.decode(), services.decode()]))
+
+
+class FakeApi:
+    """Stands in for `read_facts`. A query for a node's pods, or for all, moves on to the next declared state."""
+
+    def __init__(self) -> None:
+        self.state: list[Any] = []
+        self.sent: set[str] = set()
+        """The names of the pods in all responses."""
+
+    def __call__(self, host: FakeConnection, facts: Sequence[Any]) -> Facts:
+        if isinstance(facts[0], PodStates) and "/namespaces/" not in facts[0].queries[0]:
+            self.state = json.loads(host.run(NEXT_STATE).stdout)
+        return Facts({fact: fact.value(self._output(fact)) for fact in facts})
+
+    def _output(self, fact: object) -> bytes:
+        pods, budgets, webhooks, services = self.state
+        if isinstance(fact, PodStates):
+            items = [json.loads(line) for line in (pods or "").splitlines()]
+            lists = [[item for item in items if _is_listed(item, query)] for query in fact.queries]
+            self.sent |= {item["metadata"]["name"] for listed in lists for item in listed}
+            return b"" if pods is None else pod_lists(*lists)
+        if isinstance(fact, Webhooks):
+            lines = webhooks.encode().splitlines(keepends=True)
+            return b"".join(lines[: len(fact.queries)])
+        return json.dumps({"items": budgets}).encode() if isinstance(fact, DisruptionBudgets) else services.encode()
