@@ -92,6 +92,6 @@ phases:
 
   - phase: addons               # the inventory's add-ons
     hosts: first-control-plane
-    components: [inventory-objects, charts, custom-objects]
+    components: [pod-network, inventory-objects, charts, custom-objects]
     checks: [addons-ready]
     always: true

@@ -211,10 +211,15 @@ phases:
     after: [endpoint]
     after_all: [apiservers, release, nodes]
 
+  - phase: pod-network          # if `network.cni` names a chart or manifests: no node is Ready without them
+    hosts: first-control-plane
+    components: [pod-network]
+    after_all: [controllers, nodes, cluster, labels, registry-images]
+
   - phase: pods                 # if the inventory changes the pod CIDR: migrate nodes off the old one
     hosts: node
     components: [pod-cidr-migration]
-    after_all: [controllers, nodes, cluster, labels]
+    after_all: [controllers, nodes, cluster, labels, pod-network]
     rolling: true
     batched: true
     guards: [no-new-failures, drained, reregistered]

@@ -145,7 +145,11 @@ SUITES = {
         packages=("iptables",),
     ),
     "networks": Suite(
-        "A running cluster gets another pod CIDR and CNI", 18, "pod_range own_network", packages=("iptables",)
+        "A new cluster with its own CNI; a running one gets another pod CIDR and CNI",
+        21,
+        "pod_range own_network",
+        artifacts=("helm",),
+        packages=("iptables",),
     ),
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
     "damage": Suite(

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from kbootstrap.components.binaries import control_plane_binaries, node_binaries
-from kbootstrap.components.cluster.additions import custom_objects, inventory_objects
+from kbootstrap.components.cluster.additions import custom_objects, inventory_objects, pod_network
 from kbootstrap.components.cluster.admin import admin
 from kbootstrap.components.cluster.charts import charts
 from kbootstrap.components.cluster.cordons import cordons
@@ -97,6 +97,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "cordons": cordons,
         "reboot": reboot,
         "coredns": coredns,
+        "pod-network": pod_network,
         "inventory-objects": inventory_objects,
         "charts": charts,
         "custom-objects": custom_objects,

@@ -1,14 +1,19 @@
-"""Pods migrate from flannel to a user-installed CNI while an application keeps serving."""
+"""Pod networks of the user's own: from the inventory in a new cluster, and by hand with a migration from flannel."""
 
 import json
 import time
 from ipaddress import IPv4Address, IPv4Network
 
+import yaml
+
+from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.lab.spec import standard
+from kbootstrap.model.versions import Version
 from tests.e2e.applications import deploy, everywhere
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.probe import probing
+from tests.e2e.versions import DEFAULT
 
 SUBNET = IPv4Network("198.18.51.0/24")
 PODS = IPv4Network("10.250.0.0/16")
@@ -40,6 +45,66 @@ def addresses(bed: Bed) -> list[IPv4Address]:
     """Return the addresses of all pods that do not use the host network."""
     found = json.loads(bed.kubectl("get pods --all-namespaces --output=json"))["items"]
     return [IPv4Address(pod["status"]["podIP"]) for pod in found if not pod["spec"].get("hostNetwork")]
+
+
+SETUP = """\
+for node in 11 21; do
+  [ $node = ${HOST##*.} ] || /usr/bin/ip route replace 10.244.$node.0/24 via ${HOST%.*}.$node
+done
+echo '{"cniVersion": "1.0.0", "name": "own", "plugins": [{"type": "bridge", "bridge": "own0", "isGateway": true,
+  "hairpinMode": true, "ipam": {"type": "host-local", "subnet": "10.244.'${HOST##*.}'.0/24",
+  "routes": [{"dst": "0.0.0.0/0"}]}}, {"type": "portmap", "capabilities": {"portMappings": true}}]}' >/cni/own.conflist
+exec /usr/bin/sleep infinity
+"""
+HOST_PATHS = {"/usr": "/usr", "/lib": "/usr/lib", "/lib64": "/usr/lib64", "/cni": "/etc/cni/net.d"}
+"""By mount point. The only image on a new node is the pause image, so the plugin borrows the host's shell."""
+
+
+def plugin_files() -> dict[str, str]:
+    """A chart with the plugin's DaemonSet, and a manifest with the ConfigMap that it cannot start without."""
+    container = {
+        "name": "plugin",
+        "image": load_catalogue().release(Version.parse(DEFAULT)).image_reference("pause"),
+        "command": ["/usr/bin/dash", "-ec", "$(SETUP)"],
+        "envFrom": [{"configMapRef": {"name": "plugin"}}],
+        "env": [{"name": "HOST", "valueFrom": {"fieldRef": {"fieldPath": "status.hostIP"}}}],
+        "securityContext": {"runAsUser": 0, "capabilities": {"add": ["NET_ADMIN"]}},
+        "volumeMounts": [{"name": path[1:], "mountPath": path} for path in HOST_PATHS],
+    }
+    pod = {
+        "hostNetwork": True,
+        "tolerations": [{"operator": "Exists"}],
+        "containers": [container],
+        "volumes": [{"name": path[1:], "hostPath": {"path": source}} for path, source in HOST_PATHS.items()],
+    }
+    labels, metadata = {"app": "plugin"}, {"name": "plugin", "namespace": "kube-system"}
+    spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
+    daemons = {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": metadata, "spec": spec}
+    config = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"SETUP": SETUP}}
+    return {
+        "chart/Chart.yaml": "{apiVersion: v2, name: own, version: 1.0.0}",
+        "chart/templates/daemons.yaml": yaml.safe_dump(daemons),
+        "config.yaml": yaml.safe_dump(config),
+    }
+
+
+def test_a_new_cluster_gets_its_plugin_from_the_inventory(beds: BedFactory) -> None:
+    bed = beds(standard(name=f"{PREFIX}own-cni", subnet=IPv4Network("198.18.189.0/24"), control_planes=1, workers=1))
+    for name, text in plugin_files().items():
+        (bed.directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (bed.directory / name).write_text(text)
+    entries = {"charts": {"own": {"chart": "chart", "namespace": "kube-system"}}, "manifests": {"own": "config.yaml"}}
+    bed.write({"network": {"cni": "onw"}, **entries})
+    assert "did you mean 'own'" in bed.run("up").text
+    bed.write({"network": {"cni": "own"}, **entries})
+    bed.run("up").expect(0, "is ready")
+    assert {address.packed[2] for address in addresses(bed)} == {11, 21}
+    bed.require_converged()
+    bed.kubectl("--namespace=kube-system delete daemonset/plugin configmap/plugin --cascade=orphan")
+    bed.run("up").expect(0, "is ready")
+    bed.kubectl("--namespace=kube-system get daemonset/plugin configmap/plugin")
+    bed.require_converged()
+    bed.run("verify").expect()
 
 
 def test_pods_leave_flannel(beds: BedFactory) -> None:

@@ -318,7 +318,7 @@ def steps(of: Cluster, name: str) -> list[tuple[str, list[Step]]]:
         "coredns": member == of.control_planes[0],
         "node-labels": member == of.control_planes[0],
         "inventory-objects": member == of.control_planes[0] and any(enabled_addons(of.settings.addons)),
-        **dict.fromkeys(("charts", "custom-objects"), False),  # nothing but what a plan finds due
+        **dict.fromkeys(("charts", "custom-objects", "pod-network"), False),  # nothing but what a plan finds due
         "vip-cleanup": member.is_control_plane and bool(of.load_balancers),
         "backup": False,  # compared in test_backup.py
         "volume-backup": False,  # compared in test_volume_backup.py

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 
 from kbootstrap.components.cluster import addon_files, admin_groups, runtime_classes
 from kbootstrap.components.cluster.changes import NAMESPACE
-from kbootstrap.components.cluster.charts import deployed_revisions
+from kbootstrap.components.cluster.charts import deployed_revisions, release_steps
 from kbootstrap.components.cluster.core_addons import coredns, is_first_control_plane, rbac
 from kbootstrap.components.cluster.gateway_api import outdated_crds
 from kbootstrap.components.cluster.inventory_objects import SYSTEM_NAMESPACES, InventoryObjects, LastApplied
@@ -28,6 +28,23 @@ MAX_SECRET_BYTES = 2**20
 """The size limit of a Secret (Kubernetes' MaxSecretSize). The CRDs of a large operator take a third of it."""
 
 
+def pod_network(ctx: HostContext) -> list[Step]:
+    """Apply the manifests and the chart that `network.cni` names. No node becomes Ready before them.
+
+    Healthy when the nodes are Ready.
+    """
+    if not is_first_control_plane(ctx) or ctx.cluster.settings.network.cni_entry is None:
+        return []
+    entries, own = _entries(ctx), _of_pod_network(ctx)
+    late = own & _after_charts(ctx, entries)
+    return [
+        *_namespaces(ctx, entries),
+        *_only(ctx, entries, own - late),
+        *release_steps(ctx, of_pod_network=True),
+        *_only(ctx, entries, late),
+    ]
+
+
 def inventory_objects(ctx: HostContext) -> list[Step]:
     """Apply the Kubernetes objects of the inventory's add-ons, tenants and manifests together.
 
@@ -35,6 +52,14 @@ def inventory_objects(ctx: HostContext) -> list[Step]:
     """
     if not is_first_control_plane(ctx):
         return []
+    entries = _entries(ctx)
+    separate = _after_charts(ctx, entries) | _of_pod_network(ctx)
+    namespaces = [] if ctx.cluster.settings.network.cni_entry else _namespaces(ctx, entries)
+    return [*namespaces, InventoryObjects(entries, separate, namespaces=named_namespaces(ctx))]
+
+
+def _entries(ctx: HostContext) -> dict[str, tuple[Object, ...]]:
+    """Return the objects of each add-on, of the tenants and of each entry of `manifests`. Raises InvalidInput."""
     known: ObjectOrigins = {
         ObjectKey.of(item): f"the core objects ({step.name})"
         for step in (*rbac(ctx), *coredns(ctx))
@@ -52,9 +77,7 @@ def inventory_objects(ctx: HostContext) -> list[Step]:
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
     own = {TENANTS: tenants, admin_groups.ENTRY: admins, runtime_classes.ENTRY: classes}
-    entries = {**addons, **{name: objects for name, objects in own.items() if objects}, **ctx.manifests}
-    objects = InventoryObjects(entries, _after_charts(ctx, entries), namespaces=named_namespaces(ctx))
-    return [*_namespaces(ctx, entries), objects]
+    return {**addons, **{name: objects for name, objects in own.items() if objects}, **ctx.manifests}
 
 
 def custom_objects(ctx: HostContext) -> list[Step]:
@@ -65,8 +88,17 @@ def custom_objects(ctx: HostContext) -> list[Step]:
     if not is_first_control_plane(ctx) or not _has_charts(ctx):
         return []
     entries = {**_addon_objects(ctx, {}), **ctx.manifests}
-    late = _after_charts(ctx, entries)
-    return [InventoryObjects(entries, late, after_charts=True, namespaces=named_namespaces(ctx))] if late else []
+    return _only(ctx, entries, _after_charts(ctx, entries) - _of_pod_network(ctx))
+
+
+def _only(ctx: HostContext, entries: Mapping[str, tuple[Object, ...]], keys: frozenset[ObjectKey]) -> list[Step]:
+    """Return the step that applies just these objects. `inventory_objects` records and prunes them."""
+    return [InventoryObjects(entries, keys, only_separate=True, namespaces=named_namespaces(ctx))] if keys else []
+
+
+def _of_pod_network(ctx: HostContext) -> frozenset[ObjectKey]:
+    """The keys of the objects in the manifests that `network.cni` names."""
+    return frozenset(map(ObjectKey.of, ctx.manifests.get(ctx.cluster.settings.network.cni_entry or "", ())))
 
 
 def _namespaces(ctx: HostContext, entries: Mapping[str, tuple[Object, ...]]) -> list[Step]:

@@ -81,11 +81,18 @@ def charts(ctx: HostContext) -> list[Step]:
 
     Healthy when `helm list --all-namespaces` shows them as deployed.
     """
-    if not is_first_control_plane(ctx):
-        return []
-    due = {step.key for step in ctx.charts if isinstance(step, Release | Uninstall)}
-    drift = [ReleaseDrift(one) for one in deployed_revisions(ctx) if one.key not in due]
-    return [*drift, *((*HELM.deliver(ctx), HELM.activate(ctx), *ctx.charts) if ctx.charts else ())]
+    return release_steps(ctx, of_pod_network=False) if is_first_control_plane(ctx) else []
+
+
+def release_steps(ctx: HostContext, *, of_pod_network: bool) -> list[Step]:
+    """Return the steps for the pod network's release, or for all others. Helm is delivered with the first of them."""
+    name = ctx.cluster.settings.network.cni_entry
+    due = {step.key: step for step in ctx.charts if isinstance(step, Release | Uninstall)}
+    own = {key for key in (*due, *(one.key for one in deployed_revisions(ctx))) if key.name == name}
+    drift = (one for one in deployed_revisions(ctx) if one.key not in due and (one.key in own) is of_pod_network)
+    steps = [step for key, step in due.items() if (key in own) is of_pod_network]
+    needs_helm = steps and (of_pod_network or own.isdisjoint(due))
+    return [*map(ReleaseDrift, drift), *(HELM.install(ctx) if needs_helm else ()), *steps]
 
 
 def deployed_revisions(ctx: HostContext) -> list[Revision]:

@@ -157,13 +157,13 @@ class _Removal:
 class InventoryObjects(FollowUpStep):
     """A step that applies and prunes the objects of the inventory's entries (add-ons, tenants and manifests).
 
-    `late` objects wait for charts, which may bring their CRDs; a separate step with `after_charts` applies them.
+    Steps with `only_separate` apply the `separate` objects: the pod network's, and those whose CRDs charts may bring.
     `namespaces` are named elsewhere in the inventory, and stay even if no entry has them.
     """
 
     entries: Mapping[str, tuple[Object, ...]]
-    late: frozenset[ObjectKey] = frozenset()
-    after_charts: bool = False
+    separate: frozenset[ObjectKey] = frozenset()
+    only_separate: bool = False
     namespaces: frozenset[str] = frozenset()
 
     def needs(self) -> Sequence[Fact[Any]]:
@@ -199,7 +199,7 @@ class InventoryObjects(FollowUpStep):
         return {
             key: with_ownership(item, OWNER, entry)
             for key, (entry, item) in wanted
-            if (key in self.late) is self.after_charts
+            if (key in self.separate) is self.only_separate
         }
 
     @cached_property
@@ -253,13 +253,13 @@ class InventoryObjects(FollowUpStep):
         ]
 
     def _dropped(self, seen: Facts) -> list[_Removal]:
-        before = {} if self.after_charts else _recorded(seen)  # the earlier step has handled them
+        before = {} if self.only_separate else _recorded(seen)  # the main step prunes
         staying = {*self._wanted, *(ObjectKey(*NAMESPACE, "", name) for name in SYSTEM_NAMESPACES | self.namespaces)}
         return [_Removal(key, *before[key]) for key in reversed(before) if key not in staying]
 
     def _records(self, seen: Facts, pending: Sequence[LastApplied]) -> tuple[list[LastApplied], list[str]]:
         """The last-applied records to write before any object is applied, and the Secrets to delete at the end."""
-        if self.after_charts:
+        if self.only_separate:
             return [], []
         jobs = {
             key: LastApplied(STARTED_JOBS, (item,)) for key, (_, item) in self._wanted.items() if is_expiring_job(item)

@@ -147,6 +147,9 @@ class Keepalived(Section):
     interface: Interface | None = Field(None, description="holds the VIPs; default: the one in each VIP's subnet")
 
 
+BUILTIN_CNIS = ("flannel", "none")
+
+
 class Network(Section):
     """The cluster's CIDRs, DNS domain and pod network."""
 
@@ -168,7 +171,10 @@ class Network(Section):
     former_domains: tuple[DnsName, ...] = Field(
         (), description="previous cluster domains: their names and tokens keep working until no pod uses them"
     )
-    cni: Literal["flannel", "none"] = Field("flannel", description="pod network; none: install your own")
+    cni: DnsLabel = Field(
+        "flannel",
+        description="pod network: flannel, an entry of `charts` or `manifests`, or none to install it by hand",
+    )
     former_cni: Literal["flannel"] | None = Field(
         None,
         description="previous pod network: `up` migrates pods to your own plugin, one node at a time",
@@ -179,6 +185,11 @@ class Network(Section):
     enforces_policies: bool = Field(
         False, description="whether your own network plugin enforces NetworkPolicies; flannel alone does not"
     )
+
+    @property
+    def cni_entry(self) -> str | None:
+        """The name of the chart, the manifests or both that install the pod network, if the inventory has them."""
+        return None if self.cni in BUILTIN_CNIS else self.cni
 
     @property
     def has_flannel(self) -> bool:

@@ -36,6 +36,7 @@ def check_consistency(
         (host_checks.check_node_settings(inventory, cluster), ["groups"]),
         (check_cluster_wide_keys(cluster), []),
         (network_checks.check_cidrs(cluster), ["network"]),
+        (network_checks.check_cni(cluster), ["network", "charts", "manifests"]),
         (network_checks.check_former_cni(cluster), ["network"]),
         (network_checks.check_former_services(cluster), ["network", "kube_apiserver"]),
         (network_checks.check_external_addresses(cluster), ["network"]),

@@ -27,7 +27,7 @@ FLANNEL = UnitFlags(unit_path(flannel.UNIT))
 
 _NEW_CLUSTER_HINT = "to change it, create a new cluster and move the applications there"
 _OWN_CNI_HINT = "install your own, then add `former_cni: flannel` under `network`: `up` moves the pods node by node"
-_FLANNEL_HINT = f"restore `cni: none`; {_NEW_CLUSTER_HINT}"
+_FLANNEL_HINT = f"restore the previous `cni`; {_NEW_CLUSTER_HINT}"
 _SERVICES_HINT = "add `former_services: [{was}]` under `network`: Services keep their addresses there"
 _DOMAIN_HINT = "add `former_domains: [{was}]` under `network`: its names and tokens work until you remove it"
 _VIP_HINT = (
@@ -64,7 +64,7 @@ def _conflicts(cluster: Cluster, facts: Facts) -> Iterator[Problem]:
     if facts.get(FLANNEL, {}) and in_flannel and not (network.has_flannel and has_other):
         yield from _compare("network.cni", "flannel", network.cni, _OWN_CNI_HINT)
     if facts.get(USES_OTHER_CNI, False):
-        yield from _compare("network.cni", "none", network.cni, _FLANNEL_HINT)
+        yield from _compare("network.cni", "another plugin", network.cni, _FLANNEL_HINT)
     issuers = flags.get(kube_apiserver.ISSUER_FLAG)
     if issuers and kube_apiserver.ISSUER_FLAG not in extra_args and issuers[0] not in kube_apiserver.issuers(cluster):
         domain = issuers[0].removeprefix(ISSUER_PREFIX)

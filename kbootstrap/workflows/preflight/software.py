@@ -128,7 +128,7 @@ def _other_installations(cluster: Cluster, host: Host, facts: Facts) -> Iterator
             f"already runs {unit}, which kbootstrap did not install",
             f"on the host: uninstall it (at least systemctl disable --now {unit}), or use another host",
         )
-    if host.is_node and DOCKER in foreign and cluster.settings.network.cni == "none":
+    if host.is_node and DOCKER in foreign and cluster.settings.network.cni != "flannel":
         yield PreflightFinding(
             host.name,
             "services",

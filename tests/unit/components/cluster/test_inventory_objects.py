@@ -175,7 +175,7 @@ def test_a_deleted_kind_has_no_objects(tmp_path: Path, monkeypatch: pytest.Monke
 def test_custom_resources_wait_for_charts() -> None:
     late = frozenset({ObjectKey.of(WIDGET)})
     first = InventoryObjects({"shop": (CONFIG, WIDGET)}, late)
-    then = InventoryObjects({"shop": (CONFIG, WIDGET)}, late, after_charts=True)
+    then = InventoryObjects({"shop": (CONFIG, WIDGET)}, late, only_separate=True)
     seen = Facts({fact: {} for fact in first.needs()})
     changes = [step.diff(seen, frozenset()) for step in (first, then)]
     assert [sent(change.script) for change in changes if change] == [[["Secret"], ["ConfigMap"]], [["Widget"]]]
@@ -183,7 +183,7 @@ def test_custom_resources_wait_for_charts() -> None:
 
 def test_kept_objects_are_ignored_after_charts() -> None:
     kept = {**SHOP, "metadata": {"name": "shop", "annotations": {KEEP_ANNOTATION: "true"}}}
-    then = InventoryObjects({"web": (WIDGET,)}, frozenset({ObjectKey.of(WIDGET)}), after_charts=True)
+    then = InventoryObjects({"web": (WIDGET,)}, frozenset({ObjectKey.of(WIDGET)}), only_separate=True)
     remembered, there = then.needs()
     found = then.diff(Facts({remembered: memory(kept), there: {}}), frozenset())
     assert found is not None

@@ -135,7 +135,7 @@ OWN = {"cni": "none", "former_cni": "flannel"}
         ({}, OWN, True, []),
         (OWN, OWN, True, []),
         (OWN, {"cni": "none"}, True, []),
-        (OWN, {}, True, ["network.cni: flannel in the inventory, none in the cluster"]),
+        (OWN, {}, True, ["network.cni: flannel in the inventory, another plugin in the cluster"]),
     ],
     ids=["nothing-else-there", "own-network-there", "goes-on", "has-left", "no-way-back"],
 )
