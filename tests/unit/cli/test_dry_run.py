@@ -37,6 +37,7 @@ from kbootstrap.workflows.converge.away import Targets
 from kbootstrap.workflows.converge.converge import PlaybookRequest
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath
+from kbootstrap.workflows.guards import blockers
 from kbootstrap.workflows.hosts import access, leaders
 from kbootstrap.workflows.nodes import assessment, preview, resume
 from kbootstrap.workflows.reset import reset
@@ -47,7 +48,7 @@ from kbootstrap.workflows.upgrade import upgrade
 from tests.fakes import FakeConnection, UndeclaredCommand
 from tests.unit.model.inventories import BASE
 from tests.unit.workflows.guards.stage import BOUNDARY, expect_facts
-from tests.unit.workflows.guards.workload import expect_workload, pod
+from tests.unit.workflows.guards.workload import FakeApi, expect_workload, pod
 
 NAMES = ("cp1", "cp2", "cp3", "w1")
 HOSTS = "hosts:\n" + "".join(
@@ -96,6 +97,7 @@ class World:
         members = tuple(Member(name, MemberState.HEALTHY, id=number) for number, name in enumerate(NAMES[:3]))
         replacements: Mapping[Any, Mapping[str, object]] = {
             access: {"connect_all": self.connect},
+            blockers: {"read_facts": FakeApi()},
             converge: {"check_and_plan": self.check_and_plan},
             dry_run: {"check_and_plan": self.check_and_plan},
             resume: {"check_and_plan": self.check_and_plan},
