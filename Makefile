@@ -14,7 +14,7 @@ INSTALLED := $(HOME)/.cache/kbootstrap/installed$(subst /,-,$(CURDIR))
 SUITES := env --unset=PYTHONPATH --unset=PYTHONDONTWRITEBYTECODE KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap \
   $(BIN)/python -m tests.run_suites
 # More processes than CPUs, because many tests wait.
-UNIT := $(BIN)/pytest --numprocesses=4 --ignore=tests/unit/contracts tests/unit tests/golden
+UNIT := $(BIN)/pytest --numprocesses=4 --dist=worksteal --ignore=tests/unit/contracts tests/unit tests/golden
 FETCH := $(KBOOTSTRAP) artifacts fetch --kubernetes
 KUBERNETES = $(shell sed -n 's/^ *kubernetes: //p' $(INVENTORY))
 NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
@@ -80,7 +80,7 @@ binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH) $(KUBERNETES) helm crane age
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
-	@$(BIN)/pytest --numprocesses=auto tests/unit/contracts
+	@$(BIN)/pytest --numprocesses=auto --dist=worksteal tests/unit/contracts
 
 suites: $(VENV)/.installed ## List the end-to-end suites
 	@$(SUITES)
