@@ -75,9 +75,9 @@ class Bed:
 
 
 @contextmanager
-def made_bed(name: str, subnet: str, *, workers: int = 2) -> Iterator[Bed]:
+def made_bed(name: str, subnet: str, *, control_planes: int = 3, workers: int = 2) -> Iterator[Bed]:
     """Create bare hosts, after removing leftovers of a killed run. They are always removed on exit."""
-    spec = _lab(name, IPv4Network(subnet), workers)
+    spec = _lab(name, IPv4Network(subnet), control_planes, workers)
     with TemporaryDirectory(prefix=f"kbootstrap-{name}-") as directory:
         bed = Bed(spec, Path(directory))
         try:
@@ -88,11 +88,11 @@ def made_bed(name: str, subnet: str, *, workers: int = 2) -> Iterator[Bed]:
                 bed.lab.down()
 
 
-def _lab(name: str, subnet: IPv4Network, workers: int) -> LabSpec:
-    """The default control plane, with workers at all following addresses: the default range holds only sixty."""
+def _lab(name: str, subnet: IPv4Network, control_planes: int, workers: int) -> LabSpec:
+    """The control plane, with workers at all following addresses: the default range holds only sixty."""
     # Packages that the other installers, and earlier releases, expect on a server.
     options = Options(packages=("ca-certificates", "curl", "dbus"))
-    spec = standard(name=name, subnet=subnet, options=options, workers=0)
+    spec = standard(name=name, subnet=subnet, options=options, control_planes=control_planes, workers=0)
     free = (address for address in list(subnet)[FIRST_WORKER:] if address != spec.vip)
     more = {f"w{number + 1}": HostSpec(address=next(free), roles=(Role.WORKER,)) for number in range(workers)}
     return spec.model_copy(update={"hosts": {**spec.hosts, **more}})

@@ -8,6 +8,7 @@ from benchmarks.contest import Outcome
 from benchmarks.continuous import Windows, rows
 from benchmarks.costs import Costs
 from benchmarks.report import columns, digits, times
+from kbootstrap.grouping import grouped
 
 PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
 
@@ -20,7 +21,13 @@ def with_tables(
         page = _replace_table(page, name, _many(found))
     if backups:
         page = _replace_table(page, "continuous", rows(backups))
-    return _replace_table(page, "ratios", _ratios(outcomes)) if outcomes else page
+    for marker, found_outcomes in grouped(outcomes, _marker).items():
+        page = _replace_table(page, marker, _ratios(found_outcomes))
+    return page
+
+
+def _marker(outcome: Outcome) -> str:
+    return "scale" if outcome.contest.name == "scale" else "ratios"
 
 
 def _replace_table(page: str, marker: str, table: Iterator[Sequence[str]]) -> str:

@@ -13,7 +13,7 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks import continuous, fanout, many, micro, noop, sshd, up
+from benchmarks import continuous, fanout, many, micro, noop, scale, sshd, up
 from benchmarks.bed import made_bed
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
@@ -38,12 +38,13 @@ class Name(StrEnum):
     MICRO = "micro"
     FANOUT = "fanout"
     UP = "up"
+    SCALE = "scale"
     MANY = "many"
     SSHD = "sshd"
     CONTINUOUS = "continuous"
 
 
-ROUNDS = {Name.NOOP: 5, Name.MICRO: 7, Name.FANOUT: 5, Name.UP: 3}
+ROUNDS = {Name.NOOP: 5, Name.MICRO: 7, Name.FANOUT: 5, Name.UP: 3, Name.SCALE: 3}
 """The default number of rounds: enough for a median and a range, and more for shorter benchmarks."""
 
 BY_SIZE = {Name.MANY: many.measure, Name.SSHD: sshd.measure}
@@ -59,8 +60,9 @@ def main(
     page: Annotated[bool, typer.Option("--page", help="Also write the tables into docs/benchmarks.md.")] = False,
 ) -> None:
     """Compare kbootstrap with other tools doing the same work. Needs root; the test hosts are removed afterwards."""
-    if page and ROUNDS.keys() & (only or ()):
-        raise typer.BadParameter(f"{', '.join(ROUNDS)} share one table, so --page needs them all: omit --only")
+    sharing = [name for name in ROUNDS if name is not Name.SCALE]
+    if page and {*sharing} & {*(only or ())}:
+        raise typer.BadParameter(f"{', '.join(sharing)} share one table, so --page needs them all: omit --only")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     progress = Console(stderr=True)
 
@@ -107,6 +109,10 @@ def _outcomes(names: set[Name], measured: Measure, log: Log) -> list[Outcome]:
         log("five bare hosts, recreated for every run")
         with made_bed("bench-up", "198.18.62.0/24") as bed:
             outcomes.append(measured(Name.UP, up.contest(bed)))
+    if Name.SCALE in names:
+        log("two clusters of two hosts, one of them filled with kwok: ten minutes")
+        with scale.contests(log) as contests:
+            outcomes += [measured(Name.SCALE, contest) for contest in contests]
     return outcomes
 
 
