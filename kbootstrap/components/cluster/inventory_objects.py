@@ -2,7 +2,7 @@
 
 The last-applied objects are recorded in Secrets in the cluster, so the record survives host replacement and is part of
 every etcd backup. A new record is written before its objects, and an old one is deleted after the objects that only it
-lists, so a run can be interrupted at any point.
+lists, so a run can be interrupted at any point. Only the pod network's objects precede their record.
 """
 
 import base64

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import quote
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.kubernetes.api import items, list_path, parse_responses, request_script
@@ -62,7 +63,8 @@ class Webhooks(CommandFact[tuple[Webhook, ...] | None]):
     def queries(self) -> list[str]:
         """The API lists that the fact reads."""
         services = [
-            f"/api/v1/namespaces/{space}/services?fieldSelector=metadata.name%3D{name}" for space, name in self.services
+            f"/api/v1/namespaces/{quote(namespace, safe='')}/services?fieldSelector=metadata.name%3D{quote(name)}"
+            for namespace, name in self.services
         ]
         namespaces = ["/api/v1/namespaces"] if services else []
         return [*(list_path(_GROUP, kind) for kind in _CONFIGURATIONS), *namespaces, *services]
