@@ -31,6 +31,7 @@ while (time <= $end && $last) {
   for (1 .. 1000) {
     $readable->can_read(0) or last;
     defined recv($in, my $packet, 200, MSG_DONTWAIT) or next;
+    next if substr($packet, 16, 4) ne inet_aton($address); # queued before the socket was bound
     my $source = inet_ntoa(substr($packet, 12, 4));
     my $payload = substr($packet, (ord($packet) & 15) * 4 + ($udp ? 8 : 0));
     next unless $payload =~ /^\\Q$probe\\E([01])$/;
