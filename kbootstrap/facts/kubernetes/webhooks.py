@@ -32,7 +32,7 @@ class Webhook:
 
     @property
     def pods_query(self) -> str | None:
-        """The API query for the pods behind the Service; None if there is no Service."""
+        """The API query for the pods behind the Service; None if the Service does not exist."""
         if self.selector is None:
             return None
         return with_labels(self.service[0], ",".join(map("=".join, self.selector["matchLabels"].items())))
