@@ -52,7 +52,7 @@ def pod(
 
 def pod_lists(*lists: Sequence[Object]) -> bytes:
     """Return what a host prints for these responses to pod queries."""
-    return base64.encodebytes(gzip.compress(_lines(*({"kind": "PodList", "items": items} for items in lists))))
+    return base64.encodebytes(gzip.compress(_lines(*({"kind": "PodList", "items": items} for items in lists)), mtime=0))
 
 
 def _is_listed(item: Object, query: str) -> bool:
