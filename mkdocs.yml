@@ -32,6 +32,7 @@ nav:
           - how-to/runtimes.md
           - how-to/disks.md
           - how-to/cni.md
+          - how-to/dual-stack.md
           - how-to/load-balancers.md
           - how-to/registries.md
           - how-to/playbooks.md
@@ -44,10 +45,12 @@ nav:
           - how-to/addons.md
           - how-to/manifests.md
           - how-to/publishing.md
+          - how-to/load-balancer-services.md
           - how-to/registry.md
       - Observe:
           - how-to/operations.md
           - how-to/verify.md
+          - how-to/conformance.md
           - how-to/monitoring.md
           - how-to/logs.md
           - how-to/console.md

@@ -189,10 +189,6 @@ phases:
     components: [volume-backup]
     after: [packages, nodes]
 
-  - phase: retire               # remove what an earlier inventory installed, once no daemon connects through it
-    components: [cleanup]
-    after_all: [controllers, nodes]
-
   - phase: cluster              # cluster objects: RBAC, DNS
     hosts: first-control-plane
     components: [rbac, coredns]
@@ -211,10 +207,15 @@ phases:
     after: [endpoint]
     after_all: [apiservers, release, nodes]
 
-  - phase: pod-network          # if `network.cni` names a chart or manifests: no node is Ready without them
+  - phase: pod-network          # Cilium, or the chart or manifests in `network.cni`: no node is Ready without them
     hosts: first-control-plane
     components: [pod-network]
+    checks: [pod-network-ready]
     after_all: [controllers, nodes, cluster, labels, registry-images]
+
+  - phase: retire               # remove what an earlier inventory installed, once no daemon connects through it
+    components: [cleanup]
+    after_all: [controllers, nodes, pod-network]
 
   - phase: pods                 # if the inventory changes the pod CIDR: migrate nodes off the old one
     hosts: node

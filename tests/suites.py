@@ -151,6 +151,30 @@ SUITES = {
         artifacts=("helm",),
         packages=("iptables",),
     ),
+    "cilium": Suite(
+        "Cilium without kube-proxy: tenants, repairs, a power cut, an upgrade, reset",
+        25,
+        "cilium",
+        select="not from_flannel",
+        versions=(NEWER,),
+        artifacts=("helm",),
+    ),
+    "cilium-migration": Suite(
+        "A dual-stack cluster moves from flannel to Cilium, and leaves kube-proxy",
+        20,
+        "cilium",
+        select="from_flannel",
+        artifacts=("helm",),
+    ),
+    "dual-stack": Suite(
+        "Both IP families, an IPv6 VIP, and Services of type LoadBalancer over layer 2 and BGP",
+        15,
+        "dual_stack",
+        artifacts=("helm", "kube-router"),
+    ),
+    "conformance": Suite(
+        "Upstream's dual-stack tests, and some of its conformance tests", 15, "conformance", artifacts=("hydrophone",)
+    ),
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
     "damage": Suite(
         "A seeded walk over damage by hand and edits of roles; SEED=7,8 STEPS=30 for another",

@@ -10,6 +10,8 @@ settings:
     {type: integer, minimum: 1, default: 2, description: "number of pods, spread over hosts; capped at the number of nodes"}
   http_port: {type: node_port, default: 30008, description: "NodePort for HTTP, to which load balancers forward application traffic"}
   https_port: {type: node_port, default: 30043, description: "NodePort for HTTPS, with the certificates of the Ingresses"}
+  address: &address
+    {type: ip_addresses, default: null, description: "address from a pool of `metallb` for ports 80 and 443, or [IPv4, IPv6]"}
   default_class: {type: boolean, default: true, description: make it the default IngressClass}
   request_seconds: &request_seconds
     {type: integer, minimum: 1, default: 600, description: "how long a client may take to send a request, uploads included"}
@@ -21,6 +23,7 @@ instances:
   http_port: {type: node_port, description: "NodePort for HTTP, to which load balancers forward application traffic"}
   https_port: {type: node_port, description: "NodePort for HTTPS, with the certificates of the Ingresses"}
   namespaces: {type: names, default: [], description: "namespaces whose Ingresses it serves and whose Secrets it can read; default: all"}
+  address: *address
   replicas: *replicas
   request_seconds: *request_seconds
   gateway_api: *gateway_api

@@ -25,6 +25,7 @@ releases:
       busybox: 1.37.0
       helm: 4.3.3
       crane: 0.22.1
+      hydrophone: 0.8.0
       victoria-metrics: 1.154.0
       vmagent: 1.154.0
       vmalert: 1.154.0
@@ -271,6 +272,20 @@ projects:
         crane: github.com/google/go-containerregistry/cmd/crane
       stamp:
         github.com/google/go-containerregistry/cmd/crane/cmd.Version: "{version}"
+
+  hydrophone: # runs the conformance tests, from this machine
+    optional: true
+    download: &hydrophone
+      file: github.com/kubernetes-sigs/hydrophone/releases/download/v{version}/hydrophone_Linux_{machine}.tar.gz
+      digest: github.com/kubernetes-sigs/hydrophone/releases/download/v{version}/hydrophone_{version}_checksums.txt
+      member: hydrophone
+    darwin:
+      <<: *hydrophone
+      file: github.com/kubernetes-sigs/hydrophone/releases/download/v{version}/hydrophone_Darwin_{machine}.tar.gz
+    go:
+      module: sigs.k8s.io/hydrophone
+      commands:
+        hydrophone: sigs.k8s.io/hydrophone
 
   victoria-metrics:
     optional: true

@@ -33,6 +33,8 @@ projects:
     4.3.3: {evidence: indirect, where: "the Git tag; the archive itself was not seen"}
   crane:
     0.22.1: {evidence: in-use, where: install scripts download it}
+  hydrophone:
+    0.8.0: {evidence: in-use, where: "install scripts download the Linux archive and its checksums"}
   vmagent:
     1.154.0: &vmutils
       evidence: indirect
@@ -91,5 +93,9 @@ projects:
 charts:
   cert-manager:
     v1.21.3: {evidence: in-use, where: "install guides use oci://quay.io/jetstack/charts/cert-manager in this version"}
+  cilium:
+    1.20.5: {evidence: in-use, where: "install guides use this version from helm.cilium.io"}
+  metallb:
+    0.16.2: {evidence: indirect, where: "the chart in the Go module, and one install guide that names its archive"}
   headlamp:
     0.45.0: {evidence: in-use, where: "index.yaml on the gh-pages branch of kubernetes-sigs/headlamp lists it"}

@@ -1,6 +1,6 @@
 """The checks that playbooks refer to by name, with their deadlines."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from math import ceil
 from shlex import quote
@@ -12,7 +12,8 @@ from kbootstrap.checks.vip import vip_condition
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import ETCD_CLIENT, REGISTRY_SYNC
-from kbootstrap.model.sections.addons import PART_OF, enabled_addons
+from kbootstrap.model.sections.addons import CILIUM, PART_OF, EnabledAddon, enabled_addons
+from kbootstrap.model.sections.settings import Settings
 
 KUBECTL = "/usr/local/bin/kubectl"
 CA = "/etc/kubernetes/pki/ca.crt"
@@ -165,6 +166,11 @@ def leaders_elected(scope: CheckContext) -> Check:
     )
 
 
+def node_journal(settings: Settings) -> str:
+    """Return the command that shows why a node is not Ready."""
+    return f"journalctl -u kubelet -u containerd{' -u flanneld' if settings.network.has_flannel else ''}"
+
+
 def node_ready(scope: CheckContext) -> Check:
     """Check that the host's node is Ready and reports the desired version."""
     states = '{.status.nodeInfo.kubeletVersion} {.status.conditions[?(@.type=="Ready")].status}'
@@ -174,7 +180,7 @@ def node_ready(scope: CheckContext) -> Check:
         f' [ "$reply" = "v{scope.cluster.kubernetes} True" ]',
         deadline=120,
         interval=0.5,
-        hint="on the host: journalctl -u kubelet -u containerd -u flanneld",
+        hint=f"on the host: {node_journal(scope.cluster.settings)}",
         run_on=tuple(other.name for other in scope.cluster.control_planes),
     )
 
@@ -189,9 +195,16 @@ def boot_id_reported(scope: CheckContext) -> Check:
 
 
 def kubelet_healthy(scope: CheckContext) -> Check:
-    """Check that the host's kubelet and kube-proxy respond."""
-    probe = f"{_CURL} --max-time 3 {endpoints.KUBELET} {endpoints.KUBE_PROXY}"
-    return Check("kubelet-healthy", probe, deadline=60, hint="on the host: journalctl -u kubelet -u kube-proxy")
+    """Check that the host's kubelet responds, and its kube-proxy and Cilium agent if it has them."""
+    settings = scope.cluster.settings
+    probe, hint = f"{_CURL} --max-time 3 {endpoints.KUBELET}", "on the host: journalctl -u kubelet"
+    if settings.has_kube_proxy:
+        probe, hint = f"{probe} {endpoints.KUBE_PROXY}", f"{hint} -u kube-proxy"
+    if settings.network.cni != CILIUM:
+        return Check("kubelet-healthy", probe, deadline=60, hint=hint)
+    # After a reboot the node is Ready at once, but its pods have no network until the agent is back.
+    probe += f" && {{ [ ! -e {endpoints.CILIUM_CONFLIST} ] || {endpoints.CILIUM_HEALTHY}; }}"
+    return Check("kubelet-healthy", probe, deadline=180, hint=f"{hint}; crictl ps --all --name cilium")
 
 
 def policies_enforced(_scope: CheckContext) -> Check:
@@ -259,7 +272,7 @@ def nodes_ready(scope: CheckContext) -> Check:
         f' {{ {KUBECTL} wait --for=create --timeout="$(remaining)s" {names} >/dev/null &&'
         f' {KUBECTL} wait --for=condition=Ready --timeout="$(remaining)s" {names} >/dev/null; }}',
         deadline=180,
-        hint="on a node that is not ready: journalctl -u kubelet -u containerd -u flanneld",
+        hint=f"on a node that is not ready: {node_journal(scope.cluster.settings)}",
     )
 
 
@@ -278,15 +291,26 @@ def dns_ready(scope: CheckContext) -> Check:
 
 def addons_ready(scope: CheckContext, *, only_apis: bool = False) -> Check:
     """Check that the add-ons are running and their APIServices are available; `only_apis` skips those without any."""
+    addons = (one for one in enabled_addons(scope.cluster.settings.addons) if one.addon.apis or not only_apis)
+    return _workloads_check(scope, "addons-ready", addons)
+
+
+def pod_network_ready(scope: CheckContext) -> Check:
+    """Check that a pod network that is an add-on has rolled out. That takes longer with each node."""
+    settings = scope.cluster.settings
+    addons = (one for one in enabled_addons(settings.addons) if one.name == settings.network.cni)
+    check = _workloads_check(scope, "pod-network-ready", addons)
+    return replace(check, deadline=check.deadline + 20 * len(scope.cluster.nodes))
+
+
+def _workloads_check(scope: CheckContext, check: str, addons: Iterable[EnabledAddon]) -> Check:
     wait = f"{KUBECTL} wait --for=condition=Available"
     probes: list[str] = []
-    for name, addon, *_ in enabled_addons(scope.cluster.settings.addons):
-        if only_apis and not addon.apis:
-            continue
+    for name, addon, *_ in addons:
         probes += (_rollout_probe(scope, name, addon.namespace, workload) for workload in addon.ready)
         probes += (f'{wait} apiservice/{api} --timeout="$(remaining)s"' for api in addon.apis)
     return Check(
-        "addons-ready",
+        check,
         " &&\n".join(probes),
         deadline=300,
         hint="see `kubectl describe pod`; fix the cause, then run the same command again to resume",
@@ -325,5 +349,6 @@ CHECKS: Mapping[str, Callable[[CheckContext], Check]] = {
     "balancer-ready": balancer_ready,
     "nodes-ready": nodes_ready,
     "dns-ready": dns_ready,
+    "pod-network-ready": pod_network_ready,
     "addons-ready": addons_ready,
 }

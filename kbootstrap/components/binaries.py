@@ -112,7 +112,9 @@ def control_plane_binaries(ctx: HostContext) -> list[Step]:
 
 def node_binaries(ctx: HostContext) -> list[Step]:
     """Deliver the node binaries, in start order."""
-    wanted = [CONTAINERD, RUNC, CRICTL, CNI_PLUGINS, KUBELET, KUBE_PROXY]
+    wanted = [CONTAINERD, RUNC, CRICTL, CNI_PLUGINS, KUBELET]
+    if ctx.cluster.settings.has_kube_proxy:
+        wanted.append(KUBE_PROXY)
     if ctx.cluster.settings.network.has_flannel:
         wanted.append(FLANNEL)
     return [step for binaries in wanted for step in binaries.deliver(ctx)]

@@ -33,7 +33,7 @@ from kbootstrap.model.cluster import (
     holds_vip,
     is_real_server,
 )
-from kbootstrap.model.sections.addons import enforce_policies, settings_of
+from kbootstrap.model.sections.addons import has_kube_router, settings_of
 from kbootstrap.model.sections.flag_files import files_directory
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import REPLACED
@@ -171,7 +171,7 @@ DAEMONS = (
     ),
     Daemon(
         kube_proxy.UNIT,
-        _on_nodes,
+        lambda cluster, host: host.is_node and cluster.settings.has_kube_proxy,
         Health(endpoints.KUBE_PROXY),
         credentials=(kube_proxy.KUBECONFIG,),
         binaries=(binaries.KUBE_PROXY,),
@@ -188,7 +188,7 @@ DAEMONS = (
     ),
     Daemon(
         network_policies.UNIT,
-        lambda cluster, host: host.is_node and enforce_policies(cluster.settings.addons),
+        lambda cluster, host: host.is_node and has_kube_router(cluster.settings.addons),
         Health(endpoints.KUBE_ROUTER),
         credentials=(network_policies.KUBECONFIG,),
         binaries=(binaries.KUBE_ROUTER,),

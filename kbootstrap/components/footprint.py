@@ -3,7 +3,7 @@
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import kube_apiserver, kube_controller_manager, kube_scheduler
 from kbootstrap.components.daemons import DAEMONS, daemons
-from kbootstrap.components.node import flannel, network_policies
+from kbootstrap.components.node import flannel, kube_proxy, network_policies
 from kbootstrap.components.service import unit_path
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.step import Step
@@ -30,6 +30,7 @@ def cleanup(ctx: HostContext) -> list[Step]:
     leaves_flannel = ctx.host.is_node and flannel.UNIT not in running
     return [
         *(flannel.uninstall() if leaves_flannel else ()),
+        *(kube_proxy.uninstall() if ctx.host.is_node and kube_proxy.UNIT not in running else ()),
         *((network_policies.remove_rules(),) if ctx.host.is_node and network_policies.UNIT not in running else ()),
         *(
             RetiredUnit(unit_path(daemon.unit), daemon.files)

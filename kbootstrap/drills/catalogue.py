@@ -6,6 +6,7 @@ requests, such as a new leader, is a `Condition` with the name of its rule. `mak
 """
 
 from kbootstrap.drills.faults import (
+    announcer,
     apiserver,
     control_plane,
     disk,
@@ -42,6 +43,7 @@ DRILLS: tuple[Drill, ...] = (
     with_alert(HOST_SILENT, power.VIP_HOLDER),
     with_alert(HOST_SILENT, control_plane.POWER_OFF),
     with_alert(HOST_SILENT, power.WORKER),
+    announcer.POWER_OFF,
     disk.FULL,
     members.MEMBER_WIPE,
     power.COLD_RESTART,

@@ -84,11 +84,11 @@ def _build(base: Path, suite: str, recipe: Recipe, emit: Sink) -> None:
         ]
         with TemporaryDirectory() as work, as_file(files(__package__) / "arm64-user.sh") as script:
             emulator = ["sh", str(script), work] if recipe.arm64 else []
-            run([*emulator, *command], stdin=_sources(suite), timeout=_BUILD_SECONDS, keep_fds=(lock.fileno(),))
+            run([*emulator, *command], stdin=apt_sources(suite), timeout=_BUILD_SECONDS, keep_fds=(lock.fileno(),))
         unfinished.rename(base)
 
 
-def _sources(suite: str) -> str:
+def apt_sources(suite: str) -> str:
     """Return this machine's package sources for a release, in sources.list format.
 
     If it has none for that release, use the repositories of its own release.

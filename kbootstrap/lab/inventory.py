@@ -1,5 +1,7 @@
 """Generate the inventory for installing a cluster on a lab."""
 
+from ipaddress import IPv4Address
+
 from kbootstrap.errors import LabError
 from kbootstrap.lab.keys import SSH_PORT, user_dir
 from kbootstrap.lab.spec import HostSpec, LabSpec
@@ -26,6 +28,11 @@ artifacts: {source: auto}
 """
 
 
+_DUAL_STACK = """\
+network:
+  pods: [10.244.0.0/16, fd00:10:244::/48]
+  services: [10.96.0.0/16, fd00:10:96::/108]
+"""
 _VIRTUAL = "host: {max_clock_skew_seconds: 5}                    # VM clocks start at whole seconds\n"
 _EMULATED = "timeouts: {scale: 4}                                 # the VMs are emulated\n"
 
@@ -51,13 +58,13 @@ def inventory(spec: LabSpec, *, emulated: bool = False) -> str:
         "cluster:\n"
         f"  name: {spec.name}\n"
         f"  kubernetes: {_KUBERNETES}\n"
-        f"  endpoint: {{mode: {mode}, vip: {spec.vip}}}\n"
+        f"  endpoint: {{mode: {mode}, vip: {_addresses(spec, spec.vip)}}}\n"
         "ssh:\n"
         f"  user: {spec.options.login}{sudo}{port}\n"
         f"  identity_file: {keys}/id_ed25519\n"
         f"  known_hosts: {keys}/known_hosts\n"
         "  host_keys: strict\n"
-        f"{_SETTINGS}{slow}"
+        f"{_DUAL_STACK if spec.options.dual_stack else ''}{_SETTINGS}{slow}"
         "power:\n"
         f"  turn_off: kbootstrap lab power-off {{host}} --name {spec.name}\n"
         f"  turn_on: kbootstrap lab power-on {{host}} --name {spec.name}\n"
@@ -66,8 +73,12 @@ def inventory(spec: LabSpec, *, emulated: bool = False) -> str:
     )
 
 
+def _addresses(spec: LabSpec, address: IPv4Address) -> str:
+    return f"[{address}, {address6.ip}]" if (address6 := spec.ipv6(address)) else str(address)
+
+
 def _host(spec: LabSpec, host: HostSpec) -> str:
-    entry = f"address: {host.address}, roles: [{', '.join(host.roles)}]"
+    entry = f"address: {_addresses(spec, host.address)}, roles: [{', '.join(host.roles)}]"
     ssh = {
         "user": host.login,
         "sudo": "password" if host.login == "deploy" else None,

@@ -61,7 +61,8 @@ def create(spec: LabSpec) -> bool:
         stdin=f"link add {name} address {mac_address(spec.name, name)} type veth peer name {_UPLINK} netns {name}\n",
     )
     run(["ip", "-netns", name, "link", "set", _UPLINK, "master", BRIDGE, "up"])
-    run(["ip", "-batch", "-"], stdin=f"link set {name} up\naddress add {address} dev {name}\n")
+    ipv6 = f"address add {address6} dev {name} nodad\n" if (address6 := spec.ipv6(spec.control_machine)) else ""
+    run(["ip", "-batch", "-"], stdin=f"link set {name} up\n{ipv6}address add {address} dev {name}\n")
     return True
 
 

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
 
@@ -14,6 +14,9 @@ from kbootstrap.model.cluster import Role
 
 RANGE = IPv4Network("198.18.0.0/15")
 """The RFC 2544 benchmarking CIDR, which does not collide with real LANs."""
+
+RANGE6 = IPv6Address("2001:2::")
+"""The start of the RFC 5180 benchmarking CIDR, a /48."""
 
 _HALF = RANGE.num_addresses // 2
 
@@ -62,6 +65,8 @@ class Options(_Frozen):
     default_route: Interface = "eth0"
     packages: tuple[Package, ...] = ()
     """Debian packages to preinstall on all hosts."""
+    dual_stack: bool = False
+    """Whether the hosts, this machine and the VIP have IPv6 addresses too."""
 
 
 class Hardware(_Frozen):
@@ -110,6 +115,12 @@ class LabSpec(_Frozen):
     def vip(self) -> IPv4Address:
         """The virtual IP that is reserved for the Kubernetes API."""
         return self.subnet[VIP]
+
+    def ipv6(self, address: IPv4Address) -> IPv6Interface | None:
+        """Return the IPv6 address that goes with an address of a dual-stack lab: 2001:2::11/64 for 198.18.0.11."""
+        first = int(self.subnet.network_address)
+        subnet, offset = (first - int(RANGE.network_address)) // 128, int(str(int(address) - first), 16)
+        return IPv6Interface((RANGE6 + (subnet << 64) + offset, 64)) if self.options.dual_stack else None
 
     def login(self, host: str) -> Login:
         """Return the SSH user of `host`."""
@@ -167,6 +178,8 @@ class LabSpec(_Frozen):
                 raise ValueError(f"{name}: a default route through eth1 requires interfaces: 2")
             if self.second_address(name) is not None and (host.vm is not None or self.subnet.num_addresses > _HALF):
                 raise ValueError(f"{name}: a second interface needs a container and a subnet of at most half {RANGE}")
+            if self.options.dual_stack and host.vm is not None:
+                raise ValueError(f"{name}: a dual-stack lab cannot have virtual machines")
             if host.resolver is not None and self.like(name) != "cloud":
                 raise ValueError(f"{name}: the lab setting resolver requires like: cloud (imitate a cloud image)")
             if host.ufw and self.like(name) != "installer":

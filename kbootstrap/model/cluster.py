@@ -1,11 +1,11 @@
 """The resolved cluster: an inventory with group settings merged into each host and every default applied."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
 from datetime import datetime
 from enum import StrEnum
 from functools import cached_property
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from itertools import islice
 from pathlib import Path
 
@@ -14,6 +14,7 @@ from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.applications import Application, IngressController
 from kbootstrap.model.sections.load_balancer import Lvs, router_id
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.model.values.families import IpAddress
 from kbootstrap.model.versions import Version
 
 MAX_PROBED_WORKERS = 30
@@ -113,6 +114,12 @@ class Host:
     """User-defined variables for playbook templates."""
     overrides: tuple[Override, ...] = field(default=(), repr=False)
     """The settings of the host's groups and its own, the most general first. See `Cluster.settings_for`."""
+    address6: IPv6Address | None = None
+
+    @property
+    def addresses(self) -> tuple[IpAddress, ...]:
+        """The host's address in each IP family."""
+        return (self.address, self.address6) if self.address6 else (self.address,)
 
     @property
     def origins(self) -> tuple[tuple[str, ...], ...]:
@@ -266,14 +273,28 @@ class Cluster:
     @property
     def enforces_policies(self) -> bool:
         """Whether an add-on or the user's own network plugin enforces NetworkPolicies."""
-        return self.settings.network.enforces_policies or addons.enforce_policies(self.settings.addons)
+        network = self.settings.network
+        return not network.moves_to_cilium and (
+            network.enforces_policies or addons.enforce_policies(self.settings.addons)
+        )
 
     @property
     def vips(self) -> tuple[IPv4Address, ...]:
-        """All virtual IPs: the API endpoint's, those of additional VRRP instances, and the endpoint's former ones."""
+        """All IPv4 virtual IPs: the API endpoint's, those of additional VRRP instances, and its former ones."""
         endpoint, instances = self.settings.endpoint, self.settings.load_balancer.instances.values()
         current = () if endpoint.vip is None else (endpoint.vip, *(instance.vip for instance in instances))
         return (*current, *endpoint.former_vips)
+
+    @property
+    def vips6(self) -> Mapping[IPv4Address, IPv6Address]:
+        """The IPv6 virtual IPs, each by the IPv4 one that it moves with."""
+        endpoint, instances = self.settings.endpoint, self.settings.load_balancer.instances.values()
+        pairs = ((endpoint.vip, endpoint.vip6), *((one.vip, one.vip6) for one in instances))
+        return {vip: vip6 for vip, vip6 in pairs if vip and vip6 and endpoint.vip}
+
+    def with_vips6(self, vips: Collection[IPv4Address]) -> tuple[IpAddress, ...]:
+        """Return these IPv4 virtual IPs, followed by the IPv6 ones that move with them."""
+        return (*vips, *(vip6 for vip, vip6 in self.vips6.items() if vip in vips))
 
     @property
     def lvs(self) -> Lvs | None:
@@ -303,6 +324,10 @@ class Cluster:
         endpoint = self.settings.endpoint
         return f"{'127.0.0.1' if endpoint.mode == 'local' else self.endpoint_host}:{endpoint.port}"
 
+    def node_addresses(self, host: Host) -> tuple[IpAddress, ...]:
+        """Return the addresses of a host's Node object: one for each IP family of the pod network."""
+        return host.addresses if self.settings.network.is_dual_stack else (host.address,)
+
     def apiserver_names(self, host: Host) -> tuple[str, ...]:
         """Return all DNS names and addresses that clients may use for the apiserver on `host`."""
         return (
@@ -317,6 +342,7 @@ class Cluster:
             *map(str, self.service_addresses),
             self.endpoint_host,
             *map(str, self.settings.endpoint.former_vips),
+            *map(str, filter(None, [self.settings.endpoint.vip6])),
             *self.settings.kube_apiserver.extra_sans,
         )
 
@@ -363,6 +389,12 @@ class Cluster:
     def dns_addresses(self) -> tuple[IPv4Address, ...]:
         """The cluster DNS addresses: by convention the tenth address of each of `service_ranges`."""
         return tuple(dict.fromkeys(cidr[10] for cidr in self.service_ranges))
+
+    @property
+    def dns_address6(self) -> IPv6Address | None:
+        """The IPv6 address of the cluster DNS in a dual-stack cluster."""
+        cidr = self.settings.network.services6
+        return cidr[10] if cidr else None
 
 
 def holds_vip(cluster: Cluster, host: Host) -> bool:

@@ -9,8 +9,8 @@ from kbootstrap.model.cluster import HostKeys, Role, Sudo, Taint
 from kbootstrap.model.host_patterns import host_pattern
 from kbootstrap.model.sections.host import HostPreparation
 from kbootstrap.model.sections.settings import Containerd, Endpoint, Kubelet, Tuning
+from kbootstrap.model.values.families import FirstAddress, SecondAddress
 from kbootstrap.model.values.fields import (
-    Address,
     DnsLabel,
     DnsName,
     FreeForm,
@@ -152,7 +152,8 @@ class GroupEntry(HostDefaults):
 class HostEntry(HostDefaults):
     """One machine."""
 
-    address: Address = Field(description="IPv4 address that the other hosts use")
+    address: FirstAddress = Field(description="IPv4 address that the other hosts use, or [IPv4, IPv6]")
+    address6: Annotated[SecondAddress, Field(validation_alias="address")] = None
     ssh_address: DnsName | None = Field(None, description="address or name for SSH; default: address")
 
 

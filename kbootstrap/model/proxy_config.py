@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from ipaddress import IPv4Network, collapse_addresses
+from ipaddress import IPv4Network, IPv6Network, collapse_addresses
 from urllib.parse import quote, urlsplit
 
 from kbootstrap.model.cluster import Cluster
@@ -47,9 +47,14 @@ def no_proxy_entries(cluster: Cluster) -> tuple[str, ...]:
     addresses = (*(host.address for host in cluster.hosts), *cluster.vips)
     near = network.hosts or [IPv4Network((address, 24), strict=False) for address in addresses]
     ranges = (*sorted(collapse_addresses(near)), network.pods, *network.former_pods, *cluster.service_ranges)
+    ipv6 = filter(None, (*(host.address6 for host in cluster.hosts), *cluster.vips6.values()))
+    ranges6 = (
+        *sorted({IPv6Network((address, 64), strict=False) for address in ipv6}),
+        *filter(None, (network.pods6, network.services6)),
+    )
     registries = [entry for settings in cluster.all_settings for entry in settings.containerd.registries.items()]
     registry_hosts = {urlsplit(mirror).hostname for _, registry in registries for mirror in registry.mirrors}
     registry_hosts |= {name.partition(":")[0] for name, _ in registries}
     names = (*(host.name for host in cluster.hosts if host.name in registry_hosts), *filter(None, [endpoint.address]))
-    own = (*map(str, ranges), *(f".{domain}" for domain in cluster.domains), ".svc", *names)
+    own = (*map(str, (*ranges, *ranges6)), *(f".{domain}" for domain in cluster.domains), ".svc", *names)
     return tuple(dict.fromkeys(("localhost", "127.0.0.0/8", *own, *cluster.settings.proxy.no_proxy)))

@@ -14,6 +14,7 @@ from kbootstrap.model.cluster import Cluster, Host, PasswordKind, PasswordSource
 from kbootstrap.model.host_patterns import members
 from kbootstrap.model.inventory import HostDefaults, HostEntry, Inventory, SshEntry
 from kbootstrap.model.overrides import OVERRIDABLE, Override
+from kbootstrap.model.sections.addons import CILIUM, with_addon
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.settings import Settings, Tuning
@@ -52,6 +53,8 @@ def resolve(inventory: Inventory, paths: PathResolver) -> Cluster:
     if not any(host.is_etcd for host in hosts):
         hosts = [replace(host, roles=host.roles | {Role.ETCD}) if host.is_control_plane else host for host in hosts]
     sections = {name: _with_absolute_paths(getattr(inventory, name), paths) for name in Tuning.model_fields}
+    if inventory.network.cni == CILIUM:
+        sections["addons"] = with_addon(sections["addons"], CILIUM)
     settings = Settings.model_construct(endpoint=inventory.cluster.endpoint, **sections)
     return Cluster(inventory.cluster.name, inventory.cluster.kubernetes, tuple(hosts), settings)
 
@@ -114,6 +117,7 @@ def _host(
     return Host(
         name=name,
         address=entry.address,
+        address6=entry.address6,
         roles=frozenset(role for layer in layers for role in layer.roles),
         ssh=_ssh([defaults, *(layer.ssh for layer in layers)], paths),
         ssh_address=entry.ssh_address,

@@ -22,10 +22,14 @@ LABEL = "kbootstrap.io/probe"
 OWNER = "kbootstrap-probe"
 
 NAMESPACES = "/api/v1/namespaces"
-NODES = "/api/v1/nodes"
 
 NAME = "application"
 """The name of the Deployment and the other objects, and the value of their `app` label."""
+
+PUBLIC = f"{NAME}-public"
+"""The name of its Service of type LoadBalancer."""
+
+ADDRESS_SECONDS = 30.0
 
 READ = "read"
 """The name of the object that the read probes fetch."""
@@ -61,6 +65,7 @@ class Application:
     """The PodDisruptionBudget's `minAvailable`."""
     on_control_plane: bool = False
     name: str = NAME
+    public: str = PUBLIC
     path: str = PATH
     port: int = 8080
     drain_seconds: int = 5
@@ -70,6 +75,8 @@ class Application:
     host: str = HOST
     avoided_nodes: tuple[str, ...] = ()
     """The nodes that may lack the image."""
+    address_pool: str = ""
+    """The pool of MetalLB from which a second Service, of type LoadBalancer, gets its address."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,11 +141,25 @@ def _deploy(api: Api, application: Application, namespace: str) -> int:
     own = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}}
     api.apply(object_path(own), own, OWNER)
     read = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": READ}}
-    applied: dict[str, Object] = {}
+    applied: dict[tuple[str, str], Object] = {}
     for item in [read, *manifests(application)]:
         path = object_path({**item, "metadata": {**item["metadata"], "namespace": namespace}})
-        applied[item["kind"]] = api.apply(path, item, OWNER)
-    return int(applied["Service"]["spec"]["ports"][0]["nodePort"])
+        applied[item["kind"], item["metadata"]["name"]] = api.apply(path, item, OWNER)
+    return int(applied["Service", application.name]["spec"]["ports"][0]["nodePort"])
+
+
+def await_address(api: Api, stage: ProbeNamespace, scale: float) -> str:
+    """Return the address of the application's Service of type LoadBalancer. Raises CheckFailed if it gets none."""
+    deadline = time.monotonic() + ADDRESS_SECONDS * scale
+    while time.monotonic() < deadline:
+        status = api.get(f"{NAMESPACES}/{stage.namespace}/services/{PUBLIC}")["status"]
+        if assigned := status.get("loadBalancer", {}).get("ingress"):
+            return str(assigned[0]["ip"])
+        time.sleep(INTERVAL)
+    raise CheckFailed(
+        "the probe application's Service of type LoadBalancer got no address: its pool may have none left",
+        hint="kubectl -n metallb-system logs deployment/metallb-controller",
+    )
 
 
 def manifests(application: Application) -> list[dict[str, Any]]:

@@ -14,6 +14,12 @@ EDGE = "edge"
 INGRESS = "ingress"
 """The probe that requests the test application through an ingress controller. Its suffix is the controller's name."""
 
+LOAD_BALANCER = "load-balancer"
+"""The probe that requests the test application at the address of its Service of type LoadBalancer."""
+
+IPV6 = "ipv6"
+"""The suffix of a probe that this machine sends over IPv6."""
+
 
 def probe_name(kind: str, place: str) -> str:
     """Return a probe's name: `KIND.PLACE`, or only `KIND` if `place` is empty (sent from this machine)."""

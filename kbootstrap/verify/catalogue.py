@@ -1,7 +1,13 @@
 """Selects the test files in `suites` to run for each host, for the cluster, and as live checks with test pods."""
 
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.sections.addons import enabled_addons, ingress_controllers, issuers, storage_classes
+from kbootstrap.model.sections.addons import (
+    address_pools,
+    enabled_addons,
+    ingress_controllers,
+    issuers,
+    storage_classes,
+)
 from kbootstrap.workflows.status.balancing import is_director
 
 _COMMON_HOST_SUITES = ("system", "files", "binaries", "certificates", "units", "sockets")
@@ -38,6 +44,7 @@ def live_suites(cluster: Cluster) -> tuple[str, ...]:
         "ingress": bool(ingress_controllers(addons)),
         "policies": cluster.enforces_policies,
         "tenant_network": cluster.enforces_policies and bool(cluster.settings.tenants),
+        "load_balancer": any(pool.auto_assign for pool in address_pools(addons).values()),
         "storage": bool(storage_classes(addons)),
         "certificates": bool(issuers(addons)),
     }

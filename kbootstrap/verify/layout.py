@@ -20,6 +20,7 @@ from kbootstrap.model.cluster import (
 )
 from kbootstrap.model.reference.ports import PROXY_FOR_DIRECTORS, listening_ports
 from kbootstrap.model.sections.load_balancer import Lvs
+from kbootstrap.model.values.families import IpAddress
 from kbootstrap.pki import paths
 from kbootstrap.workflows.status.balancing import is_director
 
@@ -63,7 +64,7 @@ class CertificateFile:
     common_name: str
     organizations: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
-    addresses: tuple[IPv4Address, ...] = ()
+    addresses: tuple[IpAddress, ...] = ()
     server: bool = False
     client: bool = False
 
@@ -122,6 +123,8 @@ def sysctls(cluster: Cluster, host: Host) -> tuple[Sysctl, ...]:
             "kernel.panic_on_oops": "1",
             "vm.overcommit_memory": "1",
         }
+    if host.is_node and cluster.settings.network.is_dual_stack:
+        wanted["net.ipv6.conf.all.forwarding"] = "1"
     if host.is_etcd:
         wanted["net.ipv4.tcp_thin_linear_timeouts"] = "1"
     if holds_vip(cluster, host):
@@ -169,7 +172,7 @@ def ports(cluster: Cluster, host: Host) -> tuple[Port, ...]:
         public[settings.registry.port] = addresses
     if has_application_proxy(cluster, host):
         applications = (item.port for item in settings.applications.values() if item.port)
-        public |= {number: set(map(str, cluster.vips)) for number in (80, 443, *applications)}
+        public |= {number: set(map(str, cluster.with_vips6(cluster.vips))) for number in (80, 443, *applications)}
     declared = (
         Port(port.number, port.component, frozenset(public.get(port.number, {"127.0.0.1"})))
         for port in listening_ports(cluster, host)
@@ -191,7 +194,7 @@ def _api_addresses(cluster: Cluster, host: Host) -> set[str]:
     return {
         *([str(host.address)] if host.is_control_plane else []),
         *(["127.0.0.1"] if has_proxy(cluster, host) else []),
-        *(map(str, cluster.api_vips) if listens_at_vip else []),
+        *(map(str, cluster.with_vips6(cluster.api_vips)) if listens_at_vip else []),
     }
 
 
@@ -201,7 +204,11 @@ def certificates(cluster: Cluster, host: Host) -> tuple[CertificateFile, ...]:
         CertificateFile(f"{paths.PKI}/{name}.crt", str(paths.CA_CERTIFICATE), f"kbootstrap:{name}", client=True)
         for name in ("registry-client", "reporter")
     )
-    known = (*_etcd_certificates(host), *_control_plane_certificates(cluster, host), _kubelet_certificate(host))
+    known = (
+        *_etcd_certificates(host),
+        *_control_plane_certificates(cluster, host),
+        _kubelet_certificate(cluster, host),
+    )
     return _needed(cluster, host, (*known, *clients))
 
 
@@ -234,7 +241,12 @@ def _control_plane_certificates(cluster: Cluster, host: Host) -> tuple[Certifica
             *(f"kubernetes.default.svc.{domain}" for domain in cluster.domains),
             host.name,
         ),
-        addresses=(IPv4Address("127.0.0.1"), host.address, *cluster.service_addresses, *cluster.api_vips),
+        addresses=(
+            IPv4Address("127.0.0.1"),
+            host.address,
+            *cluster.service_addresses,
+            *cluster.with_vips6(cluster.api_vips),
+        ),
         server=True,
     )
     clients = (
@@ -248,14 +260,14 @@ def _control_plane_certificates(cluster: Cluster, host: Host) -> tuple[Certifica
     )
 
 
-def _kubelet_certificate(host: Host) -> CertificateFile:
+def _kubelet_certificate(cluster: Cluster, host: Host) -> CertificateFile:
     return CertificateFile(
         f"{KUBELET_PKI}/kubelet.crt",
         str(paths.CA_CERTIFICATE),
         f"system:node:{host.name}",
         ("system:nodes",),
         names=(host.name,),
-        addresses=(host.address,),
+        addresses=cluster.node_addresses(host),
         server=True,
     )
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache
-from ipaddress import IPv4Address, IPv4Interface
+from ipaddress import IPv4Address, IPv4Interface, IPv6Address
 from pathlib import Path
 from types import MappingProxyType
 
@@ -20,7 +20,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
 from kbootstrap.model.proxy_config import http_proxy
-from kbootstrap.model.sections.addons import enabled_addons, known_addons
+from kbootstrap.model.sections.addons import CILIUM, enabled_addons, known_addons
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.ca import Pki
@@ -119,6 +119,7 @@ _TENANTS = {
 }
 _ADDONS = {
     "cert-manager": {"email": "admin@example.com"},
+    "metallb": {"pools": {"public": {"addresses": ["198.18.0.200/29"]}}},
     "traefik": {
         "instances": {
             "shop": {"http_port": 30108, "https_port": 30143, "namespaces": ["shop", "shop-test"]},
@@ -210,7 +211,20 @@ TOPOLOGIES: Mapping[str, Cluster] = MappingProxyType(
         ),
         "addons": cluster(
             (*hosts("cp", 11, 1, _CONTROL_PLANE), *hosts("w", 21, 1, _WORKER)),
-            {"addons": {name: _ADDONS.get(name, {}) for name in known_addons()}, "tenants": _TENANTS},
+            {"addons": {name: _ADDONS.get(name, {}) for name in known_addons() if name != CILIUM}, "tenants": _TENANTS},
+        ),
+        "dual-stack": cluster(
+            tuple(replace(one, address6=IPv6Address(f"2001:2::{one.address.packed[3]}")) for one in _TIER_HOSTS),
+            {
+                "endpoint": {**_TIER, "vip": [_TIER["vip"], "2001:2::100"]},
+                "network": {
+                    "pods": ["10.244.0.0/16", "fd00:10:244::/48"],
+                    "services": ["10.96.0.0/16", "fd00:10:96::/108"],
+                },
+                "applications": {
+                    "notes": {"protocol": "http", "server_names": ["notes.example.com"], "node_port": 30081}
+                },
+            },
         ),
         "single": cluster(
             (host("solo", 11, _CONTROL_PLANE | _WORKER),),
@@ -232,6 +246,7 @@ SHOWN: Mapping[str, tuple[str, ...]] = MappingProxyType(
         "lvs-tunnel": ("cp1", "lb1"),
         "applications": ("lb1", "lb2"),
         "addons": ("cp1",),
+        "dual-stack": ("cp1", "lb1"),
         "single": ("solo",),
     }
 )

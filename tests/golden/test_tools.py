@@ -153,6 +153,7 @@ def local(config: File, servers: File, directory: Path) -> Path:
         .replace(":6443", ":36443")
         .replace(":6444", ":36444")
     )
+    text = re.sub(r"\[2001:2::\w+\]", "[::1]", text)
     file = directory / config.path.name
     file.write_text(re.sub(r"^(user|worker_rlimit_nofile) .*\n", "", text, flags=re.MULTILINE))
     return file

@@ -57,7 +57,12 @@ def pull_image(name: ImageName, settings: SourceSettings, cache: Cache, crane: P
     with cache.work_directory(key.replace("/", "-"), settings.lock_deadline, lambda: None) as work:
         target = work / "image.tar"
         pull(crane, str(name), target, (f"--platform=linux/{settings.arch}",), settings)
-        return cache.add(key, image_ref(name), target, reference=str(name), made_from=f"pulled from {name.registry}")
+        return add_image(name, settings.arch, target, cache, made_from=f"pulled from {name.registry}")
+
+
+def add_image(name: ImageName, arch: str, archive: Path, cache: Cache, made_from: str) -> Artifact:
+    """Put an image's archive into the cache, where `cached_image` finds it."""
+    return cache.add(_key(str(name), arch), image_ref(name), archive, reference=str(name), made_from=made_from)
 
 
 def _key(reference: str, arch: str) -> str:

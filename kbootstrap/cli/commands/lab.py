@@ -63,6 +63,7 @@ def up(
             help="Debian release codename, e.g. trixie (repeatable). Default: this machine's.",
         ),
     ] = None,
+    dual_stack: Annotated[bool, typer.Option("--dual-stack", help="Give the hosts IPv6 addresses too.")] = False,
     inventory: Annotated[Path | None, typer.Option(help="Write an inventory of the hosts to this file.")] = None,
 ) -> None:
     """Create the lab's hosts, or boot those that are off.
@@ -80,6 +81,7 @@ def up(
         else specs.standard(
             name=name,
             subnet=subnet or specs.DEFAULT_SUBNET,
+            options=specs.Options(dual_stack=dual_stack),
             control_planes=control_planes,
             workers=workers,
             etcd=etcd,

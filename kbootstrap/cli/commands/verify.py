@@ -11,7 +11,7 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import CheckFailed, InvalidInput
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
@@ -31,19 +31,39 @@ def verify(
     minimum_days: Annotated[int, typer.Option(min=0, help="Minimum days of certificate validity remaining.")] = 14,
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every test.")] = False,
     all_pairs: options.AllPairs = False,
+    conformance: Annotated[
+        bool, typer.Option("--conformance", help="Run Kubernetes' conformance tests instead (about two hours).")
+    ] = False,
+    focus: Annotated[
+        str | None, typer.Option(metavar="REGEX", help="With --conformance: the upstream tests to run instead.")
+    ] = None,
+    skip: Annotated[str | None, typer.Option(metavar="REGEX", help="With --conformance: the tests to skip.")] = None,
+    hydrophone_arg: Annotated[
+        list[str] | None, typer.Option(metavar="FLAG", help="With --conformance: a flag for hydrophone (repeatable).")
+    ] = None,
     json_: options.Json = False,
 ) -> int:
     """Verify that hosts and cluster match the inventory."""
     from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.verify.conformance import CONFORMANCE, Selection, run_conformance  # noqa: PLC0415
     from kbootstrap.verify.reports.junit import junit as as_junit  # noqa: PLC0415
 
-    verification.prepare()
+    if conformance and (limit or hosts_only or live_only):
+        raise InvalidInput("--conformance cannot be combined with --limit, --hosts-only or --live-only")
+    if not conformance and (focus or skip or hydrophone_arg):
+        raise InvalidInput("--focus, --skip and --hydrophone-arg need --conformance")
+    if not conformance:
+        verification.prepare()
     cluster = replace(options.load(inventory), all_pairs=all_pairs)
     scope = verification.scope(
         cluster, tuple(limit or ()), hosts=not live_only, live=not hosts_only, minimum_days=minimum_days
     )
     with show_progress(Output(stderr=True), f"verify {cluster.name}") as emit:
-        report = verification.verify_cluster(cluster, scope, emit)
+        if conformance:
+            selection = Selection(focus or CONFORMANCE, skip or "", tuple(hydrophone_arg or ()))
+            report = run_conformance(cluster, selection, emit)
+        else:
+            report = verification.verify_cluster(cluster, scope, emit)
     if junit is not None:
         options.write(junit, as_junit(report))
     _show(report, json_=json_, verbose=verbose)

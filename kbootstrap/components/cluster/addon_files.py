@@ -6,6 +6,8 @@ import yaml
 
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.node.cilium import NODE_LABEL
+from kbootstrap.components.objects import deep_merge
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import DIRECTORY, INGRESS_PORTS, EnabledAddon, enabled_addons, replicas
 from kbootstrap.model.sections.charts import Chart
@@ -35,9 +37,9 @@ def charts(cluster: Cluster, release: ReleaseSet) -> Mapping[str, Chart]:
     """The charts of the cluster's add-ons, by release name."""
     found = {}
     for one in enabled_addons(cluster.settings.addons):
-        if one.addon.chart is not None:
+        if (chart := one.chart) is not None:
             values = yaml.load(_render(VALUES, cluster, one, release), Loader=yaml.CSafeLoader)
-            found[one.name] = one.addon.chart.model_copy(update={"namespace": one.addon.namespace, "values": values})
+            found[one.name] = chart.model_copy(update={"values": deep_merge(values, chart.values)})
     return found
 
 
@@ -55,6 +57,7 @@ def _render(template: str, cluster: Cluster, one: EnabledAddon, release: Release
             {each.addon.namespace for each in enabled_addons(cluster.settings.addons) if each.addon.ingress}
         ),
         ingress_ports=INGRESS_PORTS,
+        cni_label=NODE_LABEL,
         prefer_workers=_PREFER_WORKERS,
         **more,
     )

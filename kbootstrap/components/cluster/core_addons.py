@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv6Address
 from typing import Any
 
 import yaml
@@ -16,7 +16,7 @@ from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.sections.addons import enforce_policies
+from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.step import Step
 
@@ -34,6 +34,7 @@ class CoreDns:
     replicas: int
     api_address: IPv4Address | None
     """Set only during a Service CIDR migration, because pods keep the API address that they started with."""
+    address6: IPv6Address | None = None
     port: int = DNS_PORT
     health_port: int = 8080
     ready_port: int = 8181
@@ -87,7 +88,7 @@ def _core_objects(rbac_yaml: bytes) -> tuple[str, ...]:
 def _rbac_yaml(cluster: Cluster) -> bytes:
     return render_file(
         "addons/rbac.yaml.j2",
-        policies_user=network_policies.USER if enforce_policies(cluster.settings.addons) else None,
+        policies_user=network_policies.USER if has_kube_router(cluster.settings.addons) else None,
         flannel_user=FLANNEL_USER,
         kubelet_client_user=KUBELET_CLIENT_USER,
     )
@@ -106,5 +107,6 @@ def _coredns(ctx: HostContext) -> Manifests:
         domains=cluster.domains,
         replicas=min(DNS_REPLICAS, len(cluster.nodes)),
         api_address=cluster.service_addresses[0] if cluster.settings.network.former_services else None,
+        address6=cluster.dns_address6,
     )
     return Manifests.from_yaml("coredns", render("addons/coredns.yaml.j2", context))

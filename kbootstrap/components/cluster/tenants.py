@@ -9,6 +9,7 @@ from kbootstrap.components.cluster.tenant_hostnames import hostname_policies
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.model.sections.addons import INGRESS_PORTS, PART_OF, enabled_addons, ingress_controllers
+from kbootstrap.model.sections.network import Network
 from kbootstrap.model.sections.tenants import LABEL as TENANT
 from kbootstrap.model.sections.tenants import Rules
 
@@ -85,7 +86,6 @@ def _egress_spec(cluster: Cluster, tenant: str) -> Mapping[str, Any]:
     These are egress rules, because at the receiving end a node's traffic has a source address in the pod CIDR.
     """
     network, addons = cluster.settings.network, cluster.settings.addons
-    pods = [str(cidr) for cidr in (network.pods, *network.former_pods)]
     no_tenant = {"key": TENANT, "operator": "DoesNotExist"}
     of_addons = sorted({"kube-system", *(one.addon.namespace for one in enabled_addons(addons))})
     names = [one.name for one in enabled_addons(addons)]
@@ -93,13 +93,20 @@ def _egress_spec(cluster: Cluster, tenant: str) -> Mapping[str, Any]:
         {"namespaceSelector": {"matchLabels": {TENANT: tenant}}},
         {"namespaceSelector": {"matchExpressions": [no_tenant, _expression(_NAMESPACE_NAME, "NotIn", of_addons)]}},
         _pods(of_addons, "NotIn", names),
-        {"ipBlock": {"cidr": "0.0.0.0/0", "except": pods}},
+        *_outside_pods(network),
     ]
     rules: list[Mapping[str, Any]] = [{"to": peers}]
     if controllers := list(ingress_controllers(addons)):
         ports = [{"port": port, "protocol": "TCP"} for port in INGRESS_PORTS.values()]
         rules.append({"to": [_pods(of_addons, "In", controllers)], "ports": ports})
     return {"podSelector": {}, "policyTypes": ["Egress"], "egress": rules}
+
+
+def _outside_pods(network: Network) -> Iterator[Mapping[str, Any]]:
+    """NetworkPolicy peers for all addresses outside of the pod CIDRs."""
+    yield {"ipBlock": {"cidr": "0.0.0.0/0", "except": [str(cidr) for cidr in (network.pods, *network.former_pods)]}}
+    if network.pods6:
+        yield {"ipBlock": {"cidr": "::/0", "except": [str(network.pods6)]}}
 
 
 def _addon_ingress_policies(cluster: Cluster) -> Iterator[Object]:
@@ -118,7 +125,7 @@ def _addon_ingress_policies(cluster: Cluster) -> Iterator[Object]:
     subnets = (subnet for cidr in cidrs for subnet in cidr.subnets(new_prefix=max(network.node_prefix, cidr.prefixlen)))
     peers = [
         {"namespaceSelector": {"matchExpressions": [{"key": TENANT, "operator": "DoesNotExist"}]}},
-        {"ipBlock": {"cidr": "0.0.0.0/0", "except": [str(cidr) for cidr in cidrs]}},
+        *_outside_pods(network),
         *({"ipBlock": {"cidr": f"{subnet.network_address}/31"}} for subnet in subnets),
     ]
     for one in enabled_addons(cluster.settings.addons):

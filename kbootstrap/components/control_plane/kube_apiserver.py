@@ -1,7 +1,7 @@
 """kube-apiserver: one on every control-plane host, under systemd."""
 
 from collections.abc import Collection, Mapping
-from ipaddress import IPv4Address
+from ipaddress import ip_address
 from pathlib import PurePosixPath
 from types import MappingProxyType
 
@@ -32,6 +32,7 @@ from kbootstrap.facts.installed.issuers import IssuerFailure
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.authentication import ISSUER_PREFIX
 from kbootstrap.model.validation.server_certificates import certificates_only
+from kbootstrap.model.values.families import IpAddress, comma_list
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import Absent, Directory, File
@@ -143,9 +144,9 @@ def serving_spec(ctx: HostContext) -> CertificateSpec:
     return CertificateSpec("kube-apiserver", names=tuple(names), addresses=tuple(addresses), server=True)
 
 
-def _address(text: str) -> IPv4Address | None:
+def _address(text: str) -> IpAddress | None:
     try:
-        return IPv4Address(text)
+        return ip_address(text)
     except ValueError:
         return None
 
@@ -234,7 +235,7 @@ def _arguments(ctx: HostContext, accepted: tuple[str, ...], configs: Collection[
             "bind-address": host.address,
             "secure-port": cluster.settings.endpoint.port,
             "advertise-address": host.address,
-            "service-cluster-ip-range": network.services,
+            "service-cluster-ip-range": comma_list(network.service_cidrs),
             "service-node-port-range": network.node_ports,
             "allow-privileged": True,
             # etcd

@@ -20,6 +20,7 @@ from kbootstrap.components.service import (
 )
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.facts.installed.flags import UnitFlags
+from kbootstrap.model.values.families import comma_list
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Absent, File
@@ -85,15 +86,16 @@ def release_script(kubectl: PurePosixPath, config: PurePosixPath) -> bytes:
 def _arguments(ctx: HostContext) -> tuple[str, ...]:
     cluster = ctx.cluster
     network = cluster.settings.network
+    masks = {"node-cidr-mask-size-ipv4": network.node_prefix, "node-cidr-mask-size-ipv6": network.node_prefix6}
     return flags(
         {
             **client_flags(KUBECONFIG),
             "use-service-account-credentials": True,
             "cluster-name": cluster.name,
             ALLOCATE_CIDRS_FLAG: not network.former_pods,
-            "cluster-cidr": network.pods,
-            "node-cidr-mask-size": network.node_prefix,
-            "service-cluster-ip-range": network.services,
+            "cluster-cidr": comma_list(network.pod_cidrs),
+            **(masks if network.is_dual_stack else {"node-cidr-mask-size": network.node_prefix}),
+            "service-cluster-ip-range": comma_list(network.service_cidrs),
             "client-ca-file": paths.CA_CERTIFICATE,
             "root-ca-file": paths.CA_CERTIFICATE,
             "requestheader-client-ca-file": paths.FRONT_PROXY_CA_CERTIFICATE,

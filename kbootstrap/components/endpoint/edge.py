@@ -5,7 +5,7 @@ It is separate from the API proxy, so that a change to one does not reload the o
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Network
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.components.context import HostContext
@@ -15,6 +15,7 @@ from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR
 from kbootstrap.model.cluster import Cluster, has_application_proxy
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
+from kbootstrap.model.values.families import url_host
 from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
@@ -85,7 +86,7 @@ class EdgeConfig:
     and when all nodes are marked as failed, all are tried again.
     """
 
-    vips: tuple[IPv4Address, ...]
+    vips: tuple[str, ...]
     applications: tuple[ApplicationConfig, ...]
     alive: str
     open_files: int
@@ -120,7 +121,7 @@ def edge(ctx: HostContext) -> list[Step]:
     limit = ctx.cluster.settings.systemd.limit_nofile
     applications = ctx.cluster.settings.applications
     config = EdgeConfig(
-        vips=ctx.cluster.vips,
+        vips=tuple(map(url_host, ctx.cluster.with_vips6(ctx.cluster.vips))),
         applications=tuple(_application_config(ctx.cluster, name, one) for name, one in applications.items()),
         alive=f"127.0.0.1:{ports.EDGE_HEALTH}",
         open_files=limit,

@@ -1,7 +1,9 @@
 """Graceful handover of a virtual IP: new clients must reach the next holder."""
 
 from collections.abc import Iterable
-from ipaddress import IPv4Address
+
+from kbootstrap.grouping import grouped
+from kbootstrap.model.values.families import IpAddress, url_host
 
 TABLE = "kbootstrap-handover"
 
@@ -18,7 +20,7 @@ RULE_TTL_SECONDS = 3
 """The drop rules expire after this time, even if nothing removes them."""
 
 
-def drain_vips(vips: Iterable[IPv4Address]) -> str:
+def drain_vips(vips: Iterable[IpAddress]) -> str:
     """Shell that drains `vips`: it drops new connections, to be retried at the next holder, and lets requests finish.
 
     Packets are dropped before NodePorts are translated. Once the address is gone, packets that still arrive for it are
@@ -29,22 +31,30 @@ def drain_vips(vips: Iterable[IPv4Address]) -> str:
 
     Fails if nft is not available, or if the host has none of the addresses.
     """
-    leaving = sorted(vips)
-    addresses, expiring = ", ".join(map(str, leaving)), f"type ipv4_addr; flags timeout; timeout {RULE_TTL_SECONDS}s;"
-    rules = (
-        f"table ip {TABLE}; delete table ip {TABLE}; table ip {TABLE} {{"
-        f" set leaving {{ {expiring} }}; set silent {{ {expiring} }};"
-        " chain prerouting { type filter hook prerouting priority -300;"
-        " ip daddr @leaving fib daddr type local tcp flags & (syn | ack) == syn drop;"
-        " ip daddr @silent fib daddr type local tcp flags & psh == psh drop; };"
-        " chain forward { type filter hook forward priority -10;"
-        " iifname $device oifname $device ip daddr @leaving drop; };"
-        f" }}; add element ip {TABLE} leaving {{ {addresses} }}"
-    )
-    device = f"device=$(ip -4 -oneline address | awk '/ ({'|'.join(map(str, leaving))})[/]/ {{ print $2; exit }}')"
-    connections = f"state connected '( {' or '.join(f'src {vip}' for vip in leaving)} )'"
+    leaving = sorted(vips, key=lambda vip: (vip.version, vip))
+    families = grouped(leaving, lambda vip: vip.version)
+    tables, silence = zip(*(_rules(version, addresses) for version, addresses in families.items()), strict=True)
+    device = f"device=$(ip -oneline address | awk '/ ({'|'.join(map(str, leaving))})[/]/ {{ print $2; exit }}')"
+    connections = f"state connected '( {' or '.join(f'src {url_host(vip)}' for vip in leaving)} )'"
     return (
-        f'{device} && nft "{rules}" && sleep {DRAIN_SECONDS}'
-        f" && nft 'add element ip {TABLE} silent {{ {addresses} }}' && sleep {LAST_REQUEST_SECONDS}"
+        f'{device} && nft "{"; ".join(tables)}" && sleep {DRAIN_SECONDS}'
+        f" && nft '{'; '.join(silence)}' && sleep {LAST_REQUEST_SECONDS}"
         f" && {{ ss --kill --no-header --tcp {connections} >/dev/null 2>&1 || :; }}"
     )
+
+
+def _rules(version: int, vips: Iterable[IpAddress]) -> tuple[str, str]:
+    """Return the nft commands for one IP family: those that drop new connections, and those that drop requests."""
+    ip, addresses = "ip6" if version == 6 else "ip", ", ".join(map(str, vips))
+    expiring = f"type ipv{version}_addr; flags timeout; timeout {RULE_TTL_SECONDS}s;"
+    table = (
+        f"table {ip} {TABLE}; delete table {ip} {TABLE}; table {ip} {TABLE} {{"
+        f" set leaving {{ {expiring} }}; set silent {{ {expiring} }};"
+        " chain prerouting { type filter hook prerouting priority -300;"
+        f" {ip} daddr @leaving fib daddr type local tcp flags & (syn | ack) == syn drop;"
+        f" {ip} daddr @silent fib daddr type local tcp flags & psh == psh drop; }};"
+        " chain forward { type filter hook forward priority -10;"
+        f" iifname $device oifname $device {ip} daddr @leaving drop; }};"
+        f" }}; add element {ip} {TABLE} leaving {{ {addresses} }}"
+    )
+    return table, f"add element {ip} {TABLE} silent {{ {addresses} }}"

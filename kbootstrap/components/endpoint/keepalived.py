@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv6Address
 from math import ceil
 from pathlib import PurePosixPath
 
@@ -72,6 +72,8 @@ class VrrpInstance:
     priority: int
     device: str
     preempts: bool = False
+    vip6: IPv6Address | None = None
+    """Moves with `vip`. The advertisements are IPv4, and do not list it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,12 +270,13 @@ def _probe_targets(ctx: HostContext, nodes: Sequence[Host]) -> _Others:
     control_planes = [node.address for node in nodes if node.is_control_plane]
     workers = [node.address for node in nodes if not node.is_control_plane]
     probed = (*control_planes, *workers[:PROBED_WORKERS])
-    # kube-proxy's health port is plain HTTP, so a connection is cheap and is not logged.
+    # The health port of kube-proxy, or of Cilium in its place, is plain HTTP: a connection is cheap and not logged.
     # A kube-proxy listens only once it has reached the API, possibly through the VIP; a kubelet listens regardless.
     apiservers = (f"{address}:{ctx.cluster.settings.endpoint.port}" for address in control_planes)
     kubelets = (f"{address}:{ports.KUBELET}" for address in probed)
+    health = ports.KUBE_PROXY_HEALTH if ctx.cluster.settings.has_kube_proxy else ports.CILIUM_PEERS
     return _Others(
-        proxies=tuple(f"{address}:{ports.KUBE_PROXY_HEALTH}" for address in probed),
+        proxies=tuple(f"{address}:{health}" for address in probed),
         daemons=(*apiservers, *kubelets),
         rank=ctx.cluster.vip_hosts.index(ctx.host),
         scale=ctx.cluster.settings.timeouts.of_daemons,
@@ -362,6 +365,7 @@ def _instances(ctx: HostContext) -> Iterator[VrrpInstance]:
             priority=TOP_PRIORITY - step * ((holders.index(ctx.host) - first) % len(holders)),
             device=_device(ctx, vip),
             preempts=preferred is not None,
+            vip6=cluster.vips6.get(vip),
         )
 
 

@@ -12,6 +12,7 @@ from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import NETWORK_SANDBOX, Service, unit_path
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.model.reference import ports
+from kbootstrap.model.values.families import url_host
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
@@ -147,6 +148,6 @@ def listen_addresses(cluster: Cluster, host: Host) -> tuple[str, ...]:
     """
     endpoint, lvs = cluster.settings.endpoint, cluster.lvs
     has_vips = host in cluster.vip_hosts if lvs is None else lvs.method != "nat"
-    vips = (f"{vip}:{endpoint.port}" for vip in cluster.api_vips) if has_vips else ()
+    vips = (f"{url_host(vip)}:{endpoint.port}" for vip in cluster.with_vips6(cluster.api_vips)) if has_vips else ()
     own = (f"{host.address}:{ports.PROXY_FOR_DIRECTORS}",) if lvs is not None else ()
     return (f"127.0.0.1:{endpoint.port}", *vips, *own)

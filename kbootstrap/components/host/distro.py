@@ -5,6 +5,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.package import InstallModules
@@ -49,7 +50,7 @@ def prepare_distro(ctx: HostContext, modules: Sequence[str]) -> list[Step]:
     if modules and (script := ctx.distro.install_modules_script()):
         steps.append(InstallModules(tuple(modules), script, ctx.http_proxy.environment if ctx.http_proxy else {}))
     if ctx.distro.has_network_manager and ctx.host.is_node:
-        devices = ";".join(f"interface-name:{name}" for name in _UNMANAGED)
+        devices = ";".join(f"interface-name:{name}" for name in _unmanaged_links(ctx))
         steps += [
             Directory(NETWORK_MANAGER_FILE.parent),
             File(NETWORK_MANAGER_FILE, f"[keyfile]\nunmanaged-devices+={devices}\n".encode()),
@@ -61,3 +62,9 @@ def prepare_distro(ctx: HostContext, modules: Sequence[str]) -> list[Step]:
             ),
         ]
     return steps
+
+
+def _unmanaged_links(ctx: HostContext) -> Sequence[str]:
+    network = ctx.cluster.settings.network
+    ipv6 = ("flannel-v6.*",) if network.is_dual_stack else ()
+    return (*_UNMANAGED, *ipv6, *(("cilium_*", "lxc_health", "lxc????????????") if network.cni == CILIUM else ()))

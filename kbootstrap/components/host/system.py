@@ -57,6 +57,8 @@ _NEIGHBOUR_SYSCTLS = {
     "net.ipv4.neigh.default.gc_thresh3": "32768",
 }
 
+_NEIGHBOUR6_SYSCTLS = {key.replace("ipv4", "ipv6"): value for key, value in _NEIGHBOUR_SYSCTLS.items()}
+
 _ETCD_SYSCTLS = {
     # Peer streams have only one or two packets in flight. Retransmit a lost packet every 0.2 s, not after 0.2, 0.4
     # and 0.8 s (ip-sysctl): with backoff, three losses in a row cost a leader its followers.
@@ -171,7 +173,7 @@ def kernel_parameters(cluster: Cluster, host: Host) -> Sysctls:
     return Sysctls(
         SYSCTL_FILE,
         ours | configured,
-        at_least=frozenset(_INOTIFY_SYSCTLS | _TRACKING_SYSCTLS | _NEIGHBOUR_SYSCTLS),
+        at_least=frozenset(_INOTIFY_SYSCTLS | _TRACKING_SYSCTLS | _NEIGHBOUR_SYSCTLS | _NEIGHBOUR6_SYSCTLS),
         restore_on_removal=frozenset(configured.keys() - ours.keys()),
     )
 
@@ -182,12 +184,13 @@ def _sysctls(cluster: Cluster, host: Host) -> dict[str, str]:
     if host.is_node:
         wanted |= _NODE_SYSCTLS
         wanted |= _IPVS_SYSCTLS if settings.kube_proxy.mode == "ipvs" else {}
+        wanted |= {"net.ipv6.conf.all.forwarding": "1"} if settings.network.is_dual_stack else {}
     if len(cluster.hosts) > MANY_HOSTS:
-        wanted |= _NEIGHBOUR_SYSCTLS
+        wanted |= _NEIGHBOUR_SYSCTLS | (_NEIGHBOUR6_SYSCTLS if host.address6 else {})
     if host.is_etcd:
         wanted |= _ETCD_SYSCTLS
     if host in cluster.vip_hosts or (host.is_control_plane and cluster.lvs is not None):
-        wanted |= _VIP_SYSCTLS
+        wanted |= _VIP_SYSCTLS | ({"net.ipv6.ip_nonlocal_bind": "1"} if cluster.vips6 else {})
     return wanted | _lvs_sysctls(cluster, host)
 
 

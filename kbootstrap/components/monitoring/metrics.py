@@ -171,7 +171,8 @@ def _jobs(ctx: HostContext) -> Iterator[Mapping[str, Any]]:
             # Their certificates are self-signed and regenerated at each start; the scrape stays on this host.
             yield _secure(_job(daemon, name, f"127.0.0.1:{port}", _DROP_BUCKETS), verified=False)
     if host.is_node:
-        yield _job("kube-proxy", name, f"127.0.0.1:{ports.KUBE_PROXY_METRICS}", _DROP_BUCKETS)
+        if ctx.cluster.settings.has_kube_proxy:
+            yield _job("kube-proxy", name, f"127.0.0.1:{ports.KUBE_PROXY_METRICS}", _DROP_BUCKETS)
         kubelet = f"{host.address}:{ports.KUBELET}"
         yield _secure(_job("kubelet", name, kubelet, _DROP_BUCKETS))
         yield {**_secure(_job("cadvisor", name, kubelet, *_CONTAINER_SERIES)), "metrics_path": "/metrics/cadvisor"}

@@ -1,13 +1,14 @@
-"""Migration of a node's pods from flannel to a CNI that the user has installed."""
+"""Migration of a node's pods from flannel to Cilium, or to a CNI that the user has installed."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.node import kubelet
+from kbootstrap.components.node import cilium, kubelet
 from kbootstrap.components.node.containerd import CNI_CONFIG
 from kbootstrap.components.node.flannel import CONFLIST, CONFLIST_PATH
+from kbootstrap.components.node.other_networks import BRIDGE
 from kbootstrap.components.node.pods import stop_pods
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Fact, Facts
@@ -27,7 +28,10 @@ def cni_migration(ctx: HostContext) -> list[Step]:
 
     Pods that the drain could not evict are moved too. Healthy when the node's pods have addresses from the new CNI.
     """
-    return [LeaveFlannel()] if ctx.cluster.settings.network.former_cni else []
+    network = ctx.cluster.settings.network
+    if network.moves_to_cilium:
+        return [JoinCilium(ctx.host.name)]
+    return [LeaveFlannel()] if network.former_cni else []
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,4 +55,35 @@ class LeaveFlannel(ServingStep):
             fingerprint=fingerprint("own-network"),
             diff="they use flannel; they are evicted, and DaemonSet pods restart",
             disrupts=True,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class JoinCilium(ServingStep):
+    """Hands a node's pod CIDR from flannel's bridge over to a Cilium agent. A new node only gets the agent."""
+
+    node: str
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return (USES_FLANNEL, cilium.IS_INSTALLED)
+
+    def serves(self, seen: Facts) -> bool:
+        """Whether the node has pods to stop."""
+        return seen[USES_FLANNEL]
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        if seen[cilium.IS_INSTALLED] and not seen[USES_FLANNEL]:
+            return None
+        leave = (
+            f"if {USES_FLANNEL.command}; then\nsystemctl stop {kubelet.UNIT}\n{stop_pods()}\n"
+            f"[ ! -e /sys/class/net/{BRIDGE} ] || ip link delete {BRIDGE}\nrm {CONFLIST_PATH}\nfi"
+        )
+        start = f"systemctl start {kubelet.UNIT}"
+        return Change(
+            title="move the node's pods to Cilium",
+            script="\n".join((leave, start, cilium.label_node(self.node), cilium.AWAIT_AGENT)),
+            fingerprint=fingerprint("cilium"),
+            diff="pods that use flannel are evicted, and DaemonSet pods restart",
+            disrupts=True,
+            extra_seconds=cilium.START_SECONDS,
         )

@@ -44,7 +44,7 @@ CONFLIST_PATH = CNI_CONFIG / CONFLIST
 NETWORK = "cbr0"
 CLEAN_CNI_STATE = clean_cni_state(CONFLIST_PATH, NETWORK)
 VXLAN_ID = 1
-LINK = f"flannel.{VXLAN_ID}"
+LINK, LINK6 = f"flannel.{VXLAN_ID}", f"flannel-v6.{VXLAN_ID}"
 OFFLOAD_RULE = PurePosixPath("/etc/udev/rules.d/90-kbootstrap-flannel.rules")
 HAS_VMXNET3 = "ls -d /sys/bus/pci/drivers/vmxnet3/*/net >/dev/null 2>&1"
 ADDRESS_SECONDS = 120
@@ -59,6 +59,7 @@ class CniScript:
     directory: PurePosixPath = CNI_CONFIG
     name: str = CONFLIST
     network: str = NETWORK
+    dual_stack: bool = False
 
 
 def flannel(ctx: HostContext) -> list[Step]:
@@ -82,6 +83,7 @@ def flannel(ctx: HostContext) -> list[Step]:
             f"--net-config-path={NETWORK_CONFIG}",
             f"--subnet-file={SUBNET_FILE}",
             f"--iface={ctx.host.address}",
+            *([f"--public-ipv6={ctx.host.address6}"] if network.is_dual_stack else []),
             "--ip-masq",
         ),
         limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
@@ -98,13 +100,13 @@ def flannel(ctx: HostContext) -> list[Step]:
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         Directory(NETWORK_CONFIG.parent),
         File(NETWORK_CONFIG, _network_config(ctx)),
-        File(CNI_SCRIPT, render("flannel/write-cni-config.sh.j2", CniScript()), 0o755),
+        File(CNI_SCRIPT, render("flannel/write-cni-config.sh.j2", CniScript(dual_stack=network.is_dual_stack)), 0o755),
         *([disable_checksum_offload()] if ctx.cluster.settings.flannel.backend == "vxlan" else []),
         service.file(UNIT),
         Unit(UNIT, (unit_path(UNIT), *FLANNEL.inputs(ctx), KUBECONFIG, NETWORK_CONFIG, CNI_SCRIPT), wait=False),
         *_remove_former_cidr(ctx),
         # In iptables mode, flannel adds these rules itself.
-        *([allow_forwarding(cluster_cidr(ctx))] if _uses_nftables(ctx) else []),
+        *([allow_forwarding(cluster_cidr(ctx), network.pods6)] if _uses_nftables(ctx) else []),
     ]
 
 
@@ -139,11 +141,6 @@ def cluster_cidr(ctx: HostContext) -> IPv4Network:
     network, subnet = ctx.cluster.settings.network, ctx.facts.get(pod_cidr_fact(ctx.host), None)
     cidrs = (network.pods, *network.former_pods)
     return next((cidr for cidr in cidrs if subnet is not None and subnet.subnet_of(cidr)), network.pods)
-
-
-def before_kubelet(ctx: HostContext) -> list[Step]:
-    """With flannel, clean up another pod network's leftovers. Must run before the kubelet reports the node ready."""
-    return [CLEAN_CNI_STATE] if ctx.cluster.settings.network.cni == "flannel" else []
 
 
 def prepare_new_subnet(cluster: Cluster, subnet: IPv4Network) -> str:
@@ -191,9 +188,9 @@ def uninstall() -> list[Step]:
         Command(
             "remove flannel's interface and rules",
             f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
-            f"[ ! -e /sys/class/net/{LINK} ] || ip link delete {LINK}\n"
+            f"for link in {LINK} {LINK6}; do [ ! -e /sys/class/net/$link ] || ip link delete $link; done\n"
             f'[ ! -e {bridge} ] || [ -n "$(ls {bridge}/brif)" ] || ip link delete {BRIDGE}\n'
-            f"{delete_tables('flannel-ipv4')}\n{delete_chains('FLANNEL-')}",
+            f"{delete_tables('flannel-ipv4', 'flannel-ipv6')}\n{delete_chains('FLANNEL-')}",
             unless=f"[ ! -e {unit_path(UNIT)} ]",
         ),
         RetiredUnit(unit_path(UNIT), (KUBECONFIG, NETWORK_CONFIG.parent, CNI_SCRIPT, FORWARDING.parent, OFFLOAD_RULE)),
@@ -209,4 +206,6 @@ def _network_config(ctx: HostContext) -> bytes:
     vxlan = {"VNI": VXLAN_ID, "Port": settings.flannel.port} if settings.flannel.backend == "vxlan" else {}
     backend = {"Type": settings.flannel.backend, **vxlan}
     config = {"Network": str(cluster_cidr(ctx)), "EnableNFTables": _uses_nftables(ctx), "Backend": backend}
+    if settings.network.pods6:
+        config |= {"EnableIPv6": True, "IPv6Network": str(settings.network.pods6)}
     return (json.dumps(config, indent=2) + "\n").encode()

@@ -7,13 +7,17 @@ from kbootstrap.components.binaries import KUBE_PROXY
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.flannel import cluster_cidr
+from kbootstrap.components.node.other_networks import delete_tables
 from kbootstrap.components.objects import deep_merge, yaml_file
-from kbootstrap.components.service import HTTP2_PING, NETWORK_SANDBOX, NODE_OOM_SCORE, Service
+from kbootstrap.components.service import HTTP2_PING, NETWORK_SANDBOX, NODE_OOM_SCORE, Service, unit_path
 from kbootstrap.model.reference import ports
+from kbootstrap.model.sections.addons import address_pools
+from kbootstrap.model.values.families import comma_list
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
+from kbootstrap.steps.unit import RetiredUnit
 
 UNIT = "kube-proxy.service"
 DIRECTORY = PurePosixPath("/var/lib/kube-proxy")
@@ -26,11 +30,14 @@ USER = "system:kube-proxy"
 
 
 def kube_proxy(ctx: HostContext) -> list[Step]:
-    """Install kube-proxy. Its binary is delivered by `node_binaries`.
+    """Install kube-proxy, unless Cilium replaces it. Its binary is delivered by `node_binaries`.
 
     Healthy when `curl http://127.0.0.1:10256/healthz` on the host returns 200.
     """
     settings = ctx.cluster.settings
+    credentials = kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER)
+    if not settings.has_kube_proxy:
+        return [credentials]  # `status` lists the DNS pods with it
     service = Service(
         description="Kubernetes service proxy",
         documentation="https://kubernetes.io/docs/reference/command-line-tools-reference/kube-proxy/",
@@ -42,11 +49,25 @@ def kube_proxy(ctx: HostContext) -> list[Step]:
     )
     return [
         KUBE_PROXY.activate(ctx),
-        kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
+        credentials,
         Directory(DIRECTORY),
         File(CONFIG, yaml_file(deep_merge(_config(ctx), settings.kube_proxy.config))),
         *service.steps(UNIT, *KUBE_PROXY.inputs(ctx), CONFIG, KUBECONFIG),
         *([_remove_ipvs()] if settings.kube_proxy.mode == "iptables" else []),
+    ]
+
+
+def uninstall() -> list[Step]:
+    """Remove kube-proxy and its rules from a node on which Cilium forwards Services."""
+    return [
+        Command(
+            "remove kube-proxy's rules",
+            f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
+            # It also fails if the kernel lacks IPVS, after it has removed the other rules.
+            f"{KUBE_PROXY.path()} --cleanup >/dev/null 2>&1 || true\n{delete_tables('kube-proxy')}",
+            unless=f"[ ! -e {unit_path(UNIT)} ]",
+        ),
+        RetiredUnit(unit_path(UNIT), (DIRECTORY, KUBE_PROXY.current.parent)),
     ]
 
 
@@ -67,9 +88,15 @@ def _config(ctx: HostContext) -> dict[str, Any]:
         "clientConnection": {"kubeconfig": str(KUBECONFIG)},
         "hostnameOverride": ctx.host.name,
         "mode": settings.kube_proxy.mode,
-        "clusterCIDR": str(cluster_cidr(ctx)),
+        "clusterCIDR": comma_list((cluster_cidr(ctx), *settings.network.pod_cidrs[1:])),
         # Includes the VIP. By default, nftables mode serves NodePorts only on the node's primary address.
-        "nodePortAddresses": ["0.0.0.0/0"],
+        "nodePortAddresses": ["0.0.0.0/0", *(["::/0"] if settings.network.is_dual_stack else [])],
+        # In ipvs mode every node has the addresses of all Services, and would answer ARP in place of MetalLB.
+        **(
+            {"ipvs": {"strictARP": True}}
+            if settings.kube_proxy.mode == "ipvs" and address_pools(settings.addons)
+            else {}
+        ),
         "metricsBindAddress": f"127.0.0.1:{ports.KUBE_PROXY_METRICS}",
         "healthzBindAddress": f"0.0.0.0:{ports.KUBE_PROXY_HEALTH}",
     }

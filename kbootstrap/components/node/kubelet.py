@@ -9,8 +9,9 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
 from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
-from kbootstrap.components.node.flannel import before_kubelet
 from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_servers
+from kbootstrap.components.node.pod_networks import pod_network_of
+from kbootstrap.components.node.pods import KUBELET_UNIT
 from kbootstrap.components.node.reservations import reservations
 from kbootstrap.components.node.tokens import refreshing_tokens
 from kbootstrap.components.objects import deep_merge, yaml_file
@@ -19,13 +20,14 @@ from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
 from kbootstrap.facts.installed.tokens import PodTokens
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.model.reference import ports
+from kbootstrap.model.values.families import comma_list
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 
-UNIT = "kubelet.service"
+UNIT = KUBELET_UNIT
 PORT = ports.KUBELET
 """The port of the kubelet API."""
 DIRECTORY = PurePosixPath("/var/lib/kubelet")
@@ -49,8 +51,9 @@ def kubelet(ctx: HostContext) -> list[Step]:
     Healthy when `curl http://127.0.0.1:10248/healthz` on the host returns ok and the node is Ready.
     """
     host = ctx.host
+    addresses = ctx.cluster.node_addresses(host)
     serving = CertificateSpec(
-        f"system:node:{host.name}", ("system:nodes",), names=(host.name,), addresses=(host.address,), server=True
+        f"system:node:{host.name}", ("system:nodes",), names=(host.name,), addresses=addresses, server=True
     )
     return [
         KUBELET.activate(ctx),
@@ -60,7 +63,7 @@ def kubelet(ctx: HostContext) -> list[Step]:
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), f"system:node:{host.name}", ("system:nodes",)),
         *name_servers(ctx),
         File(CONFIG, yaml_file(deep_merge(_config(ctx), ctx.settings.kubelet.config)), 0o600),
-        *before_kubelet(ctx),
+        *pod_network_of(ctx.cluster).before_kubelet(ctx),
         *_service(ctx),
     ]
 
@@ -73,7 +76,8 @@ def taints(host: Host) -> tuple[Taint, ...]:
 
 def _service(ctx: HostContext) -> list[Step]:
     host, settings = ctx.host, ctx.settings
-    own = {"config": CONFIG, "kubeconfig": KUBECONFIG, "hostname-override": host.name, "node-ip": host.address}
+    node_ip = comma_list(ctx.cluster.node_addresses(host))
+    own = {"config": CONFIG, "kubeconfig": KUBECONFIG, "hostname-override": host.name, "node-ip": node_ip}
     service = Service(
         description="Kubernetes node agent",
         documentation="https://kubernetes.io/docs/reference/command-line-tools-reference/kubelet/",

@@ -10,7 +10,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.other_networks import delete_chains
 from kbootstrap.components.service import HTTP2_PING, NETWORK_SANDBOX, NODE_OOM_SCORE, Service, flags, unit_path
 from kbootstrap.model.reference import ports
-from kbootstrap.model.sections.addons import enforce_policies
+from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
@@ -23,7 +23,7 @@ MAX_SERVICE_CIDRS = 2
 """The maximum number of Service CIDRs that kube-router accepts."""
 
 _CHAINS = "KUBE-ROUTER-|KUBE-POD-FW-|KUBE-NWPLCY-"
-_SETS = "KUBE-(SRC|DST)-"
+_SETS = "(inet6:)?KUBE-(SRC|DST)-"
 
 
 def network_policies(ctx: HostContext) -> list[Step]:
@@ -32,7 +32,7 @@ def network_policies(ctx: HostContext) -> list[Step]:
     Healthy when `curl http://127.0.0.1:20244/healthz` on the host returns OK.
     """
     cluster = ctx.cluster
-    if not enforce_policies(cluster.settings.addons):
+    if not has_kube_router(cluster.settings.addons):
         return []
     network = cluster.settings.network
     arguments = flags(
@@ -43,8 +43,9 @@ def network_policies(ctx: HostContext) -> list[Step]:
             "run-router": False,
             "run-service-proxy": False,
             "enable-cni": False,
+            **({"enable-ipv6": True} if network.is_dual_stack else {}),
             # Traffic to these CIDRs is always allowed: policies apply to the pod behind the Service.
-            "service-cluster-ip-range": (network.services, *network.former_services)[:MAX_SERVICE_CIDRS],
+            "service-cluster-ip-range": (*network.service_cidrs, *network.former_services)[:MAX_SERVICE_CIDRS],
             "service-node-port-range": network.node_ports,
             "health-addr": "127.0.0.1",
             "health-port": ports.KUBE_ROUTER_HEALTH,

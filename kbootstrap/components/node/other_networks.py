@@ -1,6 +1,6 @@
 """Workarounds for software that interferes with the pod network: Docker, ufw, podman or an earlier Kubernetes."""
 
-from ipaddress import IPv4Network
+from ipaddress import IPv4Network, IPv6Network
 from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import OPT
@@ -58,18 +58,24 @@ def delete_chains(names: str) -> str:
     )
 
 
-def allow_forwarding(pods: IPv4Network) -> Command:
+def allow_forwarding(pods: IPv4Network, pods6: IPv6Network | None = None) -> Command:
     """Accept forwarded pod traffic, which Docker and ufw drop in iptables. An nftables rule cannot override that.
 
     flanneld's unit recreates the rules at each boot. They carry a comment by which `reset` finds them.
     """
-    rules = [f"FORWARD {direction} {pods} -m comment --comment FLANNEL-PODS -j ACCEPT" for direction in ("-s", "-d")]
-    accept = "; ".join(f"iptables -w -C {rule} 2>/dev/null || iptables -w -I {rule}" for rule in rules)
-    accepted = " && ".join(f"iptables -w -C {rule}" for rule in rules)
+    rules = [
+        (f"{program} -w", f"FORWARD {direction} {cidr} -m comment --comment FLANNEL-PODS -j ACCEPT")
+        for program, cidr in (("iptables", pods), ("ip6tables", pods6))
+        for direction in ("-s", "-d")
+        if cidr
+    ]
+    accept = "; ".join(f"{program} -C {rule} 2>/dev/null || {program} -I {rule}" for program, rule in rules)
+    accepted = " && ".join(f"{program} -C {rule}" for program, rule in rules)
+    policy = "{ iptables -w -S FORWARD; ip6tables -w -S FORWARD; }" if pods6 else "iptables -w -S FORWARD"
     return Command(
         "allow pod traffic that Docker or ufw drops",
         f"mkdir -p {FORWARDING.parent}\n"
         f"cat >{FORWARDING} <<'END'\n[Service]\nExecStartPost=+/bin/sh -c '{accept}'\nEND\n"
         f"systemctl daemon-reload\n{accept}",
-        unless=f"! iptables -w -S FORWARD | grep -qx -e '-P FORWARD DROP' || {{ [ -e {FORWARDING} ] && {accepted}; }}",
+        unless=f"! {policy} | grep -qx -e '-P FORWARD DROP' || {{ [ -e {FORWARDING} ] && {accepted}; }}",
     )

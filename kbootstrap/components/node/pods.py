@@ -3,6 +3,8 @@
 from kbootstrap.components.binaries import CRICTL
 from kbootstrap.facts.fact import scaled
 
+KUBELET_UNIT = "kubelet.service"
+
 STOP_SECONDS = 30
 """Grace period for a container to exit: the Kubernetes default."""
 

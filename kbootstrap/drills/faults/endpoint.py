@@ -69,10 +69,11 @@ EDGE = _proxy_stop(
 def _hand_over(ctx: DrillContext) -> Fault:
     """Build the fault that hands the VIP over, as before maintenance. The restarted keepalived does not preempt."""
     host = ctx.replaceable_holder().name
+    drain = drain_vips(ctx.cluster.with_vips6(ctx.cluster.vips))
     return Fault(
         title=f"{host} hands the VIP over",
         hosts=(host,),
-        inject={host: f"{drain_vips(ctx.cluster.vips)}\nsystemctl restart --no-block {keepalived.UNIT}"},
+        inject={host: f"{drain}\nsystemctl restart --no-block {keepalived.UNIT}"},
         undo={host: start_command(keepalived.UNIT)},
     )
 

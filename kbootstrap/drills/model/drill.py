@@ -98,3 +98,5 @@ class Drill:
     """Whether `drill suite`, and so a schedule, includes the drill. Otherwise it runs only when it is named."""
     write_rate: float = 0.0
     """Writes per second that go to etcd even while the other probes slow down; 0 lets them all slow down."""
+    address_pool: Callable[[Cluster], str] = lambda _cluster: ""
+    """The pool of MetalLB from which the probe application gets an external address, if it needs one."""

@@ -157,6 +157,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
         worker_rate=min(cluster.settings.drills.probe_rates.worker, rate),
         fault_hosts=lambda: fault().hosts,
         readers=member_readers(cluster, ctx.connections),
+        address_pool=drill.address_pool(cluster),
     )
     with ExitStack() as journal:
         with probe_cluster(cluster, ctx.connections, emit, settings) as recording:

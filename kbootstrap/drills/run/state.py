@@ -160,7 +160,7 @@ def describe_settings(cluster: Cluster, status: Status) -> dict[str, str]:
         "endpoint": f"{settings.endpoint.mode}, {cluster.endpoint_host}:{settings.endpoint.port}",
         "etcd heartbeat, election": f"{settings.etcd.heartbeat_ms} ms, {settings.etcd.election_ms} ms",
         "apiserver shutdown delay": f"{settings.kube_apiserver.shutdown_delay_seconds} s",
-        "kube-proxy": settings.kube_proxy.mode,
+        "kube-proxy": settings.kube_proxy.mode if settings.has_kube_proxy else "replaced by Cilium",
         "pod network": settings.network.cni,
     }
     if cluster.vip_hosts:

@@ -18,6 +18,8 @@ ADMIN_CONF = KUBERNETES / "admin.conf"
 KUBELET_CONF = KUBERNETES / "kubelet.conf"
 """The kubelet's kubeconfig, which can read its own Node."""
 
+NODES = "/api/v1/nodes"
+
 REQUEST_TIMEOUT = 10
 """Default timeout for all requests of one call together."""
 
@@ -58,10 +60,15 @@ def request_script(
     limit = scaled(seconds)
     retries = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}" if retry else ""
     # The apiserver pretty-prints by default when the client is curl.
-    compact = (f"{query}{'&' if '?' in query else '?'}pretty=0" for query in queries)
+    compact = (with_parameter(query, "pretty=0") for query in queries)
     urls = " ".join(f'"$server"{shlex.quote(query)}' for query in compact)
     options = f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
     return with_credentials(f"timeout {limit} {CURL}{retries} {options} {urls}", kubeconfig)
+
+
+def with_parameter(query: str, parameter: str) -> str:
+    """Append `NAME=VALUE` to a path that may have parameters already."""
+    return f"{query}{'&' if '?' in query else '?'}{parameter}"
 
 
 def with_credentials(command: str, kubeconfig: PurePosixPath = ADMIN_CONF) -> str:

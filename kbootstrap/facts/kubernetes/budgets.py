@@ -47,8 +47,8 @@ class DisruptionBudget:
 
 
 @dataclass(frozen=True, slots=True)
-class DisruptionBudgets(CommandFact[tuple[DisruptionBudget, ...]]):
-    """All PodDisruptionBudgets in the cluster; empty if the API did not respond."""
+class DisruptionBudgets(CommandFact[tuple[DisruptionBudget, ...] | None]):
+    """All PodDisruptionBudgets in the cluster; None if the API did not respond."""
 
     concurrent = True
 
@@ -58,11 +58,11 @@ class DisruptionBudgets(CommandFact[tuple[DisruptionBudget, ...]]):
     def command(self) -> str:
         return f"{self.kubectl} get poddisruptionbudgets --all-namespaces --output=json"
 
-    def value(self, output: bytes) -> tuple[DisruptionBudget, ...]:
+    def value(self, output: bytes) -> tuple[DisruptionBudget, ...] | None:
         try:
             return tuple(_budget(item) for item in json.loads(output)["items"])
         except ValueError:
-            return ()
+            return None
 
 
 def _budget(item: Mapping[str, Any]) -> DisruptionBudget:

@@ -7,10 +7,12 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
 
 STATUS_TIMEOUT = 3
+LIST_TIMEOUT = 30
+"""For the list of nodes, once the API has responded: with 1,000 nodes, that is more than 10 MB."""
 
 CORDONED = "kbootstrap.io/cordoned"
 """Annotation that names the run that cordoned a node. A cordon without it was not set by kbootstrap."""
@@ -20,7 +22,6 @@ FLANNEL_LEASE = "flannel.alpha.coreos.com/backend-data"
 PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 """Conditions that keep pods off a node that is Ready."""
 
-_NODES = "/api/v1/nodes"
 _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 _API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 _DNS = "/apis/apps/v1/namespaces/kube-system/deployments/coredns"
@@ -87,7 +88,10 @@ class ApiState(CommandFact[ApiView | None]):
     """Nodes, leases, APIServices and CoreDNS replicas; None without an API response. Read on a control-plane host."""
 
     concurrent = True
-    command = request_script([_NODES, _LEASES, _API_SERVICES, _DNS], seconds=STATUS_TIMEOUT)
+    command = (
+        f"(\n{request_script([_LEASES, _API_SERVICES, _DNS], seconds=STATUS_TIMEOUT)}) &&"
+        f" (\n{request_script([NODES], seconds=LIST_TIMEOUT)})"
+    )
 
     def value(self, output: bytes) -> ApiView | None:
         found = {response.get("kind"): response for response in parse_responses(output)}

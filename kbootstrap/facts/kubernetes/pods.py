@@ -8,10 +8,10 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script, with_parameter
 from kbootstrap.grouping import grouped
 
 ALL_PODS = "/api/v1/pods"
@@ -82,7 +82,7 @@ class PodStates(CommandFact[tuple[PodState, ...] | None]):
     def command(self) -> str:
         # A consistent read waits for the watch cache to catch up with etcd, so only the first query needs to.
         first, *others = self.queries
-        cached = (f"{query}{'&' if '?' in query else '?'}resourceVersion=0" for query in others)
+        cached = (with_parameter(query, "resourceVersion=0") for query in others)
         return f"(\n{request_script([first, *cached], retry=True, seconds=LIST_SECONDS)}) | gzip -1 | base64"
 
     def value(self, output: bytes) -> tuple[PodState, ...] | None:
@@ -121,7 +121,7 @@ def on_node(name: str) -> str:
 
 def with_labels(namespace: str, selector: str) -> str:
     """Return the query for the pods of a namespace that match a label selector."""
-    return f"/api/v1/namespaces/{namespace}/pods?{urlencode({'labelSelector': selector})}"
+    return f"/api/v1/namespaces/{quote(namespace, safe='')}/pods?{urlencode({'labelSelector': selector})}"
 
 
 def replica_queries(pods: Collection[PodState]) -> Iterator[str]:

@@ -21,25 +21,32 @@ _ENDPOINTS = (
 _QUERY = """\
 use Socket;
 my ($source, $query, $seconds, %port) = @ARGV;
-socket(my $udp, PF_INET, SOCK_DGRAM, 0) or exit 1;
+my %udp = map { socket(my $udp, PF_INET, SOCK_DGRAM, 0) or exit 1; ($_, $udp) } keys %port;
 for (1 .. 4 * $seconds) {
   for my $to (keys %port) {
-    next if send($udp, pack("H*", $query), 0, pack_sockaddr_in($port{$to}, inet_aton($to))) or !$!{ENETUNREACH};
+    my $address = pack_sockaddr_in($port{$to}, inet_aton($to));
+    next if send($udp{$to}, pack("H*", $query), 0, $address) or !$!{ENETUNREACH};
     print "$source $to unroutable\\n";
     delete $port{$to};
   }
   while (%port) {
-    vec(my $readable = "", fileno($udp), 1) = 1;
+    my $readable = "";
+    vec($readable, fileno($udp{$_}), 1) = 1 for keys %port;
     last unless select($readable, undef, undef, 0.25) > 0;
-    my $peer = recv($udp, my $response, 512, 0) or last;
-    my $address = inet_ntoa((unpack_sockaddr_in($peer))[1]);
-    print "$source $address ", ord(substr($response, 3, 1)) % 16, "\\n" if delete $port{$address};
+    for my $to (grep { vec($readable, fileno($udp{$_}), 1) } keys %port) {
+      my $peer = recv($udp{$to}, my $response, 512, 0) or next;
+      next if inet_ntoa((unpack_sockaddr_in($peer))[1]) ne $to;
+      print "$source $to ", ord(substr($response, 3, 1)) % 16, "\\n" if delete $port{$to};
+    }
   }
   exit unless %port;
 }
 print "$source $_ -\\n" for keys %port;
 """
-"""A Perl script that repeats a query until every server has responded. Every Debian and Ubuntu host has Perl."""
+"""A Perl script that repeats a query until every server has responded. Every Debian and Ubuntu host has Perl.
+
+Each server has its own socket: Cilium reports a pod's response as the Service's, once the socket has used both.
+"""
 
 
 def dns_query(name: str) -> bytes:

@@ -3,7 +3,7 @@
 import json
 from dataclasses import dataclass
 from functools import cache
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 
 from kbootstrap.facts.fact import CommandFact
 
@@ -46,12 +46,13 @@ echo "routes=$(ip -json route)"
 
 @dataclass(frozen=True, slots=True)
 class Interface:
-    """A network interface, its IPv4 addresses, and its hardware address."""
+    """A network interface, its IPv4 addresses, its hardware address, and its global IPv6 addresses."""
 
     name: str
     mtu: int
     addresses: tuple[IPv4Interface, ...]
     mac: str = ""
+    addresses6: tuple[IPv6Interface, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,6 +154,11 @@ def _interfaces(text: str) -> tuple[Interface, ...]:
                 if entry.get("family", "inet") == "inet"
             ),
             mac=link.get("address", ""),
+            addresses6=tuple(
+                IPv6Interface(f"{entry['local']}/{entry['prefixlen']}")
+                for entry in link.get("addr_info", [])
+                if (entry.get("family"), entry.get("scope")) == ("inet6", "global") and not entry.get("dadfailed")
+            ),
         )
         for link in json.loads(text)
         if "ifname" in link

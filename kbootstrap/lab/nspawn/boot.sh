@@ -7,6 +7,7 @@
 #   LAB_HOST      the host's name, also of its port            LAB_MACHINE  its name among all labs
 #   LAB_ADDRESS   its address with prefix length               LAB_MAC      its link address
 #   LAB_SECOND_*  the same of a second interface, if it has an address    LAB_ROUTE   that of the default route
+#   LAB_ADDRESS6  its IPv6 address with prefix length, if any
 #   LAB_BASE      the root shared by all hosts                 LAB_DIR      what is the host's own
 set -eu
 
@@ -36,6 +37,10 @@ boot() {
     fi
     # The default route leads nowhere (nobody answers ARP for it), but service addresses need one to be rewritten.
     ip route add default dev "$LAB_ROUTE"
+    if [ -n "$LAB_ADDRESS6" ]; then
+        ip address add "$LAB_ADDRESS6" dev eth0 nodad
+        ip -6 route add default dev "$LAB_ROUTE"
+    fi
 
     # Mounts are private to this namespace and end with it. The /run keeps nspawn's traces off the machine's.
     mount -t tmpfs -o mode=0755 tmpfs /run

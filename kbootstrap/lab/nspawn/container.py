@@ -19,6 +19,16 @@ writes of another, as five etcd members on one disk would."""
 
 _SERVICES = PurePosixPath("etc/systemd/system/system.slice.d/lab.conf")
 
+_READ_ONLY = HostFile(
+    PurePosixPath("etc/systemd/system/kbootstrap-lab.service.d/kernel.conf"),
+    "[Service]\n"
+    + "".join(
+        f"ExecStart=-mount --bind --read-only /proc/sys/kernel/{name} /proc/sys/kernel/{name}\n"
+        for name in ("unprivileged_bpf_disabled", "timer_migration")
+    ),
+)
+"""Cilium sets these parameters, which belong to the whole machine; the first cannot be reset until it reboots."""
+
 _VAR = ("var", "var/upper", "var/work")
 """The directories of a host whose /var is a separate file system."""
 
@@ -43,6 +53,7 @@ class Container(Host):
         """
         quota = f"[Slice]\nCPUQuota={cgroups.cpu_limit()}00%\nCPUQuotaPeriodSec={cgroups.PERIOD_MS}ms\n"
         self.add(HostFile(_SERVICES, quota))
+        self.add(_READ_ONLY)
         for directory in (
             "work",
             "root",
@@ -61,6 +72,7 @@ class Container(Host):
         lab, second = self.lab.name, self.lab.second_address(self.name)
         environment = {
             "LAB_ADDRESS": self.address,
+            "LAB_ADDRESS6": str(self.lab.ipv6(self.lab.hosts[self.name].address) or ""),
             "LAB_BASE": str(self.base),
             "LAB_ROUTE": self.lab.default_route(self.name),
             "LAB_SECOND_ADDRESS": str(second or ""),

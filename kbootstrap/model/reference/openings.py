@@ -61,7 +61,7 @@ def host_openings(cluster: Cluster, host: Host, *, outside: bool = True) -> froz
         found.update(Opening(INPUT, protocol, ports, network) for network in networks)
     for pods in _pod_cidrs(cluster, host):
         found.add(Opening(PODS, "", "", pods))
-        if cluster.settings.network.cni != "flannel" or cluster.settings.flannel.backend != "vxlan":
+        if not cluster.settings.is_tunnelled:
             found.update(Opening(PODS, "", "", nodes, pods) for nodes in _networks(cluster.nodes))
         if cluster.settings.kube_proxy.mode == "ipvs":  # the addresses of Services are the host's own
             found.update(Opening(INPUT, "", "", pods, services) for services in cluster.service_ranges)

@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Literal
+from typing import Any, Literal
 
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy, has_registry, holds_vip
-from kbootstrap.model.sections.addons import enforce_policies, settings_of
+from kbootstrap.model.sections.addons import CILIUM, METALLB, has_kube_router, known_addons, settings_of
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT
 from kbootstrap.model.sections.settings import Settings
 
@@ -15,6 +15,8 @@ KUBELET_HEALTH, KUBELET = 10248, 10250
 KUBE_PROXY_METRICS, KUBE_PROXY_HEALTH = 10249, 10256
 CONTROLLER_MANAGER, SCHEDULER = 10257, 10259
 KUBE_ROUTER_HEALTH = 20244
+CILIUM_PEERS, CILIUM_HEALTH = 4240, 9879
+METALLB_PEERS = 7946
 REGISTRY_SYNC = 22000
 IPVS_SYNC = 8848
 VMAGENT = 8429
@@ -36,8 +38,8 @@ class Hosts:
     """The clients outside the cluster that are in the set; `listed` are those in `host.firewall_clients`."""
 
 
-def _has_vxlan(cluster: Cluster, host: Host) -> bool:
-    return host.is_node and cluster.settings.network.has_flannel and cluster.settings.flannel.backend == "vxlan"
+def _nodes_with(what: str, applies: Callable[[Settings], bool]) -> Hosts:
+    return Hosts(f"nodes, with {what}", lambda cluster, host: host.is_node and applies(cluster.settings))
 
 
 LOOPBACK = Hosts("loopback only")
@@ -49,8 +51,13 @@ _ETCD_CLIENTS = Hosts("etcd and control-plane hosts", lambda _, host: host.is_et
 _CONTROL_PLANE = Hosts("control-plane hosts", lambda _, host: host.is_control_plane)
 _KUBELET_CLIENTS = replace(_CONTROL_PLANE, name="control-plane hosts; pods that read metrics", pods=True)
 _NODES = Hosts("nodes", lambda _, host: host.is_node)
-_VXLAN = Hosts("nodes, with flannel's VXLAN", _has_vxlan)
-_POLICIES = Hosts("nodes, with network policies", lambda c, host: host.is_node and enforce_policies(c.settings.addons))
+_VXLAN = _nodes_with("flannel's VXLAN", lambda s: s.network.has_flannel and s.flannel.backend == "vxlan")
+_CILIUM = _nodes_with("Cilium", lambda s: s.network.cni == CILIUM)
+_CILIUM_VXLAN = _nodes_with("Cilium's VXLAN", lambda s: s.network.cni == CILIUM and s.is_tunnelled)
+_CILIUM_CLIENTS = Hosts("nodes, load balancers", lambda _, host: host.is_node or host.is_load_balancer, pods=True)
+_KUBE_PROXIES = _nodes_with("kube-proxy", lambda s: s.has_kube_proxy)
+_SPEAKERS = _nodes_with("MetalLB", lambda s: settings_of(s.addons, METALLB) is not None)
+_POLICIES = _nodes_with("network policies", lambda s: has_kube_router(s.addons))
 _MONITORED = Hosts("all hosts, with monitoring", lambda c, _: settings_of(c.settings.addons, "monitoring") is not None)
 _VIP = Hosts("hosts that may hold a VIP", holds_vip)
 _PROXIES = Hosts("hosts with an API proxy", has_proxy)
@@ -90,7 +97,7 @@ class Port:
     setting: str = ""
     """The inventory key that changes the number."""
     listens: bool = True
-    """Whether a process binds the port, so that it must be free. Otherwise the kernel handles the packets."""
+    """Whether a daemon binds the port, so that it must be free. Otherwise the kernel or a pod gets the packets."""
     required: bool = True
     """Whether `preflight` refuses a firewall that blocks the port."""
 
@@ -98,6 +105,8 @@ class Port:
 def declared_ports(settings: Settings) -> tuple[Port, ...]:
     """All ports that a host may use, with the numbers from these settings."""
     api, api_key = settings.endpoint.port, "cluster.endpoint.port"
+    cilium = settings_of(settings.addons, CILIUM)
+    cilium_port: Any = getattr(cilium, "port", known_addons()[CILIUM].settings["port"].default)
     api_ports = (
         ("kube-apiserver", "the API", _CONTROL_PLANE, _API_CLIENTS),
         ("nginx", "the proxy to the API", _NGINX_BALANCERS, _API_CLIENTS),
@@ -123,11 +132,21 @@ def declared_ports(settings: Settings) -> tuple[Port, ...]:
             KUBE_PROXY_HEALTH,
             "kube-proxy",
             "kube-proxy's health",
-            _NODES,
+            _KUBE_PROXIES,
             Hosts(f"{_VIP.name}, external load balancers", holds_vip, outside="listed"),
             required=False,  # keepalived's isolation check also probes the apiservers and kubelets
         ),
         Port(settings.flannel.port, "flannel", "flannel's VXLAN", _VXLAN, _NODES, "udp", "flannel.port"),
+        Port(cilium_port, "Cilium", "Cilium's VXLAN", _CILIUM_VXLAN, _NODES, "udp", "addons.cilium.port"),
+        Port(CILIUM_PEERS, "Cilium", "health checks", _CILIUM, _CILIUM_CLIENTS, listens=False, required=False),
+        *(
+            Port(int(number), "the pod network", "the pod network", _NODES, _NODES, protocol, listens=False)
+            for number, _, protocol in (text.partition("/") for text in settings.network.cni_ports)
+        ),
+        *(
+            Port(METALLB_PEERS, "MetalLB", "failure detection", _SPEAKERS, _NODES, protocol, listens=False)
+            for protocol in ("tcp", "udp")
+        ),
         Port(0, "keepalived", "VIP failover", _VIP, _VIP, "vrrp", listens=False),
         Port(0, "IPVS", "the tunnel to the API", _TUNNEL_ENDS, _BALANCERS, "ipip", listens=False, required=False),
         Port(PROXY_FOR_DIRECTORS, "nginx", "the load balancers' connections", _REAL_SERVERS, _BALANCERS),
@@ -145,7 +164,7 @@ def declared_ports(settings: Settings) -> tuple[Port, ...]:
         Port(EDGE_HEALTH, "nginx", "the application proxy's health", _EDGES),
         Port(VMAGENT, "vmagent", "the metrics agent", _MONITORED),
         Port(KUBELET_HEALTH, "kubelet", "kubelet's health", _NODES),
-        Port(KUBE_PROXY_METRICS, "kube-proxy", "kube-proxy's metrics", _NODES),
+        Port(KUBE_PROXY_METRICS, "kube-proxy", "kube-proxy's metrics", _KUBE_PROXIES),
         Port(CONTROLLER_MANAGER, "kube-controller-manager", "kube-controller-manager", _CONTROL_PLANE),
         Port(SCHEDULER, "kube-scheduler", "kube-scheduler", _CONTROL_PLANE),
         Port(NODE_EXPORTER, "node_exporter", "host metrics", _MONITORED),
@@ -158,6 +177,12 @@ def listening_ports(cluster: Cluster, host: Host) -> list[Port]:
     return [port for port in declared_ports(cluster.settings) if port.listens and port.on.include(cluster, host)]
 
 
+def overlay_ports(cluster: Cluster) -> list[Port]:
+    """The UDP ports that must be open between all nodes, such as that of VXLAN."""
+    ports = (port for port in declared_ports(cluster.settings) if port.protocol == "udp" and port.sources is _NODES)
+    return [port for port in ports if any(port.on.include(cluster, node) for node in cluster.nodes[:1])]
+
+
 def ports_table() -> str:
     """The manual's Markdown table of ports, with the default numbers."""
     settings = Settings()
@@ -167,6 +192,7 @@ def ports_table() -> str:
         ("22 (`ssh.port`)", "tcp", "sshd", "all hosts", "the control machine or its jump host"),
         ("any free port", "tcp", "artifact server", "the control machine", "all hosts; if blocked, they use SSH"),
         (f"{settings.network.node_ports} (`network.node_ports`)", "tcp, udp", "NodePorts", "nodes", _CLIENTS.name),
+        ("`network.cni_ports`", "tcp, udp", "your own pod network", "nodes", "nodes"),
         ("`applications.NAME.port`", "tcp", "application proxy", _EDGES.name, _CLIENTS.name),
     ]
     for port in declared_ports(settings):

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 
 from kbootstrap.model.sections.addons import known_addons
+from kbootstrap.model.sections.address_pools import AddressPool, BgpPeer
 
 _ADDON_KEYS = " ".join(
     f"addons.{name}{key}"
@@ -12,6 +13,8 @@ _ADDON_KEYS = " ".join(
         *("", ".secrets.env", ".secrets.file", ".instances"),
         *(f".{key}" for key in addon.settings),
         *(f".instances.{key}" for key in addon.instances),
+        *(f".pools.{key}" for key in AddressPool.model_fields),
+        *(f".peers.{key}" for key in BgpPeer.model_fields),
     )
 )
 
@@ -36,7 +39,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             """,
             "takes effect without a restart": """
                 host host.manage_hosts_file host.journal_max_use host.sysctls host.swap host.selinux etcd.defrag
-                host.firewall host.firewall_clients
+                host.firewall host.firewall_clients network.cni_ports
                 etcd.defrag.schedule etcd.defrag.min_unused_percent etcd.defrag.min_unused_bytes
             """,
             "applies only to what is created afterward": """
@@ -133,6 +136,10 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             """,
             "flanneld restarts, host by host; pods are unaffected": "flannel flannel.backend",
             "cross-node pod traffic fails until all nodes have it, unless `backend` is host-gw": "flannel.port",
+            "Cilium restarts; cross-node pod traffic fails until all nodes have it": """
+                addons.cilium.port addons.cilium.native_routing
+            """,
+            "Cilium restarts; open connections to Services may break": "addons.cilium.replace_kube_proxy",
             "`kbootstrap upgrade` changes it": "cluster.kubernetes",
             "etcd, containerd … restart, host by host": "artifacts.versions",
             "kubeconfigs get another context; backups continue under the new name": "cluster.name",
@@ -147,10 +154,10 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "the API is no longer served there": "cluster.endpoint.former_vips",
             "immutable after the cluster is created": "cluster.endpoint.port",
             "daemons switch to it, host by host": "cluster.endpoint.mode cluster.endpoint.address",
-            "move the old value to `former_services`": "network.services",
+            "move the old value to `former_services`; IPv6 cannot be added, changed or removed": "network.services",
             "the API and DNS are no longer served there": "network.former_services",
             "move the old value to `former_domains`": "network.domain",
-            "move the old value to `former_pods`": "network.pods",
+            "move the old value to `former_pods`; IPv6 cannot be added, changed or removed": "network.pods",
             "move the old value to `former_cni`": "network.cni",
             "flannel stops on all nodes": "network.former_cni",
             "controller-managers allocate node CIDRs again": "network.former_pods",

@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 import yaml
 from pydantic import AfterValidator, Field, create_model, model_validator
 
+from kbootstrap.model.sections.address_pools import AddressPool, BgpPeer
 from kbootstrap.model.sections.applications import IngressController, host_and_port
-from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.sections.charts import Chart, ChartValues, ChartVersion
+from kbootstrap.model.values.families import Addresses
 from kbootstrap.model.values.fields import (
     DnsLabel,
     DnsName,
@@ -33,6 +35,7 @@ from kbootstrap.resources import directory
 
 DIRECTORY = "addons"
 FILE = "addon.yml"
+CILIUM, METALLB, NETWORK_POLICIES = "cilium", "metallb", "network-policies"
 PART_OF = "app.kubernetes.io/part-of"
 INGRESS_PORTS = {"http": 8000, "https": 8443}
 """The container ports of ingress controllers that are add-ons."""
@@ -52,6 +55,13 @@ _TYPES: Mapping[str, Any] = {
     "integer": int,
     "text": Annotated[str, AfterValidator(one_line)],
     "node_port": Port,
+    "port": Port,
+    "ip_addresses": Addresses,
+    "pools": Annotated[dict[DnsLabel, AddressPool], Field(min_length=1)],
+    "peers": dict[DnsLabel, BgpPeer],
+    "chart": Path,
+    "version": ChartVersion,
+    "values": ChartValues,
     "path": HostDirectory,
     "ca_file": Path,
     "alertmanager_file": Path,
@@ -85,7 +95,7 @@ class Setting(Section):
     """An inventory key of an add-on. It is required without a `default`, and optional with `default: null`."""
 
     type: str = Field(description="a key of _TYPES")
-    default: bool | int | str | tuple[str, ...] | None = None
+    default: bool | int | str | tuple[str, ...] | dict[str, Any] | None = None
     description: str
     minimum: int | None = None
     needs: tuple[str, ...] = Field((), description="keys that are required when this one is set")
@@ -130,9 +140,20 @@ class Addon(Section):
     enforces_policies: bool = Field(default=False, description="whether it enforces NetworkPolicies")
     private: bool = Field(default=False, description="whether it serves data without authentication")
     chart: Chart | None = Field(None, description="Helm chart that it installs, with values from values.yaml.j2")
+    stepwise: bool = Field(default=False, description="whether its chart must be upgraded one minor version at a time")
     pages: dict[str, Page] = Field({}, description="web pages, by the names that `kbootstrap open` accepts")
     settings: dict[str, Setting] = Field({}, description="settings, by inventory key")
     instances: dict[str, Setting] = Field({}, description="settings of additional instances, if it supports them")
+
+
+_CHART_SETTINGS = {
+    "values": Setting(type="values", default={}, description="chart values, merged over those of kbootstrap"),
+    "version": Setting(type="version", default=None, description="chart version; default: the one kbootstrap pins"),
+    "chart": Setting(
+        type="chart", default=None, excludes=("version",), description="a directory or archive with a copy of the chart"
+    ),
+}
+"""The settings of every add-on that has a chart."""
 
 
 def _numbers(minor: str) -> tuple[int, int]:
@@ -144,9 +165,10 @@ def _numbers(minor: str) -> tuple[int, int]:
 def known_addons() -> Mapping[str, Addon]:
     """Return the add-ons that ship with the package, by name."""
     files = sorted(directory(DIRECTORY).glob(f"*/{FILE}"))
+    found = (Addon(name=file.parent.name, **yaml.load(file.read_bytes(), Loader=yaml.CSafeLoader)) for file in files)
     return {
-        file.parent.name: Addon(name=file.parent.name, **yaml.load(file.read_bytes(), Loader=yaml.CSafeLoader))
-        for file in files
+        addon.name: addon.model_copy(update={"settings": addon.settings | _CHART_SETTINGS}) if addon.chart else addon
+        for addon in found
     }
 
 
@@ -227,6 +249,16 @@ class EnabledAddon(NamedTuple):
     location: Location
     """The location of the settings in the inventory."""
 
+    @property
+    def chart(self) -> Chart | None:
+        """The add-on's chart, with the source and the values that the inventory sets."""
+        chart, given = self.addon.chart, dict(self.settings)
+        if chart is None:
+            return None
+        local = {"chart": str(given["chart"]), "repository": None, "version": None}
+        source = local if given["chart"] else {"version": given["version"] or chart.version}
+        return chart.model_copy(update={**source, "namespace": self.addon.namespace, "values": given["values"]})
+
 
 def enabled_addons(addons: Addons) -> Iterator[EnabledAddon]:
     """Yield the enabled add-ons. Each additional instance counts as an add-on in its own namespace."""
@@ -241,6 +273,11 @@ def enabled_addons(addons: Addons) -> Iterator[EnabledAddon]:
             yield EnabledAddon(full, declaration, instance_settings, (*place, "instances", instance))
 
 
+def with_addon(addons: Addons, name: str) -> Addons:
+    """Return the section with an add-on enabled, with its defaults unless it has settings already."""
+    return addons if getattr(addons, name) else addons.model_copy(update={name: globals()[name]()})
+
+
 def images(addons: Addons) -> tuple[str, ...]:
     """Return the catalog names of the images that the enabled add-ons run."""
     return tuple(dict.fromkeys(image for entry in enabled_addons(addons) for image in entry.addon.images))
@@ -249,6 +286,16 @@ def images(addons: Addons) -> tuple[str, ...]:
 def settings_of(addons: Addons, name: str) -> Section | None:
     """Return an add-on's settings, or None if it is not enabled."""
     return next((entry.settings for entry in enabled_addons(addons) if entry.name == name), None)
+
+
+def address_pools(addons: Addons) -> Mapping[str, AddressPool]:
+    """Return the address pools for Services of type LoadBalancer, by name."""
+    return getattr(settings_of(addons, METALLB), "pools", {})
+
+
+def has_kube_router(addons: Addons) -> bool:
+    """Whether kube-router runs on the nodes, to enforce NetworkPolicies."""
+    return getattr(addons, NETWORK_POLICIES) is not None
 
 
 def replicas(settings: Section, nodes: int) -> int:

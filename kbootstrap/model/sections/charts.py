@@ -41,6 +41,8 @@ def _version(text: str) -> str:
 
 
 ReleaseName = Annotated[DnsLabel, AfterValidator(_release_name)]
+ChartVersion = Annotated[str, AfterValidator(_version)]
+ChartValues = Annotated[dict[str, Any], free_form(resolve_scalar)]
 
 
 class Chart(Section):
@@ -50,13 +52,11 @@ class Chart(Section):
     repository: Annotated[str, AfterValidator(_repository)] | None = Field(
         None, description="URL of the chart repository: https://… or oci://…"
     )
-    version: Annotated[str, AfterValidator(_version)] | None = Field(
+    version: ChartVersion | None = Field(
         None, description="chart version; required unless the chart is a directory or an archive"
     )
     namespace: DnsLabel = Field("default", description="namespace of the release; created if missing")
-    values: Annotated[dict[str, Any], free_form(resolve_scalar)] = Field(
-        {}, description="chart values; they override `values_files`"
-    )
+    values: ChartValues = Field({}, description="chart values; they override `values_files`")
     values_files: tuple[Path, ...] = Field((), description="values files; later files override earlier ones")
     wait: bool = Field(True, description="wait until all of the chart's resources are ready")
     timeout_seconds: Annotated[int, Field(ge=1)] = Field(300, description="timeout for each Helm operation")

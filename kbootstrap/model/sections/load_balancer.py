@@ -5,7 +5,8 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kbootstrap.model.values.fields import Address, DnsLabel, HostName
+from kbootstrap.model.values.families import FirstAddress, SecondAddress
+from kbootstrap.model.values.fields import DnsLabel, HostName
 from kbootstrap.model.values.section import Section
 
 RouterId = Annotated[int, Field(ge=1, le=255)]
@@ -20,7 +21,8 @@ def router_id(vip: IPv4Address) -> int:
 class VirtualAddress(Section):
     """An additional virtual IP, so that more than one load balancer serves traffic."""
 
-    vip: Address = Field(description="an unused address in the load balancers' subnet")
+    vip: FirstAddress = Field(description="an unused address in the load balancers' subnet, or [IPv4, IPv6]")
+    vip6: Annotated[SecondAddress, Field(validation_alias="vip")] = None
     preferred: HostName | None = Field(
         None, description="load balancer that holds it whenever possible; default: assigned in turn, no failback"
     )

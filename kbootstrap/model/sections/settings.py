@@ -5,7 +5,6 @@ published figure, its source is noted next to it.
 """
 
 import re
-from ipaddress import IPv4Network
 from math import ceil
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
@@ -20,7 +19,7 @@ from pydantic import (
     model_validator,
 )
 
-from kbootstrap.model.sections.addons import Addons
+from kbootstrap.model.sections.addons import CILIUM, Addons, settings_of
 from kbootstrap.model.sections.admission import AdmissionPlugins
 from kbootstrap.model.sections.applications import Application, IngressController
 from kbootstrap.model.sections.authentication import Authentication
@@ -35,15 +34,16 @@ from kbootstrap.model.sections.host import HostPreparation
 from kbootstrap.model.sections.image_registry import ImageRegistry
 from kbootstrap.model.sections.load_balancer import LoadBalancer
 from kbootstrap.model.sections.manifest_sources import ManifestEntry
+from kbootstrap.model.sections.network import Flannel, Network
 from kbootstrap.model.sections.proxy import Proxy
 from kbootstrap.model.sections.registries import Registry, registry_name
 from kbootstrap.model.sections.runtimes import RUNC, Runtime, RuntimeName
 from kbootstrap.model.sections.tenants import PodSecurity, Tenant
 from kbootstrap.model.values.calendar import to_calendar_event
+from kbootstrap.model.values.families import FirstAddress, SecondAddress
 from kbootstrap.model.values.fields import (
     Address,
     Args,
-    Cidr,
     DnsLabel,
     DnsName,
     Duration,
@@ -59,10 +59,6 @@ from kbootstrap.model.values.fields import (
     split_commas,
 )
 from kbootstrap.model.values.section import Section, renamed_value
-
-
-def _without_spaces(written: object) -> object:
-    return written.replace(" ", "") if isinstance(written, str) else written
 
 
 def _batch_size(written: object) -> int | str:
@@ -101,9 +97,11 @@ class Endpoint(Section):
     mode: Literal["vip", "local", "external"] = Field(
         "local", description="default: vip if `vip` is set, external if `address` is set, otherwise local"
     )
-    vip: Address | None = Field(
-        None, description="virtual IP, held by a control-plane host (in mode external, by a load-balancer host)"
+    vip: FirstAddress | None = Field(
+        None,
+        description="virtual IP, or [IPv4, IPv6], held by a control-plane host (in mode external, by a load balancer)",
     )
+    vip6: Annotated[SecondAddress, Field(validation_alias="vip")] = None
     address: DnsName | None = Field(None, description="name or address of an existing load balancer")
     port: Port = Field(6443, description="API port for clients")
     former_vips: tuple[Address, ...] = Field(
@@ -145,65 +143,6 @@ class Keepalived(Section):
     router_id: Annotated[int, Field(ge=1, le=255)] | None = Field(None, description="default: derived from the VIP")
     advert_interval: Annotated[float, Field(ge=0.05, le=10)] = Field(0.25, description="seconds between advertisements")
     interface: Interface | None = Field(None, description="holds the VIPs; default: the one in each VIP's subnet")
-
-
-BUILTIN_CNIS = ("flannel", "none")
-
-
-class Network(Section):
-    """The cluster's CIDRs, DNS domain and pod network."""
-
-    hosts: tuple[Cidr, ...] = Field(
-        (), description="subnets of the hosts and the VIP; default: only a plausibility check"
-    )
-    pods: Cidr = Field(IPv4Network("10.244.0.0/16"), description="pod CIDR")
-    former_pods: tuple[Cidr, ...] = Field(
-        (), description="previous pod CIDRs: `up` migrates nodes out of them, one at a time"
-    )
-    services: Cidr = Field(
-        IPv4Network("10.96.0.0/16"), description="Service CIDR: the API gets the first address, DNS the tenth"
-    )
-    former_services: tuple[Cidr, ...] = Field(
-        (), description="previous Service CIDRs: existing Services keep their addresses; list each until it is unused"
-    )
-    node_prefix: Annotated[int, Field(ge=16, le=30)] = Field(24, description="prefix length of each node's pod CIDR")
-    domain: DnsName = Field("cluster.local", description="cluster DNS domain")
-    former_domains: tuple[DnsName, ...] = Field(
-        (), description="previous cluster domains: their names and tokens keep working until no pod uses them"
-    )
-    cni: DnsLabel = Field(
-        "flannel",
-        description="pod network: flannel, an entry of `charts` or `manifests`, or none to install it by hand",
-    )
-    former_cni: Literal["flannel"] | None = Field(
-        None,
-        description="previous pod network: `up` migrates pods to your own plugin, one node at a time",
-    )
-    node_ports: Annotated[str, Field(pattern=r"^\d+-\d+$"), BeforeValidator(_without_spaces)] = Field(
-        "30000-32767", description="port range for NodePort Services"
-    )
-    enforces_policies: bool = Field(
-        False, description="whether your own network plugin enforces NetworkPolicies; flannel alone does not"
-    )
-
-    @property
-    def cni_entry(self) -> str | None:
-        """The name of the chart, the manifests or both that install the pod network, if the inventory has them."""
-        return None if self.cni in BUILTIN_CNIS else self.cni
-
-    @property
-    def has_flannel(self) -> bool:
-        """Whether flannel runs on the nodes, either as the pod network or during a migration away from it."""
-        return "flannel" in (self.cni, self.former_cni)
-
-
-class Flannel(Section):
-    """The flannel pod network."""
-
-    backend: Literal["vxlan", "host-gw"] = Field(
-        "vxlan", description="host-gw: plain routes, when all hosts are in one subnet"
-    )
-    port: Port = Field(8472, description="UDP port for vxlan")
 
 
 class Defrag(Section):
@@ -320,6 +259,7 @@ Companion = Literal[
     "agnhost",
     "helm",
     "crane",
+    "hydrophone",
     "age",
     "rclone",
     "node-exporter",
@@ -444,3 +384,15 @@ class Settings(Tuning):
     """All settings sections. In the inventory, the endpoint is under `cluster`."""
 
     endpoint: Endpoint = Endpoint()
+
+    @property
+    def has_kube_proxy(self) -> bool:
+        """Whether kube-proxy runs on the nodes: it does unless Cilium replaces it."""
+        return not getattr(settings_of(self.addons, CILIUM), "replace_kube_proxy", False)
+
+    @property
+    def is_tunnelled(self) -> bool:
+        """Whether a built-in pod network encapsulates the traffic between nodes in VXLAN."""
+        if self.network.cni == CILIUM:
+            return not getattr(settings_of(self.addons, CILIUM), "native_routing", False)
+        return self.network.cni == "flannel" and self.flannel.backend == "vxlan"

@@ -43,8 +43,9 @@ def check_dependencies(cluster: Cluster) -> Iterator[Issue]:
 
 def check_policies(cluster: Cluster) -> Iterator[Issue]:
     """Check that only one component enforces NetworkPolicies: with two, neither can allow what the other denies."""
+    network = cluster.settings.network
     for entry in enabled_addons(cluster.settings.addons):
-        if entry.addon.enforces_policies and cluster.settings.network.enforces_policies:
+        if entry.addon.enforces_policies and network.enforces_policies and entry.name != network.cni:
             message = "your network plugin already enforces NetworkPolicies, according to `network.enforces_policies`"
             yield Issue(entry.location, message, "remove one of the two")
 
@@ -57,7 +58,8 @@ def check_names(cluster: Cluster) -> Iterator[Issue]:
             yield Issue(("ingress_controllers", name), taken[name], "choose another name")
     for entry in enabled_addons(cluster.settings.addons):
         if entry.addon.chart and entry.name in cluster.settings.charts:
-            yield Issue(("charts", entry.name), taken[entry.name], "remove it: the add-on installs this chart")
+            hint = f"remove it: the add-on installs this chart, and takes `values` under addons.{entry.name}"
+            yield Issue(("charts", entry.name), taken[entry.name], hint)
     if cluster.settings.tenants:
         taken[TENANTS] = "this name is reserved for the objects of `tenants`"
     for name, why in taken.items():

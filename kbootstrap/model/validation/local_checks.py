@@ -23,8 +23,9 @@ from kbootstrap.model.objects.manifests import (
     is_kustomization,
 )
 from kbootstrap.model.resolve import PathResolver
-from kbootstrap.model.sections.addons import files, secrets
+from kbootstrap.model.sections.addons import enabled_addons, files, secrets
 from kbootstrap.model.sections.applications import Application
+from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.flag_files import SECTIONS
 from kbootstrap.model.sections.image_registry import MAX_PASSWORD_BYTES
 from kbootstrap.model.sections.settings import Settings
@@ -97,9 +98,11 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
     yield from _check_manifests(settings, is_checked)
     yield from _check_apiserver_files(settings, is_checked)
     yield from on_each_host(lambda merged: _check_host_files(merged.settings, is_checked, local=local), cluster)
-    for name, chart in settings.charts.items():
+    charts: dict[Location, Chart] = {("charts", name): chart for name, chart in settings.charts.items()}
+    charts |= {one.location: one.chart for one in enabled_addons(settings.addons) if one.chart}
+    for where, chart in charts.items():
         for problem in chart_problems(chart, is_checked):
-            yield Issue(("charts", name), f"{problem.place}: {problem.message}", problem.hint)
+            yield Issue(where, f"{problem.place}: {problem.message}", problem.hint)
     # Certificates are often kept with their keys, outside of the repository.
     for name, key, path in files(settings.addons, "ca_file"):
         if local or lexists(path):

@@ -6,16 +6,13 @@ from ipaddress import IPv4Address, IPv4Network
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import declared_ports
-from kbootstrap.model.sections.settings import BUILTIN_CNIS
+from kbootstrap.model.sections.network import MAX_NODE_CIDR_BITS
 from kbootstrap.model.validation.issue import Issue
-from kbootstrap.model.validation.schema_errors import did_you_mean
 from kbootstrap.model.values.cidrs import unusable_reason
 from kbootstrap.model.yaml.document import Location
 
 SERVICES_PREFIXES = range(12, 29)
 """Valid Service CIDR prefix lengths: kube-apiserver allows at most /12, and cluster DNS needs the tenth address."""
-MAX_NODE_CIDR_BITS = 16
-"""kube-controller-manager splits the pod CIDR into at most 2^16 node CIDRs."""
 PODS_PER_NODE = 110
 """kubelet's default of maxPods."""
 LIKELY_PREFIX, WIDEST_PREFIX = 24, 16
@@ -52,24 +49,6 @@ def check_cidrs(cluster: Cluster) -> Iterator[Issue]:
             if subnet.overlaps(other):
                 message = f"the hosts' subnet {subnet} overlaps network.{where[1]} {other}"
                 yield Issue(("network", "hosts", index), message, _other_cidr_hint(where, cluster))
-
-
-def check_cni(cluster: Cluster) -> Iterator[Issue]:
-    """Check that a pod network of the user's own names a chart or manifests of the inventory."""
-    settings = cluster.settings
-    name, known = settings.network.cni, (*BUILTIN_CNIS, *settings.charts, *settings.manifests)
-    if name not in known:
-        message = f"{name!r} is not flannel or none, and no entry of `charts` or `manifests` has this name"
-        meant = did_you_mean(name, known)
-        hint = f"did you mean {meant!r}?" if meant else f"add the plugin as charts.{name}: see docs/how-to/cni.md"
-        yield Issue(("network", "cni"), message, hint)
-
-
-def check_former_cni(cluster: Cluster) -> Iterator[Issue]:
-    """Check that the former pod network differs from the current one."""
-    network = cluster.settings.network
-    if network.cni == network.former_cni:
-        yield Issue(("network", "former_cni"), f"{network.cni} is already network.cni", "remove it")
 
 
 def check_former_services(cluster: Cluster) -> Iterator[Issue]:

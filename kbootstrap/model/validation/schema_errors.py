@@ -117,7 +117,8 @@ def explain(error: ValidationError, document: Document) -> list[Problem]:
     problems = []
     for detail in details:
         kind, location = detail["type"], [step for step in detail["loc"] if step != "[key]"]
-        if not (kind == "missing" and detail["loc"] in renamed):
+        items_invalid = kind == "too_short" and detail["input"]  # pydantic counts only the valid items
+        if not (items_invalid or (kind == "missing" and detail["loc"] in renamed)):
             of_key = kind == "extra_forbidden" or "[key]" in detail["loc"]
             problems.append(document.problem(location, *_describe_error(kind, location, detail), of_key=of_key))
     return sorted(dict.fromkeys(problems), key=lambda problem: (problem.line or 0, problem.column or 0))

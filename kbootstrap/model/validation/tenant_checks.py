@@ -110,7 +110,7 @@ def _check_admission(name: str, tenant: Tenant, namespace: str) -> Iterator[Issu
 def check_isolation(cluster: Cluster) -> Iterator[Issue]:
     """Check that the NetworkPolicies that isolate tenants are enforced."""
     network = cluster.settings.network
-    if cluster.settings.tenants and not cluster.enforces_policies:
+    if cluster.settings.tenants and not cluster.enforces_policies and not network.moves_to_cilium:
         why = (
             "flannel alone does not enforce NetworkPolicies"
             if network.cni == "flannel"

@@ -1,20 +1,25 @@
-"""Special-purpose IPv4 ranges, and allocation of free subnets."""
+"""Special-purpose IP ranges, and allocation of free subnets."""
 
 from collections.abc import Collection, Iterator
-from ipaddress import IPv4Address, IPv4Network
+from ipaddress import IPv4Network, IPv6Network, ip_network
 
-_SPECIAL = {
+from kbootstrap.model.values.families import IpAddress, IpNetwork
+
+_SPECIAL: dict[IpNetwork, str] = {
     IPv4Network("0.0.0.0/8"): "it means this machine itself",
     IPv4Network("127.0.0.0/8"): "it is a loopback address, the same on every machine",
     IPv4Network("169.254.0.0/16"): "it is link-local, not routed between machines",
     IPv4Network("224.0.0.0/4"): "it is multicast",
     IPv4Network("240.0.0.0/4"): "it is reserved",
+    IPv6Network("::/8"): "it is loopback, IPv4-mapped or reserved",
+    IPv6Network("fe80::/10"): "it is link-local, not routed between machines",
+    IPv6Network("ff00::/8"): "it is multicast",
 }
 
 
-def unusable_reason(what: IPv4Address | IPv4Network) -> str | None:
+def unusable_reason(what: IpAddress | IpNetwork) -> str | None:
     """Return why an address or CIDR cannot be used between machines, or None if it can."""
-    wanted = IPv4Network(what)
+    wanted = ip_network(what)
     return next((reason for special, reason in _SPECIAL.items() if special.overlaps(wanted)), None)
 
 

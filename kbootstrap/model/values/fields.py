@@ -46,7 +46,7 @@ def dns_name(text: str) -> str:
     if len(text) > 253 or not all(_LABEL.fullmatch(part) for part in text.split(".")):
         raise InvalidValue(f"{text!r} is not a domain name", "lower-case labels joined by dots, such as cluster.local")
     if _FOUR_NUMBERS.fullmatch(text):
-        _address(text)
+        ipv4_address(text)
     return text
 
 
@@ -160,7 +160,8 @@ def _not_empty(text: str) -> str:
     return text
 
 
-def _address(value: object) -> object:
+def ipv4_address(value: object) -> object:
+    """Parse a string as an IPv4 address; return other values unchanged."""
     if not isinstance(value, str):
         return value
     try:
@@ -179,10 +180,11 @@ def _address(value: object) -> object:
                 "a DNS name goes into a host's ssh_address, or for the API into kube_apiserver.extra_sans"
             )
         raise InvalidValue(f"{value!r} is not an IPv4 address", hint) from None
-    raise InvalidValue(f"{value!r} is an IPv6 address: only IPv4 is supported")
+    raise InvalidValue(f"{value!r} is an IPv6 address, and this key takes only IPv4")
 
 
-def _network(value: object) -> object:
+def ipv4_network(value: object) -> object:
+    """Parse a string as an IPv4 CIDR; return other values unchanged."""
     if not isinstance(value, str):
         return value
     if "/" not in value:
@@ -262,8 +264,8 @@ Duration = Annotated[
     str, AfterValidator(duration), WithJsonSchema({"type": "string", "pattern": rf"^({_DURATION.pattern}|\d+d)$"})
 ]
 NonEmpty = Annotated[str, AfterValidator(_not_empty)]
-Address = Annotated[IPv4Address, BeforeValidator(_address)]
-Cidr = Annotated[IPv4Network, BeforeValidator(_network)]
+Address = Annotated[IPv4Address, BeforeValidator(ipv4_address)]
+Cidr = Annotated[IPv4Network, BeforeValidator(ipv4_network)]
 Interface = Annotated[str, AfterValidator(interface)]
 HostDirectory = Annotated[Path, AfterValidator(host_dir)]
 Port = Annotated[int, Field(ge=1, le=65535)]

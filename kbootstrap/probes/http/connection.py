@@ -82,7 +82,7 @@ class HttpConnection(asyncio.Protocol):
 
 async def connect_tcp(target: Target) -> socket.socket:
     """Open a TCP connection. Raises OSError."""
-    sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+    sock = socket.socket(socket.AF_INET6 if ":" in target.host else socket.AF_INET, socket.SOCK_STREAM)
     sock.setblocking(False)
     try:
         await asyncio.get_running_loop().sock_connect(sock, (target.host, target.port))

@@ -11,6 +11,7 @@ import time
 from dataclasses import dataclass
 from http import HTTPStatus
 
+from kbootstrap.model.values.families import url_host
 from kbootstrap.probes.http.connection import (
     ConnectionClosed,
     HttpConnection,
@@ -69,7 +70,7 @@ class Destination:
         """Build a GET request, or a POST if there is a body."""
         lines = [
             f"{'POST' if body else 'GET'} {path} HTTP/1.1",
-            f"Host: {self.server_name or self.target.host}",
+            f"Host: {self.server_name or url_host(self.target.host)}",
             "User-Agent: kbootstrap-probe",
             "Accept: application/json, */*",
             f"Connection: {'keep-alive' if keep else 'close'}",

@@ -127,11 +127,18 @@ def _daemon_set(name: str, containers: Object) -> Object:
     return {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": name}, "spec": spec}
 
 
-def service(name: str, kind: str, **more: str) -> Object:
+def service(name: str, kind: str, **more: object) -> Object:
     """A Service of type `kind` in front of the test pods; `more` are further fields of its spec."""
     ports = [{"port": SERVICE_PORT, "targetPort": PORT}]
     spec = {"type": kind, "selector": {"app": APP}, "ports": ports, **more}
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
+
+
+def load_balancer(pool: str, families: list[str]) -> Object:
+    """A Service of type LoadBalancer that asks for an address of each of these IP families from a pool of MetalLB."""
+    policy = "RequireDualStack" if len(families) > 1 else "SingleStack"
+    body = service(f"pool-{pool}"[:63].rstrip("-"), "LoadBalancer", ipFamilies=families, ipFamilyPolicy=policy)
+    return {**body, "metadata": {**body["metadata"], "annotations": {"metallb.io/address-pool": pool}}}
 
 
 def ingress(host: str, controller: str) -> Object:

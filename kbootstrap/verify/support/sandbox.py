@@ -10,6 +10,8 @@ from datetime import UTC, datetime
 from http import HTTPStatus
 
 from kbootstrap.errors import CheckFailed, KbootstrapError
+from kbootstrap.facts.kubernetes.api import NODES
+from kbootstrap.model.values.families import url_host
 from kbootstrap.probes.api import ApiError
 from kbootstrap.verify.support import manifests
 from kbootstrap.verify.support.kube import Kube, Object, is_ready
@@ -25,7 +27,6 @@ UNSCALED_NODES = 200
 MAX_CONCURRENT = 16
 
 NAMESPACES = "/api/v1/namespaces"
-NODES = "/api/v1/nodes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,11 +35,16 @@ class Pod:
 
     name: str
     address: str
+    address6: str = ""
+
+    def in_ipv6(self) -> "Pod":
+        """Return the pod as it is reached over IPv6."""
+        return Pod(self.name, self.address6)
 
     def dial_url(self, host: str, port: int, request: str = "hostname") -> str:
         """Return the URL that makes this test pod send `request` to `host`:`port` and return the response."""
         target = f"host={host}&port={port}&protocol=http&request={request}&tries=1"
-        return f"http://{self.address}:{manifests.PORT}/dial?{target}"
+        return f"http://{url_host(self.address)}:{manifests.PORT}/dial?{target}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +67,12 @@ class Sandbox:
     """A NodePort whose pods see the address that a request came from."""
     host_port: int | None
     """None where an admission policy of the cluster forbids hostPorts."""
+    service: str = manifests.CLUSTER_SERVICE
+    """The name of the Service that has `cluster_ip`."""
+
+    def in_ipv6(self) -> "Sandbox":
+        """Create Services that have only IPv6, and return the sandbox with their name, address and ports."""
+        return _create_services(self.api, self.namespace, self.host_port, "-ipv6", ipFamilies=["IPv6"])
 
     def create(self, body: Object) -> None:
         """Create an object in the namespace."""
@@ -114,12 +126,22 @@ def _create_objects(api: Kube, namespace: str, image: str) -> Sandbox:
     except ApiError:
         host_port = None
         create(manifests.web(image))
-    inner = create(manifests.service(manifests.CLUSTER_SERVICE, "ClusterIP"))
-    outer = create(manifests.service(manifests.NODE_PORT_SERVICE, "NodePort"))
-    egress = create(manifests.service(manifests.EGRESS_SERVICE, "NodePort", externalTrafficPolicy="Local"))
+    sandbox = _create_services(api, namespace, host_port)
     create(manifests.secret())
+    return sandbox
+
+
+def _create_services(api: Kube, namespace: str, host_port: int | None, suffix: str = "", **more: object) -> Sandbox:
+    def create(name: str, kind: str, **spec: str) -> Object:
+        body = manifests.service(name + suffix, kind, **spec, **more)
+        return api.create(manifests.collection_path(namespace, body), body)
+
+    inner = create(manifests.CLUSTER_SERVICE, "ClusterIP")
+    outer = create(manifests.NODE_PORT_SERVICE, "NodePort")
+    egress = create(manifests.EGRESS_SERVICE, "NodePort", externalTrafficPolicy="Local")
     node_port, egress_port = (service["spec"]["ports"][0]["nodePort"] for service in (outer, egress))
-    return Sandbox(api, namespace, inner["spec"]["clusterIP"], node_port, egress_port, host_port)
+    name = manifests.CLUSTER_SERVICE + suffix
+    return Sandbox(api, namespace, inner["spec"]["clusterIP"], node_port, egress_port, host_port, name)
 
 
 def _remove(api: Kube, name: str, seconds: float) -> None:
@@ -160,13 +182,16 @@ def wait_for_pods(api: Kube, namespace: str, nodes: Collection[str], scale: floa
     while True:
         found = api.items(f"{NAMESPACES}/{namespace}/pods", labelSelector=f"app={app}")
         pods = {_node_of(pod): pod for pod in found}
-        ready = {
-            node: Pod(pod["metadata"]["name"], pod["status"]["podIP"]) for node, pod in pods.items() if is_ready(pod)
-        }
+        ready = {node: _parse_pod(pod) for node, pod in pods.items() if is_ready(pod)}
         missing = [node for node in nodes if node not in ready]
         if set(missing) <= unready_nodes or time.monotonic() > deadline:
             return Pods(ready, {node: _problem(api, namespace, pods.get(node)) for node in missing})
         time.sleep(scale_for_nodes(INTERVAL, len(nodes)))
+
+
+def _parse_pod(pod: Object) -> Pod:
+    address6 = next((entry["ip"] for entry in pod["status"].get("podIPs", ()) if ":" in entry["ip"]), "")
+    return Pod(pod["metadata"]["name"], pod["status"]["podIP"], address6)
 
 
 def _node_of(pod: Object) -> str:

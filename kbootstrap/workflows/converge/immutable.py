@@ -5,15 +5,13 @@ from typing import Any
 
 from kbootstrap.components.control_plane import kube_apiserver, kube_controller_manager
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
-from kbootstrap.components.node import flannel
-from kbootstrap.components.node.cni_migration import HAS_OTHER_CNI, USES_FLANNEL, USES_OTHER_CNI
-from kbootstrap.components.service import unit_path
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.authentication import ISSUER_PREFIX
-from kbootstrap.workflows.converge.pod_cidrs import pod_cidr_problems
+from kbootstrap.model.values.families import comma_list
+from kbootstrap.workflows.converge.cni_change import NEW_CLUSTER_HINT, cni_facts, other_cni
+from kbootstrap.workflows.converge.pod_cidrs import FAMILIES_HINT, pod_cidr_problems
 from kbootstrap.workflows.converge.service_cidr import (
     APISERVER_FLAGS,
     CIDR_FLAG,
@@ -23,11 +21,6 @@ from kbootstrap.workflows.converge.service_cidr import (
 )
 from kbootstrap.workflows.converge.unknown_hosts import NODES
 
-FLANNEL = UnitFlags(unit_path(flannel.UNIT))
-
-_NEW_CLUSTER_HINT = "to change it, create a new cluster and move the applications there"
-_OWN_CNI_HINT = "install your own, then add `former_cni: flannel` under `network`: `up` moves the pods node by node"
-_FLANNEL_HINT = f"restore the previous `cni`; {_NEW_CLUSTER_HINT}"
 _SERVICES_HINT = "add `former_services: [{was}]` under `network`: Services keep their addresses there"
 _DOMAIN_HINT = "add `former_domains: [{was}]` under `network`: its names and tokens work until you remove it"
 _VIP_HINT = (
@@ -38,9 +31,8 @@ _VIP_HINT = (
 
 def immutable_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that show the immutable settings with which a host was installed."""
-    network = (USES_OTHER_CNI,) if cluster.settings.network.cni == "flannel" else (FLANNEL, USES_FLANNEL, HAS_OTHER_CNI)
     control_plane = (APISERVER_FLAGS, kube_controller_manager.FLAGS, NODES, SERVICES) if host.is_control_plane else ()
-    return (ENDPOINT_VIP, *control_plane, *(network if host.is_node else ()))
+    return (ENDPOINT_VIP, *control_plane, *(cni_facts(cluster) if host.is_node else ()))
 
 
 def require_immutable_unchanged(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
@@ -58,22 +50,18 @@ def _conflicts(cluster: Cluster, facts: Facts) -> Iterator[Problem]:
     flags, extra_args = facts.get(APISERVER_FLAGS, {}), cluster.settings.kube_apiserver.extra_args
     if port := flags.get("secure-port"):
         wanted = extra_args.get("secure-port", str(endpoint.port))
-        yield from _compare("cluster.endpoint.port", port[0], wanted, f"kubeconfigs contain it; {_NEW_CLUSTER_HINT}")
-    # Pods can only move from flannel to an installed CNI, and cannot move back.
-    in_flannel, has_other = facts.get(USES_FLANNEL, False), facts.get(HAS_OTHER_CNI, False)
-    if facts.get(FLANNEL, {}) and in_flannel and not (network.has_flannel and has_other):
-        yield from _compare("network.cni", "flannel", network.cni, _OWN_CNI_HINT)
-    if facts.get(USES_OTHER_CNI, False):
-        yield from _compare("network.cni", "another plugin", network.cni, _FLANNEL_HINT)
+        yield from _compare("cluster.endpoint.port", port[0], wanted, f"kubeconfigs contain it; {NEW_CLUSTER_HINT}")
+    for running, hint in other_cni(cluster, facts):
+        yield Problem(f"network.cni: {network.cni} in the inventory, {running} in the cluster", hint=hint)
     issuers = flags.get(kube_apiserver.ISSUER_FLAG)
     if issuers and kube_apiserver.ISSUER_FLAG not in extra_args and issuers[0] not in kube_apiserver.issuers(cluster):
         domain = issuers[0].removeprefix(ISSUER_PREFIX)
         yield from _compare("network.domain", domain, network.domain, _DOMAIN_HINT)
+    wanted = extra_args.get(CIDR_FLAG, comma_list(network.service_cidrs))
     for cidr in service_cidrs(facts):
         if cidr not in map(str, network.former_services):
-            yield from _compare(
-                "network.services", cidr, extra_args.get(CIDR_FLAG, str(network.services)), _SERVICES_HINT
-            )
+            hint = FAMILIES_HINT if ":" in cidr + wanted else _SERVICES_HINT
+            yield from _compare("network.services", cidr, wanted, hint)
     vip = facts[ENDPOINT_VIP]
     if vip is not None and vip not in cluster.vips:
         yield from _compare("cluster.endpoint.vip", str(vip), str(endpoint.vip or "none"), _VIP_HINT)

@@ -8,9 +8,13 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import CILIUM
+from kbootstrap.model.values.families import comma_list
+from kbootstrap.workflows.converge.cni_change import NEW_CLUSTER_HINT
 from kbootstrap.workflows.converge.unknown_hosts import api_nodes
 from kbootstrap.workflows.guards.registration import REREGISTERED
 
+FAMILIES_HINT = f"a cluster keeps the IP families and dual-stack CIDRs that it was created with; {NEW_CLUSTER_HINT}"
 _MIGRATE_HINT = (
     "add `former_pods: [{was}]` under `network`: `up` then drains each node and gives it a subnet of the new CIDR"
 )
@@ -26,8 +30,11 @@ def pod_cidr_problems(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[P
     configured = dict.fromkeys(of_host["cluster-cidr"][0] for of_host in flags if "cluster-cidr" in of_host)
     if override is not None:
         yield from (_problem(override, old, _OVERRIDE_HINT) for old in configured if old != override)
-    elif unknown := [old for old in configured if not _is_known(cluster, IPv4Network(old))]:
-        yield from (_problem(network.pods, old, _MIGRATE_HINT.format(was=old)) for old in unknown)
+    elif changed := [old for old in configured if old.partition(",")[2] != str(network.pods6 or "")]:
+        yield from (_problem(comma_list(network.pod_cidrs), old, FAMILIES_HINT) for old in changed)
+    elif unknown := [old for old in configured if not _is_known(cluster, IPv4Network(old.partition(",")[0]))]:
+        hint = NEW_CLUSTER_HINT if network.is_dual_stack or network.cni == CILIUM else _MIGRATE_HINT
+        yield from (_problem(comma_list(network.pod_cidrs), old, hint.format(was=old)) for old in unknown)
     else:
         nodes = (node for node in api_nodes(cluster, seen) if node.pod_cidr and not _is_known(cluster, node.pod_cidr))
         yield from (_problem(network.pods, f"{node.pod_cidr} on {node.name}", _KEEP_HINT) for node in nodes)

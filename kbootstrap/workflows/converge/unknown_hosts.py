@@ -1,6 +1,7 @@
 """etcd members and nodes whose hosts were removed from the inventory or changed their address."""
 
 from collections.abc import Collection, Iterator, Mapping
+from itertools import islice
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.engine.plan import Plan
@@ -9,6 +10,7 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import ListedMember
 from kbootstrap.facts.kubernetes.nodes import ApiState, NodeState
+from kbootstrap.grouping import NAMED
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
 from kbootstrap.workflows.converge.member_hints import readd_hint, removal_hint, role_change_hint
@@ -46,8 +48,10 @@ def require_known_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sin
             "hosts would keep running pods without a role that makes them nodes; nothing was changed",
             [Problem(f"{name} is a node of the cluster", hint=role_change_hint(name)) for name in former],
         )
-    for name, what in descriptions.items():
+    for name, what in islice(descriptions.items(), NAMED):
         emit(Note(f"{name} is {what} of the cluster but not in the inventory: {removal_hint(name)}", level="warning"))
+    if len(descriptions) > NAMED:
+        emit(Note(f"the inventory lacks {len(descriptions) - NAMED} more nodes of the cluster", level="warning"))
 
 
 def require_quorum_on_restart(cluster: Cluster, seen: Mapping[str, Facts], plan: Plan) -> None:

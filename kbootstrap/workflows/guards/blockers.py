@@ -74,7 +74,9 @@ def read_pods(api: Connection, nodes: Collection[str]) -> Workload:
 def read_workload(api: Connection, nodes: Collection[str]) -> Workload:
     """Like `read_pods`, with the cluster's PodDisruptionBudgets and unavailable APIServices."""
     workload, seen = read_pods(api, nodes), read_facts(api, (_BUDGETS, UnavailableServices()))
-    return replace(workload, budgets=seen[_BUDGETS], dead_services=_known(api, seen, UnavailableServices()))
+    return replace(
+        workload, budgets=_known(api, seen, _BUDGETS), dead_services=_known(api, seen, UnavailableServices())
+    )
 
 
 def _known(api: Connection, seen: Facts, fact: Fact[T | None]) -> T:

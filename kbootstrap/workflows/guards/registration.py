@@ -29,8 +29,7 @@ def reregistered(ctx: GuardContext) -> Iterator[None]:
     subnet = _free_subnet(ctx)
     stopped = ctx.connection.run_script(leave_network(ctx.cluster, subnet), timeout=COMMAND_TIMEOUT * ctx.scale)
     stopped.require("its pods did not stop for the move to the new pod CIDR", hint=_RESUME_HINT)
-    settings = ctx.cluster.settings
-    tunnelled = settings.network.cni == "flannel" and settings.flannel.backend == "vxlan"
+    tunnelled = ctx.cluster.settings.is_tunnelled
     registered = ctx.api.run_script(replace_node(replacement_node(node, subnet), keep_routes=tunnelled))
     registered.require(f"{ctx.host.name} cannot be re-registered", hint=_RESUME_HINT)
     ctx.note(f"its pods get addresses from {subnet}")

@@ -50,7 +50,7 @@ def vips_moved(ctx: GuardContext) -> Iterator[None]:
             hint="`kbootstrap status` shows what is wrong with the others; this host keeps serving its virtual IPs",
         )
     held = _held_vips(ctx.cluster.vips, ctx.connection)
-    if held and not ctx.connection.run(drain_vips(held)).ok:
+    if held and not ctx.connection.run(drain_vips(ctx.cluster.with_vips6(held))).ok:
         ctx.note("nft is not available: requests in flight when the virtual IP moves will fail")
     ctx.connection.run(f"systemctl stop {KEEPALIVED}").require("could not stop keepalived")
     if not _wait_for_takeover(ctx, others):

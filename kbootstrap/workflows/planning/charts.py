@@ -1,5 +1,6 @@
 """Plan the Helm releases for the inventory's charts, and the changes they would make in the cluster."""
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -24,7 +25,7 @@ from kbootstrap.facts.kubernetes.releases import (
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.images import ImageName, images_in
 from kbootstrap.model.objects.manifests import ObjectKey, rendered_objects
-from kbootstrap.model.sections.addons import enabled_addons
+from kbootstrap.model.sections.addons import enabled_addons, known_addons
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.validation.chart_files import Archive, inline_values_text, read_archive, values_text
 from kbootstrap.private import private_dir
@@ -95,9 +96,25 @@ class ChartPlanner:
             raise CommandFailed(f"the Helm release {key} was not installed by kbootstrap", hint=f"`{adopt}` adopts it")
         packed = self._packed(key, chart)
         if not packed.is_installed(current):
+            self._require_next_minor(packed, current)
             yield self._release(packed, current)
         elif self.is_new_version:
             self._render(packed, crds=False)  # Helm refuses a chart whose `kubeVersion` excludes it
+
+    def _require_next_minor(self, packed: PackedChart, current: Revision | None) -> None:
+        """Raise CommandFailed if an add-on that moves one minor version at a time would skip one."""
+        name = packed.key.name
+        if current is None or name not in self.addon_charts or not known_addons()[name].stepwise:
+            return
+        installed = decode_release(self._stored.get(current, {})) or {}
+        texts = (installed.get("chart", {}).get("metadata", {}).get("version", ""), packed.chart.version)
+        old, new = (re.match(r"v?(\d+)\.(\d+)\.", text) for text in texts)
+        if old and new and old[1] == new[1] and abs(step := int(new[2]) - int(old[2])) > 1:
+            between = f"{old[1]}.{int(old[2]) + (1 if step > 0 else -1)}"
+            raise CommandFailed(
+                f"it cannot go from {texts[0]} to {texts[1]}: it supports only one minor version at a time",
+                hint=f"set addons.{name}.version to the latest patch of {between}, and run `kbootstrap up` first",
+            )
 
     @cached_property
     def _newest(self) -> Mapping[ReleaseKey, Revision]:

@@ -20,6 +20,7 @@ from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import is_selected
+from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.pki import gather_pki, key_files, pki_facts
@@ -81,6 +82,8 @@ INVENTORY_OBJECTS = "inventory-objects"
 """The component that applies the user's objects."""
 CHARTS = "charts"
 """The component that installs Helm releases."""
+POD_NETWORK = "pod-network"
+"""The component that installs the chart or manifests of the pod network."""
 REGISTRY_IMAGES = "registry-images"
 """The component that publishes the images of manifests and charts, if the control machine has them."""
 NODE_IMAGES = "images"
@@ -152,6 +155,7 @@ def build_plan(
     extra_binaries = [*(["helm"] if needs_helm(cluster, facts) else []), *(["crane"] if has_images else [])]
     artifacts = fetch_cluster_artifacts(cluster, facts, connections, emit, more=extra_binaries)
     components = {name for phase in playbook.phases for name in phase.components}
+    _require_pod_network(cluster, playbook, components)
     manifests = load_user_objects(cluster, default_cache(), emit) if INVENTORY_OBJECTS in components else {}
     helm = local_helm(cluster, emit) if "helm" in extra_binaries and components & {CHARTS, NODE_IMAGES} else None
     planning = _chart_planner(cluster, facts, connections, helm, playbook) if helm and CHARTS in components else None
@@ -202,6 +206,16 @@ def build_plan(
     )
     plan = leaders_last(make_plan(playbook, steps, seen, batch_groups(cluster)), connections)
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
+
+
+def _require_pod_network(cluster: Cluster, playbook: Playbook, components: set[str]) -> None:
+    """Raise InvalidInput if a copy of `up.yml` from an earlier release would not install the pod network."""
+    name = cluster.settings.network.cni_entry
+    if name and playbook.name == "up" and "kubelet" in components and POD_NETWORK not in components:
+        raise InvalidInput(
+            f"the playbook has no phase with the component {POD_NETWORK}, which installs {name}",
+            hint="copy that phase from playbooks/up.yml of this release",
+        )
 
 
 def _cluster_pki(cluster: Cluster, facts: Mapping[str, Facts], existing: Pki | None, now: datetime, emit: Sink) -> Pki:

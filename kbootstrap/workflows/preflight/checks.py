@@ -16,6 +16,7 @@ from kbootstrap.workflows.preflight.distro import DISTRO_FACTS, check_distro
 from kbootstrap.workflows.preflight.dns import DNS_FACTS, check_dns
 from kbootstrap.workflows.preflight.finding import HostCheck, PreflightFinding
 from kbootstrap.workflows.preflight.firewalls import check_firewalls, firewall_facts
+from kbootstrap.workflows.preflight.ipv6 import check_ipv6, ipv6_facts
 from kbootstrap.workflows.preflight.kernel import check_kernel, kernel_facts
 from kbootstrap.workflows.preflight.machine import check_machine, machine_facts
 from kbootstrap.workflows.preflight.network import check_network, check_uniqueness, network_facts
@@ -30,6 +31,7 @@ HOST_CHECKS: tuple[HostCheck, ...] = (
     check_kernel,
     check_disks,
     check_network,
+    check_ipv6,
     check_dns,
     check_software,
     check_runtimes,
@@ -47,6 +49,7 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         *kernel_facts(host),
         *disk_facts(cluster, host),
         *network_facts(cluster, host),
+        *ipv6_facts(cluster, host),
         *(DNS_FACTS if host.is_node else ()),
         *SOFTWARE_FACTS,
         *runtime_facts(cluster, host),

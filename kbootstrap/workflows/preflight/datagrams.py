@@ -8,6 +8,7 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.network.datagrams import UDP, VRRP, Datagrams
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.reference.ports import overlay_ports
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.preflight.finding import PreflightFinding
@@ -29,15 +30,14 @@ class Traffic:
 
 
 def required_traffic(cluster: Cluster) -> Iterator[Traffic]:
-    """Yield the non-TCP traffic that the network must carry between the hosts: VXLAN, if used, and VRRP."""
-    settings = cluster.settings
-    if settings.network.has_flannel and settings.flannel.backend == "vxlan":
-        port = settings.flannel.port
-        hint = (
-            f"allow UDP port {port} between all nodes, in host firewalls and security groups;"
-            " where the network uses that port itself (VMware NSX), choose another: flannel: {port: …}"
-        )
-        yield Traffic(f"VXLAN packets (UDP port {port})", UDP, port, cluster.nodes, hint)
+    """Yield the non-TCP traffic that the network must carry between the hosts: UDP, such as VXLAN, and VRRP."""
+    for port in overlay_ports(cluster):
+        hint = f"allow UDP port {port.number} between all nodes, in host firewalls and security groups"
+        if port.setting:
+            section, _, key = port.setting.rpartition(".")
+            hint += f"; where the network uses that port itself (VMware NSX), choose another: {section}: {{{key}: …}}"
+        what = "VXLAN" if "VXLAN" in port.purpose else f"{port.component}'s"
+        yield Traffic(f"{what} packets (UDP port {port.number})", UDP, port.number, cluster.nodes, hint)
     hint = (
         "allow IP protocol 112 between these hosts, or each takes the VIP; where the network has no VRRP (most clouds),"
         " use cluster: {endpoint: {mode: local}}, or the provider's load balancer as cluster: {endpoint: {address: …}}"

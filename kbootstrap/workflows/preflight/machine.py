@@ -10,6 +10,7 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.facts.system.swap import SERVICES, SwapAtBoot
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy
+from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.workflows.preflight.distro import release_number
 from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IS_MANAGED
@@ -20,6 +21,8 @@ FIRST_UBUNTU_WITH_EDGE = (24, 4)
 OLDEST_KERNEL = (5, 4)
 """The first long-term kernel after 5.2; runc advises against older ones, whose freezer is unreliable
 (Kubernetes documentation, "Linux Kernel Version Requirements")."""
+OLDEST_CILIUM_KERNEL = (5, 10)
+"""From Cilium's "System Requirements"."""
 OLDEST_NFTABLES_KERNEL = (5, 13)
 """The oldest kernel for kube-proxy's nftables mode (Kubernetes documentation, "Linux Kernel Version Requirements")."""
 
@@ -99,15 +102,15 @@ def _edge(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Pref
 
 
 def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
-    nftables = host.is_node and cluster.settings.kube_proxy.mode == "nftables"
-    oldest = OLDEST_NFTABLES_KERNEL if nftables else OLDEST_KERNEL
+    nftables = host.is_node and cluster.settings.has_kube_proxy and cluster.settings.kube_proxy.mode == "nftables"
+    cilium = host.is_node and cluster.settings.network.cni == CILIUM
+    oldest, reason = (OLDEST_CILIUM_KERNEL, ", which Cilium needs") if cilium else (OLDEST_KERNEL, "")
+    other = ", or set kube_proxy: {mode: iptables}" if nftables and release_number(identity.kernel) >= oldest else ""
+    if nftables:
+        oldest, reason = OLDEST_NFTABLES_KERNEL, ", which kube-proxy's nftables mode needs"
     if release_number(identity.kernel) >= oldest:
         return
     wanted = ".".join(str(number) for number in oldest)
-    reason = ", which kube-proxy's nftables mode needs" if nftables else ""
-    other = (
-        ", or set kube_proxy: {mode: iptables}" if nftables and release_number(identity.kernel) >= OLDEST_KERNEL else ""
-    )
     yield PreflightFinding(
         host.name,
         "system",

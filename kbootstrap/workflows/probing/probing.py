@@ -9,17 +9,19 @@ from pathlib import Path
 
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.kubernetes.api import NODES
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import cluster_wide_controllers
+from kbootstrap.model.sections.applications import HTTP_PORT
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes import kinds
 from kbootstrap.probes.api import Api
 from kbootstrap.probes.application import (
     HOST,
-    NODES,
     PREFIX,
     Application,
     ProbeNamespace,
+    await_address,
     deployed_application,
     fit_to_nodes,
     wait_until_responding,
@@ -38,6 +40,7 @@ from kbootstrap.probes.spec import (
     Probe,
     ReplicaCount,
     Spec,
+    Target,
     Watch,
 )
 from kbootstrap.probes.throttle import MIN_RATE
@@ -96,6 +99,8 @@ class ProbeSettings:
     fault_hosts: Callable[[], Collection[str]] = tuple
     drains: Sequence[Collection[str]] = ()
     readers: Mapping[str, Reader] = field(default_factory=dict)
+    address_pool: str = ""
+    """The pool of MetalLB at whose address the application is requested too."""
 
 
 @contextmanager
@@ -116,11 +121,15 @@ def probe_cluster(
         api = Api(endpoint, credentials)
         nodes = api.get(NODES, resourceVersion="0")["items"] or ()
         application = fit_to_nodes(_application(cluster, connections, emit), nodes, settings.drains)
+        application = replace(application, address_pool=settings.address_pool)
         if not application.ready_always and settings.drains:
             emit(Note("no other node can take the pods of a drained one: applications will be down", level="warning"))
         stage = stack.enter_context(deployed_application(api, application, f"{PREFIX}-{secrets.token_hex(3)}", emit))
         ports = routes.to_application(settings.entry, stage.node_port)
-        wait_until_responding(ports, application.path, cluster.settings.timeouts.scale)
+        scale = cluster.settings.timeouts.scale
+        # Never through a tunnel: a node would translate the address itself.
+        public = [Target(await_address(api, stage, scale), HTTP_PORT)] if settings.address_pool else []
+        wait_until_responding([*ports, *public], application.path, scale)
         if routes.tunnelled:
             settings = replace(settings, rate=min(settings.rate, TUNNEL_RATE))
         hurt = settings.fault_hosts()
@@ -130,6 +139,8 @@ def probe_cluster(
             *_request_probes(here, stage, settings.rate),
             *(_request_probes(worker, stage, settings.worker_rate) if worker else ()),
             *(_etcd_probe(routes, hurt, stage, settings, emit) if settings.etcd else ()),
+            *(Probe(kinds.LOAD_BALANCER, (one,), APPLICATION_PATH, secure=False, rate=settings.rate) for one in public),
+            *_ipv6_probes(routes, stage, settings.rate),
             *_ingress_probes(routes, settings, emit),
             *applications.probes(routes, settings.rate, emit),
         )
@@ -191,6 +202,14 @@ def _request_probes(origin: Origin, stage: ProbeNamespace, rate: float) -> Itera
         yield probe("write-new", stage.objects, body=CONFIG_MAP, rate=min(rate, WRITE_NEW_RATE))
     yield probe("write-kept", stage.objects, KEEP_ALIVE_CONNECTIONS, CONFIG_MAP)
     yield Probe(application, origin.ports, APPLICATION_PATH, secure=False, rate=rate)
+
+
+def _ipv6_probes(routes: Routes, stage: ProbeNamespace, rate: float) -> Iterator[Probe]:
+    """Yield a probe of the API at its IPv6 VIP, if it has one."""
+    endpoint = routes.cluster.settings.endpoint
+    if endpoint.vip6:
+        target = routes.to_address(str(endpoint.vip6), endpoint.port)
+        yield Probe(kinds.probe_name("api-new", kinds.IPV6), (target,), stage.read, rate=rate)
 
 
 def _ingress_probes(routes: Routes, settings: ProbeSettings, emit: Sink) -> Iterator[Probe]:

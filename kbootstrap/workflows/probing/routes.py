@@ -66,7 +66,10 @@ class Routes:
 
     def to_edge(self, port: int) -> Target:
         """Return the probes' target for `port` at the cluster endpoint's address: direct, else through a tunnel."""
-        address = self.cluster.endpoint_host
+        return self.to_address(self.cluster.endpoint_host, port)
+
+    def to_address(self, address: str, port: int) -> Target:
+        """Return the probes' target for an open port: direct, else through a tunnel."""
         return Target(address, port) if _is_reachable(address, port) else self._tunnel(address, port)
 
     def from_worker(self, here: Origin, hurt: Collection[str]) -> Origin | None:

@@ -23,7 +23,7 @@ from kbootstrap.components.host.distro import NETWORK_MANAGER_FILE, RELOAD_NETWO
 from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import PRESET
 from kbootstrap.components.monitoring.metrics import EXPORTER_HOME, EXPORTER_USER
-from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet
+from kbootstrap.components.node import cilium, containerd, flannel, kube_proxy, kubelet
 from kbootstrap.components.node.network_policies import delete_ipsets, list_ipsets
 from kbootstrap.components.node.other_networks import (
     BACKUP_SUFFIX,
@@ -140,7 +140,7 @@ rm -f /run/netns/cni-*
 
 def network(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
     """Remove the interfaces, firewall rules, routes and addresses that our services created."""
-    links = f"{flannel.LINK} {BRIDGE} {kube_proxy.IPVS_LINK}"
+    links = " ".join((flannel.LINK, flannel.LINK6, BRIDGE, kube_proxy.IPVS_LINK, *cilium.LINKS))
     return [
         _run_if_found(
             "remove the network interfaces",
@@ -148,6 +148,7 @@ def network(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
             f"for link in {links}; do [ ! -e /sys/class/net/$link ] || ip link delete $link; done",
             f"ls -d {' '.join(f'/sys/class/net/{link}' for link in links.split())}",
         ),
+        cilium.REMOVE,
         _run_if_found("remove the nftables rules", delete_tables(*_NFT_NAMES), list_tables(*_NFT_NAMES)),
         _run_if_found(
             "remove the iptables rules",
@@ -155,10 +156,13 @@ def network(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
             f"{{ iptables-save; ip6tables-save; }} | grep -E '{_CHAINS}'",
         ),
         _run_if_found("remove the IP sets", delete_ipsets(_SETS), list_ipsets(_SETS)),
-        _run_if_found(
-            "remove the routes to pods",
-            f"ip route flush root {cluster.settings.network.pods}",
-            f"ip route show root {cluster.settings.network.pods} | grep .",
+        *(
+            _run_if_found(
+                "remove the routes to pods",
+                f"ip -{cidr.version} route flush root {cidr}",
+                f"ip -{cidr.version} route show root {cidr} | grep .",
+            )
+            for cidr in cluster.settings.network.pod_cidrs
         ),
         *_remove_ipvs_service(cluster, host),
         *_release_vips(cluster),
@@ -167,10 +171,10 @@ def network(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
 
 
 _NFT_NAMES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "cni_hostport", MASQUERADE_TABLE, HANDOVER_TABLE)
-_CHAINS = "KUBE-|FLANNEL-|CNI-"
-"""The name prefixes of all chains of kube-proxy, kubelet, flannel and the CNI plugins."""
-_SETS = "KUBE-"
-"""The name prefix of the IP sets of kube-proxy and kube-router."""
+_CHAINS = f"KUBE-|FLANNEL-|CNI-|{cilium.CHAINS}"
+"""The name prefixes of all chains of kube-proxy, kubelet, flannel, Cilium and the CNI plugins."""
+_SETS = "(inet6:)?KUBE-|cilium_"
+"""The name prefixes of the IP sets of kube-proxy, kube-router and Cilium."""
 
 
 def _remove_ipvs_service(cluster: Cluster, host: Host) -> list[Step]:
@@ -191,8 +195,8 @@ def _remove_ipvs_service(cluster: Cluster, host: Host) -> list[Step]:
 
 def _release_vips(cluster: Cluster) -> list[Step]:
     steps: list[Step] = []
-    for vip in cluster.vips:
-        shown = f"ip -4 -o address show to {vip}/32"
+    for vip in cluster.with_vips6(cluster.vips):
+        shown = f"ip -{vip.version} -o address show to {vip}/{vip.max_prefixlen}"
         drop = f'{shown} | while read -r _ device _ address _; do ip address delete "$address" dev "$device"; done'
         steps.append(_run_if_found(f"release the VIP {vip}", drop, f"{shown} | grep ."))
     return steps

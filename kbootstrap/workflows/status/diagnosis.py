@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from datetime import timedelta
 
+from kbootstrap.checks.catalogue import node_journal
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.facts.installed.backups import LOCAL
@@ -133,7 +134,7 @@ def _forwarding(status: Status, _: Settings) -> Iterator[HealthProblem]:
             )
 
 
-def _nodes(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def _nodes(status: Status, settings: Settings) -> Iterator[HealthProblem]:
     if status.api is None:
         if any(status.endpoint.responded):
             yield HealthProblem("nodes", "the API did not list the nodes", "on a control-plane host: kubectl get nodes")
@@ -143,7 +144,7 @@ def _nodes(status: Status, _: Settings) -> Iterator[HealthProblem]:
     for node in status.api.nodes:
         if node.ready != "True" and node.name not in status.unreachable:
             what = f"the node is not Ready: {node.message}" if node.message else "the node is not Ready"
-            advice = "on the host: journalctl -u kubelet -u containerd -u flanneld -n 50"
+            advice = f"on the host: {node_journal(settings)} -n 50"
             yield HealthProblem(
                 node.name, what, _removal_advice(status, node.name) if node.name in status.foreign_nodes else advice
             )

@@ -136,7 +136,10 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem
             )
         elif lost:
             what = f"the DNS Service at {lost[0].address} does not respond here, though its pods do"
-            yield HealthProblem(host, what, status.restart_advice(host, kube_proxy.UNIT))
+            agent = f"kubectl -n kube-system delete pod -l k8s-app=cilium --field-selector=spec.nodeName={host}"
+            yield HealthProblem(
+                host, what, status.restart_advice(host, kube_proxy.UNIT) if settings.has_kube_proxy else agent
+            )
     if any(
         response.rcode not in (None, NOERROR) for runtime in status.host_runtimes.values() for response in runtime.dns
     ):
@@ -147,8 +150,10 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem
 
 
 def _path_advice(settings: Settings, *, remote: bool) -> str:
-    if not remote or settings.network.cni != "flannel" or settings.flannel.backend != "vxlan":
+    if not remote or not settings.is_tunnelled:
         return "look for a firewall or a NetworkPolicy that drops traffic between pods"
+    if settings.network.cni != "flannel":
+        return "open Cilium's UDP port between all nodes (`kbootstrap preflight` tests it), or look for a NetworkPolicy"
     return (
         f"open UDP port {settings.flannel.port} between all nodes (`kbootstrap preflight` tests it);"
         " VMware NSX drops VXLAN on port 8472, so choose another there: flannel: {port: 8473}"

@@ -27,7 +27,7 @@ from tests.golden.contexts import SHOWN, TOPOLOGIES, pki, steps
 each_host = pytest.mark.parametrize(("topology", "name"), [(key, name) for key in SHOWN for name in SHOWN[key]])
 
 LISTEN = re.compile(r"^[^#\n]*(?:listen|bindaddress|secure-port|health-port|\"Port\").*", re.IGNORECASE | re.MULTILINE)
-ADDRESS = re.compile(r"(\d+\.\d+\.\d+\.\d+):(\d+)|port\"?[=:] ?(\d+)", re.IGNORECASE)
+ADDRESS = re.compile(r"(\d+\.\d+\.\d+\.\d+|(?<=\[)[\da-f:]+)]?:(\d+)|port\"?[=:] ?(\d+)", re.IGNORECASE)
 UPSTREAM_DEFAULTS = {10248, 10250, 10257, 10259}
 """Ports that no file needs to name."""
 

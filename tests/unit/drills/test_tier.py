@@ -69,7 +69,9 @@ def test_drills_that_are_impossible_with_load_balancers() -> None:
     kept = "backups are disabled in the inventory"
     continuous = "the inventory has no continuous backups to a remote target"
     nameless = "no application in the inventory has a hostname on the load balancers"
+    no_pool = "no address pool of the add-on metallb uses layer 2"
     assert missing(NGINX) == {
+        "announcer-power-off": no_pool,
         "edge-stop": nameless,
         "real-server-kill": "no load balancer forwards to the API by LVS",
         "quorum-loss-restore": kept,
@@ -77,6 +79,7 @@ def test_drills_that_are_impossible_with_load_balancers() -> None:
     }
     for cluster in (DR, NAT):
         assert missing(cluster) == {
+            "announcer-power-off": no_pool,
             "nginx-stop": "LVS forwards to the API: requests do not pass through an Nginx on the VIP holder",
             "edge-stop": nameless,
             "quorum-loss-restore": kept,

@@ -174,8 +174,8 @@ def test_which_evictions_a_budget_blocks() -> None:
 
 
 @pytest.mark.parametrize("output", [b"", b"\n", b'{"items": [{"meta'])
-def test_no_response_gives_no_budgets(output: bytes) -> None:
-    assert DisruptionBudgets("kubectl").value(output) == ()
+def test_no_response_differs_from_no_budgets(output: bytes) -> None:
+    assert DisruptionBudgets("kubectl").value(output) is None
 
 
 def rule(operator: str, *values: str) -> dict[str, object]:

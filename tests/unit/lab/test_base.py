@@ -22,7 +22,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("release", ["bookworm", "trixie"])
 def test_another_release_uses_this_machines_repositories(release: str) -> None:
-    assert base._sources(release).splitlines() == [
+    assert base.apt_sources(release).splitlines() == [
         f"deb http://mirror.example.com/debian {release} main",
         f"deb http://mirror.example.com/debian {release}-updates main",
         f"deb http://mirror.example.com/debian-security {release}-security main",
@@ -32,10 +32,10 @@ def test_another_release_uses_this_machines_repositories(release: str) -> None:
 def test_sources_configured_for_a_release_are_used(monkeypatch: pytest.MonkeyPatch) -> None:
     own = "deb http://new.example.com/debian trixie main\n"
     monkeypatch.setattr(base, "run", lambda _: CONFIGURED + own)
-    assert base._sources("trixie") == own
+    assert base.apt_sources("trixie") == own
 
 
 def test_missing_package_sources_are_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(base, "run", lambda _: "")
     with pytest.raises(LabError, match="no package source for trixie"):
-        base._sources("trixie")
+        base.apt_sources("trixie")

@@ -298,7 +298,8 @@ def test_custom_resources_wait_for_the_chart_with_their_crd() -> None:
     [*_, first], [then] = inventory_objects(due), custom_objects(due)
     assert isinstance(first, InventoryObjects)
     assert isinstance(then, InventoryObjects)
-    assert {key.kind for key in first.separate} == {"ClusterIssuer", "Certificate", "GatewayClass"}
+    kinds = {"ClusterIssuer", "Certificate", "GatewayClass", "IPAddressPool", "L2Advertisement"}
+    assert {key.kind for key in first.separate} == kinds
     assert (then.separate, then.only_separate) == (first.separate, True)
     assert custom_objects(ctx(ADDONS, "cp1")) == []
 

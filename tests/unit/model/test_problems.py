@@ -45,7 +45,7 @@ WRONG = [
     pytest.param(BASE + "artifacts: {versions: {etcd: 3.5.9}}\n", (9, 30), "too old", "3.5.10 or later", id="etcd"),
     pytest.param(BASE + "etcd: {extra_args: {--v=2: 4}}\n", (9, 21), "not a flag name", "'v'", id="flag"),
     pytest.param(BASE + "containerd: {restrict_oom_score_adj: maybe}\n", (9, 38), "true or false", "", id="bool"),
-    pytest.param(BASE + "network: {cni: flanel}\n", (9, 16), "flannel or none", "mean 'flannel'", id="choice"),
+    pytest.param(BASE + "network: {cni: flanel}\n", (9, 16), "cilium or none", "mean 'flannel'", id="choice"),
     pytest.param(BASE + "network: {pods: 10.244.0.1/16}\n", (9, 17), "host bits set", "10.244.0.0/16", id="bits"),
     pytest.param(BASE + "network: {pods: 10.244.0.0}\n", (9, 17), "not a CIDR", "/16", id="no-size"),
     pytest.param(BASE + "network: {pods: x/16}\n", (9, 17), "not an IPv4 CIDR", "", id="no-range"),

@@ -43,6 +43,8 @@ def schema_violations(value: object, schema: dict[str, Any], where: str = "") ->
         found.append(f"{where}: does not match {schema['pattern']}")
     if isinstance(value, int | float) and not schema.get("minimum", value) <= value <= schema.get("maximum", value):
         found.append(f"{where}: out of bounds")
+    if isinstance(value, list) and not schema.get("minItems", 0) <= len(value) <= schema.get("maxItems", len(value)):
+        found.append(f"{where}: wrong number of items")
     if isinstance(value, list) and "items" in schema:
         found += [
             fault for n, item in enumerate(value) for fault in schema_violations(item, schema["items"], f"{where}[{n}]")
@@ -67,7 +69,7 @@ def _faults_in_mapping(value: dict[str, Any], schema: dict[str, Any], where: str
 _UNDERSTOOD = {
     *("$schema", "$defs", "title", "description", "default", "format", "anyOf", "const", "enum", "type", "pattern"),
     *("minimum", "maximum", "exclusiveMinimum", "items", "required", "properties", "patternProperties"),
-    *("additionalProperties", "minProperties", "propertyNames"),
+    *("additionalProperties", "minProperties", "propertyNames", "minItems", "maxItems"),
 }
 _IS: dict[str, Any] = {
     "object": lambda value: isinstance(value, dict),

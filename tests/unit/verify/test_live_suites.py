@@ -40,6 +40,8 @@ class FakeCluster:
     unissued: str = ""
     """Why there is no certificate."""
     stuck: bool = False
+    assigned: str = "198.18.0.200"
+    """The address of a Service of type LoadBalancer."""
 
     def create(self, path: str, body: Object) -> Object:
         if body["kind"] == self.refuses:
@@ -62,6 +64,8 @@ class FakeCluster:
         if "/certificates/" in path:
             response = {"type": "Ready", "status": "False" if self.unissued else "True", "message": self.unissued}
             return {"status": {"conditions": [response]}}
+        if "/services/" in path:
+            return {"status": {"loadBalancer": {"ingress": [{"ip": self.assigned}]}}}
         if name not in self.namespaces:
             raise ApiError(f"GET {path}", 404, b"{}")
         return self.namespaces[name]
@@ -164,6 +168,8 @@ FAULTS: list[tuple[set[str], Callable[[], FakeCluster], dict[str, Any]]] = [
     ({"test_node_port[cp1]"}, FakeCluster, {"unresponsive": "node-port the VIP"}),
     ({"test_host_port[cp1]"}, FakeCluster, {"unresponsive": "host-port"}),
     ({"test_egress[cp1]"}, FakeCluster, {"unresponsive": "egress w1"}),
+    ({"test_address[public]"}, FakeCluster, {"unresponsive": "load-balancer"}),
+    ({"test_address[public]"}, lambda: FakeCluster(assigned="198.18.0.99"), {}),
     ({"test_ingress[cp1]"}, FakeCluster, {"unresponsive": "ingress traefik"}),
     ({"test_isolation[cp1]"}, FakeCluster, {"leaks": "closed-cp1 reached web-w1"}),
     ({"test_volumes[w1]"}, lambda: FakeCluster(full=("w1",), warnings=("no space left on device",)), {}),

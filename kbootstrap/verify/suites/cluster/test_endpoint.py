@@ -10,8 +10,8 @@ def test_vip_holder(hosts: HostGroup, cluster: Cluster) -> None:
     """Exactly one eligible host holds each virtual IP."""
     if not cluster.vips:
         pytest.skip("there is no virtual IP")
-    for vip in cluster.vips:
-        shown = hosts.run(f"ip -4 -oneline address show to {vip}/32")
+    for vip in cluster.with_vips6(cluster.vips):
+        shown = hosts.run(f"ip -{vip.version} -oneline address show to {vip}/{vip.max_prefixlen}")
         eligible = [host.name for host in cluster.hosts if holds_vip(cluster, host)]
         real = [host.name for host in cluster.hosts if is_real_server(cluster, host)]  # they do not announce it
         holders = ", ".join(sorted(name for name, text in shown.items() if f" {vip}/" in text and name not in real))

@@ -9,6 +9,7 @@ from kbootstrap.components.node.kubelet import taints
 from kbootstrap.facts.kubernetes.nodes import CORDONED, PRESSURES
 from kbootstrap.facts.kubernetes.service_cidrs import MIGRATION_LABEL
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.values.families import comma_list
 from kbootstrap.verify.support.kube import Kube, Object, conditions
 
 
@@ -43,10 +44,11 @@ def test_version(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None
     assert info["containerRuntimeVersion"].partition(":")[0] == "containerd", "the node has the wrong container runtime"
 
 
-def test_address(nodes: dict[str, Object], node: Host) -> None:
+def test_address(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:
     """The node has the host's address."""
-    addresses = {item["type"]: item["address"] for item in _node(nodes, node)["status"].get("addresses", ())}
-    assert addresses.get("InternalIP", "none") == str(node.address), "logs and exec use this address"
+    listed = _node(nodes, node)["status"].get("addresses", ())
+    found = comma_list(item["address"] for item in listed if item["type"] == "InternalIP") or "none"
+    assert found == comma_list(cluster.node_addresses(node)), "logs and exec use this address"
 
 
 def test_labels(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:

@@ -42,6 +42,8 @@ def test_kubelet_refuses_strangers(host: Remote, subject: Host, cluster: Cluster
 
 def test_kube_proxy(host: Remote, cluster: Cluster) -> None:
     """kube-proxy has its rules in place."""
+    if not cluster.settings.has_kube_proxy:
+        pytest.skip("Cilium replaces kube-proxy")
     code = host.run(f"{status_code(cluster)} http://127.0.0.1:10256/healthz").stdout
     assert code == "200", "on the host: journalctl -u kube-proxy"
 
@@ -58,7 +60,7 @@ def test_name_servers(host: Remote, subject: Host, cluster: Cluster) -> None:
 def test_pod_network(host: Remote, cluster: Cluster) -> None:
     """The host has a pod CIDR."""
     if cluster.settings.network.cni != "flannel":
-        pytest.skip("kbootstrap does not manage the pod network")
+        pytest.skip("the pod network is not flannel")
     written = host.check_output("cat /run/flannel/subnet.env")
     subnet = next((line.partition("=")[2] for line in written.splitlines() if line.startswith("FLANNEL_SUBNET=")), "")
     assert subnet != "", "flannel has no CIDR for this host; on the host: journalctl -u flanneld"

@@ -1,10 +1,13 @@
 """Fixtures for the live checks: the namespace, its pods, and one round of probes from every node to its peers."""
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 import pytest
 
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import CILIUM
+from kbootstrap.model.values.families import url_host
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.support import dns, manifests
 from kbootstrap.verify.support.fanout import HostGroup
@@ -56,9 +59,13 @@ def executions(api: Kube, stage: Sandbox, cluster: Cluster, pods: Pods) -> Mappi
 @pytest.fixture(scope="session")
 def probe_results(cluster: Cluster, stage: Sandbox, pods: Pods, hosts: HostGroup) -> ProbeResults:
     """The results of the network probes (pods, Services, DNS, NodePorts), sent from all nodes in parallel."""
-    probes = {
-        name: _probes(cluster, stage, pods.ready, cluster.host(name)) for name in hosts.remotes if name in pods.ready
-    }
+    nodes = [cluster.host(name) for name in hosts.remotes if name in pods.ready]
+    probes = {node.name: _probes(cluster, stage, pods.ready, node, family=0) for node in nodes}
+    if cluster.settings.network.is_dual_stack:
+        stage6, pods6 = stage.in_ipv6(), {name: pod.in_ipv6() for name, pod in pods.ready.items()}
+        for node in nodes:
+            more = _probes(cluster, stage6, pods6, node, family=1)
+            probes[node.name] += [replace(probe, target=f"{probe.target}, IPv6") for probe in more]
     return run_probes(hosts, probes, cluster.settings.timeouts)
 
 
@@ -87,35 +94,48 @@ def _dns_port(pod: Object) -> int:
     return next(int(port["containerPort"]) for port in ports if port.get("name") == "dns")
 
 
-def _probes(cluster: Cluster, stage: Sandbox, ready: Mapping[str, Pod], host: Host) -> list[Probe]:
-    """Return the network probes for one node: requests that the host sends itself, and that its test pod sends."""
-    own = ready[host.name]
+def _probes(cluster: Cluster, stage: Sandbox, ready: Mapping[str, Pod], host: Host, family: int) -> list[Probe]:
+    """Return the network probes for one node: requests that the host sends itself, and that its test pod sends.
+
+    `family` is 0 for IPv4 and 1 for IPv6: the index into a host's addresses.
+    """
+    own, endpoint = ready[host.name], cluster.settings.endpoint
     pods = {other.name: ready[other.name] for other in (host, *cluster.peers(host)) if other.name in ready}
-    service = f"{manifests.CLUSTER_SERVICE}.{stage.namespace}"
+    service = f"{stage.service}.{stage.namespace}"
     port, any_pod = manifests.SERVICE_PORT, f"{manifests.APP}-"
-    vip = cluster.settings.endpoint.vip if cluster.settings.endpoint.mode == "vip" else None
-    addresses = {name: str(cluster.host(name).address) for name in pods}
-    addresses |= {"the VIP": str(vip)} if vip else {}
+    vip = (endpoint.vip, endpoint.vip6)[family] if endpoint.mode == "vip" else None
+    nodes = {name: str(cluster.host(name).addresses[family]) for name in pods}
+    addresses = nodes | ({"the VIP": str(vip)} if vip else {})
     full = f"{service}.svc.{cluster.settings.network.domain}"
+    cni = cluster.settings.network.cni
     return [
         *(Probe("pod-to-pod", node, own.dial_url(pod.address, PORT), pod.name) for node, pod in pods.items()),
         Probe("pod-to-service", service, own.dial_url(stage.cluster_ip, port), any_pod),
         Probe("pod-dns", service, own.dial_url(service, port), any_pod),
         Probe("pod-dns", full, own.dial_url(f"{full}.", port), any_pod),
-        *(Probe("host-to-pod", node, f"http://{pod.address}:{PORT}/hostname", pod.name) for node, pod in pods.items()),
-        Probe("host-to-service", service, f"http://{stage.cluster_ip}:{port}/hostname", any_pod),
+        *(Probe("host-to-pod", node, _url(pod.address, PORT), pod.name) for node, pod in pods.items()),
+        Probe("host-to-service", service, _url(stage.cluster_ip, port), any_pod),
         *(
-            Probe("node-port", f"{name} ({address})", f"http://{address}:{stage.node_port}/hostname", any_pod)
+            Probe("node-port", f"{name} ({address})", _url(address, stage.node_port), any_pod)
             for name, address in addresses.items()
         ),
-        *(_cni_probes(cluster, stage, own, host, pods) if cluster.settings.network.cni == "flannel" else ()),
+        *(_host_port_probes(stage, own, nodes[host.name]) if cni in ("flannel", CILIUM) else ()),
+        # Cilium does not masquerade traffic to nodes, and the test has no server outside of the cluster.
+        *(_egress_probes(stage, own, host.name, nodes) if cni == "flannel" else ()),
     ]
 
 
-def _cni_probes(cluster: Cluster, stage: Sandbox, own: Pod, host: Host, pods: Mapping[str, Pod]) -> Iterator[Probe]:
-    """Yield probes of the pod's hostPort and egress: another node must see the node's address, not the pod's."""
+def _host_port_probes(stage: Sandbox, own: Pod, address: str) -> Iterator[Probe]:
     if stage.host_port is not None:
-        yield Probe("host-port", str(stage.host_port), f"http://{host.address}:{stage.host_port}/hostname", own.name)
-    for name in [name for name in pods if name != host.name][:1]:
-        url = own.dial_url(str(cluster.host(name).address), stage.egress_port, "clientip")
-        yield Probe("egress", name, url, '"responses"', forbidden=f'"{own.address}:')
+        yield Probe("host-port", str(stage.host_port), _url(address, stage.host_port), own.name)
+
+
+def _egress_probes(stage: Sandbox, own: Pod, node: str, nodes: Mapping[str, str]) -> Iterator[Probe]:
+    """Yield a probe of the pod's egress: another node must see the node's address, not the pod's."""
+    for name in [name for name in nodes if name != node][:1]:
+        url = own.dial_url(nodes[name], stage.egress_port, "clientip")
+        yield Probe("egress", name, url, '"responses"', forbidden=f'"{url_host(own.address)}:')
+
+
+def _url(address: str, port: int) -> str:
+    return f"http://{url_host(address)}:{port}/hostname"

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from kbootstrap.model.cluster import Host
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.support.probes import ProbeResults
 
 
@@ -37,9 +37,10 @@ def test_host_to_pod(probe_results: ProbeResults, node: Host) -> None:
     assert probe_results.failures(node.name, "host-to-pod") == {}, "the pods on these nodes do not respond"
 
 
-def test_host_to_service(probe_results: ProbeResults, node: Host) -> None:
+def test_host_to_service(probe_results: ProbeResults, node: Host, cluster: Cluster) -> None:
     """The node itself reaches a Service."""
-    assert probe_results.failures(node.name, "host-to-service") == {}, "on the node: journalctl -u kube-proxy"
+    hint = "on the node: journalctl -u kube-proxy" if cluster.settings.has_kube_proxy else "see its Cilium agent's log"
+    assert probe_results.failures(node.name, "host-to-service") == {}, hint
 
 
 def test_node_port(probe_results: ProbeResults, node: Host) -> None:
@@ -49,9 +50,7 @@ def test_node_port(probe_results: ProbeResults, node: Host) -> None:
 
 def test_host_port(probe_results: ProbeResults, node: Host) -> None:
     """The node's pod responds at its hostPort."""
-    _require(
-        probe_results, node, "host-port", "the pod network is not flannel, or an admission policy forbids hostPorts"
-    )
+    _require(probe_results, node, "host-port", "the pod network is your own, or an admission policy forbids hostPorts")
     assert probe_results.failures(node.name, "host-port") == {}, "on the node: iptables -t nat -S CNI-HOSTPORT-DNAT"
 
 

@@ -46,9 +46,10 @@ def _attempts(
     here = nodes[0]
     for pod, others in ((free[here], closed), (closed[here], free)):
         for other in {others[node].name: others[node] for node in nodes}.values():
-            url = pod.dial_url(other.address, manifests.PORT)
-            message = f"{pod.name} reached {other.name}"
-            yield f"{{ {CURL} {max_time(cluster)} '{url}' | grep -qF {other.name} && echo '{message}'; }} &"
+            for address in filter(None, (other.address, other.address6)):
+                url = pod.dial_url(address, manifests.PORT)
+                message = f"{pod.name} reached {other.name}{' over IPv6' if ':' in address else ''}"
+                yield f"{{ {CURL} {max_time(cluster)} '{url}' | grep -qF {other.name} && echo '{message}'; }} &"
 
 
 def test_isolation(leaks: Mapping[str, Sequence[str]], node: Host) -> None:

@@ -8,7 +8,8 @@ from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster.charts import Uninstall
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.facts.kubernetes.releases import ReleaseKey
-from kbootstrap.model.sections.settings import Network, Settings
+from kbootstrap.model.sections.network import Network
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.file import Link
 from tests.golden.contexts import TOPOLOGIES, ctx
 

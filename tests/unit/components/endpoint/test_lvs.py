@@ -158,4 +158,4 @@ def test_the_vip_is_removed_before_nat_is_needed_and_proxies_once_unused() -> No
     phases = {component: phase.phase for phase in up.phases for component in phase.components}
     assert waits["vip-cleanup"] == ("load-balancers",)
     assert phases["vip-cleanup"] in waits["kubelet"]
-    assert waits["cleanup"] == (phases["kube-controller-manager"], phases["kubelet"])
+    assert waits["cleanup"] == (phases["kube-controller-manager"], phases["kubelet"], "pod-network")

@@ -1,6 +1,7 @@
 """Changes to immutable settings are refused, with a migration hint."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from ipaddress import IPv4Address
 from types import MappingProxyType
 
@@ -10,6 +11,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.kube_apiserver import FLAGS, kube_apiserver, token_issuer
 from kbootstrap.components.endpoint.keepalived import CONFIG, keepalived
 from kbootstrap.components.endpoint.nginx import listen_addresses
+from kbootstrap.components.node import cilium
 from kbootstrap.components.node.cni_migration import HAS_OTHER_CNI, USES_FLANNEL, USES_OTHER_CNI
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.fact import Facts
@@ -17,10 +19,13 @@ from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidr, ServiceCidrs
 from kbootstrap.facts.network.vrrp import VirtualAddress
+from kbootstrap.facts.system.paths import ABSENT
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.markdown import render_reference
+from kbootstrap.model.values.families import comma_list
 from kbootstrap.steps.file import File
 from kbootstrap.steps.unit import Unit
+from kbootstrap.workflows.converge.cni_change import RECORDED
 from kbootstrap.workflows.converge.immutable import immutable_facts, require_immutable_unchanged
 from kbootstrap.workflows.converge.service_cidr import SERVICES, require_dns_moved
 from tests.golden import contexts
@@ -52,7 +57,11 @@ def as_read(cluster: Cluster, name: str, wanted: Cluster | None = None) -> Facts
         elif fact in (USES_FLANNEL, HAS_OTHER_CNI):
             found[fact] = (cluster.settings.network.cni == "flannel") == (fact == USES_FLANNEL)
         elif fact == USES_OTHER_CNI:
-            found[fact] = cluster.settings.network.cni == "none"
+            found[fact] = cluster.settings.network.cni != "flannel"
+        elif fact == cilium.IS_INSTALLED:
+            found[fact] = cluster.settings.network.cni == "cilium"
+        elif fact == RECORDED:
+            found[fact] = replace(ABSENT, content=(cluster.settings.network.cni_entry or "").encode())
         elif isinstance(fact, ApiState):
             found[fact] = None  # covered by test_pod_ranges.py
         else:
@@ -63,7 +72,8 @@ def as_read(cluster: Cluster, name: str, wanted: Cluster | None = None) -> Facts
 
 def services_of(cluster: Cluster, *leaving: str, owners: Mapping[str, str] = MappingProxyType({})) -> ServiceCidrs:
     """Return the API state of a cluster that has moved from its former CIDRs, with Services still in them."""
-    now, *former = map(str, cluster.service_ranges)
+    network = cluster.settings.network
+    now, former = comma_list(network.service_cidrs), [*map(str, network.former_services)]
     ours = (ServiceCidr("services-now", now, managed=True, moved_from=",".join(former)),) if former else ()
     own = ServiceCidr("kubernetes", leaving[0] if leaving else now, terminating=bool(leaving))
     return ServiceCidrs((own, *ours), {IPv4Address(address): owner for address, owner in owners.items()})
@@ -143,6 +153,33 @@ def test_pods_leave_flannel_once_another_cni_is_installed(
     old: dict[str, str], new: dict[str, str], installed: bool, message: list[str]
 ) -> None:
     assert list(refused(made(network=old), made(network=new), Facts({HAS_OTHER_CNI: installed}))) == message
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "running"),
+    [
+        ({}, {"cni": "cilium"}, "flannel"),
+        ({}, {"cni": "cilium", "former_cni": "flannel"}, None),
+        ({"cni": "cilium", "former_cni": "flannel"}, {"cni": "cilium"}, None),
+        ({"cni": "cilium"}, {"cni": "none"}, "cilium"),
+        ({"cni": "calico"}, {"cni": "cilium"}, "calico"),
+        ({"cni": "calico"}, {"cni": "antrea"}, "calico"),
+        ({"cni": "none"}, {"cni": "cilium"}, "another plugin"),
+        ({"cni": "none"}, {"cni": "calico"}, None),
+    ],
+)
+def test_one_plugin_is_not_swapped_for_another(old, new, running) -> None:
+    expected = [f"network.cni: {new['cni']} in the inventory, {running} in the cluster"] if running else []
+    assert list(refused(made(network=old), made(network=new))) == expected
+
+
+@pytest.mark.parametrize("adds", [True, False])
+def test_a_cluster_keeps_its_ip_families(adds) -> None:
+    dual = made(network={"pods": ["10.244.0.0/16", "fd00:1::/48"], "services": ["10.96.0.0/16", "fd00:2::/108"]})
+    found = refused(made(), dual) if adds else refused(dual, made())
+    assert [message.partition(":")[0] for message in found] == ["network.pods", "network.services"]
+    assert all("keeps the IP families" in hint for hint in found.values())
+    assert refused(dual, dual) == {}
 
 
 def test_all_conflicts_are_reported_with_hints() -> None:

@@ -22,7 +22,8 @@ from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Interface, Route
 from kbootstrap.facts.system.services import Service
 from kbootstrap.facts.system.swap import SwapAtBoot
-from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Network, Settings
+from kbootstrap.model.sections.network import Network
+from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Settings
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
 from kbootstrap.workflows.preflight.clocks import Clock, consensus
 from kbootstrap.workflows.preflight.disks import REQUIREMENTS

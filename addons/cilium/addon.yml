@@ -1,0 +1,13 @@
+description: "settings of the pod network Cilium, which `network: {cni: cilium}` installs"
+kubernetes: {since: "1.33"}     # the oldest that upstream tests with Cilium 1.20
+namespace: kube-system
+ready: [daemonsets/cilium, deployments/cilium-operator]
+enforces_policies: true
+# The check pod-network-ready waits for it. Helm would also wait for the agents of nodes that are down.
+chart: {repository: "https://helm.cilium.io", chart: cilium, version: 1.20.5, wait: false}
+stepwise: true
+settings:
+  replace_kube_proxy: {type: boolean, default: false, description: "Cilium forwards Services, and kube-proxy does not run"}
+  native_routing: {type: boolean, default: false, description: "plain routes instead of VXLAN, when all nodes are in one subnet"}
+  # Not Cilium's default 8472: flannel uses that during a migration, and VMware NSX drops it.
+  port: {type: port, default: 8473, description: UDP port for VXLAN}

@@ -1,0 +1,117 @@
+"""Cilium on a node: how the node joins it, its faults, and its removal. Its chart is in addons/cilium."""
+
+import json
+from collections.abc import Iterator
+from pathlib import PurePosixPath
+
+from kbootstrap.checks.endpoints import CILIUM_CONFLIST, CILIUM_HEALTHY
+from kbootstrap.components.binaries import CRICTL
+from kbootstrap.components.node.containerd import CNI_BIN
+from kbootstrap.components.node.pods import KUBELET_UNIT
+from kbootstrap.facts.curl import CURL
+from kbootstrap.facts.fact import Facts, scaled
+from kbootstrap.facts.kubernetes.api import KUBELET_CONF, REQUEST_TIMEOUT, TRIES, with_credentials
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.pki.paths import CA_CERTIFICATE
+from kbootstrap.steps.command import Command
+from kbootstrap.steps.fault import Repair, RuntimeFault
+from kbootstrap.steps.step import quote
+
+NODE_LABEL = "kbootstrap.io/cni"
+"""During a migration from flannel, only the nodes that have this label with the value `cilium` get an agent."""
+
+LINKS = ("cilium_host", "cilium_net", "cilium_vxlan", "cilium_geneve", "lxc_health")
+CHAINS = "CILIUM_"
+
+START_SECONDS = 300
+"""Timeout for an agent to pull its image and become healthy, before scaling."""
+
+IS_INSTALLED = Succeeds(f"[ -e {CILIUM_CONFLIST} ]")
+
+_PLUGIN = CNI_BIN / "cilium-cni"
+_RUNTIME = PurePosixPath("/run/cilium")
+_SYSCTLS = PurePosixPath("/etc/sysctl.d/99-zzz-override_cilium.conf")
+_TUNNELS = f"""grep -qs '"RoutingMode": "tunnel"' {_RUNTIME}/state/agent-runtime-config.json"""
+_PINNED = "/sys/fs/bpf/cilium /sys/fs/bpf/tc/globals/cilium_*"
+
+AWAIT_AGENT = f"""\
+deadline=$(( $(date +%s) + {scaled(START_SECONDS)} ))
+until [ -e {CILIUM_CONFLIST} ] && [ -x {_PLUGIN} ] && {CILIUM_HEALTHY} >/dev/null 2>&1; do
+  if [ "$(date +%s)" -ge "$deadline" ]; then
+    echo "Cilium's agent did not become healthy: kubectl -n kube-system describe pods -l k8s-app=cilium" >&2; exit 1
+  fi
+  sleep 1
+done"""
+
+_RESTART_AGENT = Repair(
+    "restart Cilium's agent",
+    # A new sandbox also runs the init container that installs the plugin.
+    f"{CRICTL.path()} pods --quiet --state=ready --label=k8s-app=cilium |"
+    f" xargs --no-run-if-empty {CRICTL.path()} stopp >/dev/null\n"
+    f"! systemctl is-active --quiet {KUBELET_UNIT} || {{\n{AWAIT_AGENT}\n}}",
+    KUBELET_UNIT,
+)
+
+
+def _while_healthy(test: str) -> Succeeds:
+    """Return a fact: whether `test` holds or the agent is unhealthy, in which case the kubelet restarts it."""
+    return Succeeds(f"{{ {test}; }} || ! {CILIUM_HEALTHY}")
+
+
+def _is_up(link: str) -> str:
+    return f"ip link show up dev {link} | grep -q ."
+
+
+# State that a healthy agent sets up when it starts, and does not restore within minutes.
+_INVARIANTS = {
+    _while_healthy(f"[ -x {_PLUGIN} ] && [ -s {CILIUM_CONFLIST} ]"): "Cilium's CNI plugin is missing: no pod can start",
+    _while_healthy(
+        f"{_is_up('cilium_host')} && {{ ! {_TUNNELS} || {_is_up('cilium_vxlan')} || {_is_up('cilium_geneve')}; }}"
+    ): "an interface of Cilium is missing or down: pods have no network",
+    _while_healthy(
+        f"{{ iptables-nft-save; iptables-legacy-save; }} | grep -q 'A POSTROUTING.*{CHAINS}POST_nat'"
+    ): "Cilium's iptables rules are missing: pods have no egress",
+}
+
+FACTS = tuple(_INVARIANTS)
+
+
+def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
+    """Yield one fault for all that the agent's restart would restore."""
+    if lost := [problem for invariant, problem in _INVARIANTS.items() if not facts[invariant]]:
+        yield RuntimeFault("; ".join(lost), repair=_RESTART_AGENT)
+
+
+def label_node(name: str) -> str:
+    """Shell with which a node labels itself to get an agent."""
+    patch = quote(json.dumps({"metadata": {"labels": {NODE_LABEL: "cilium"}}}))
+    request = (
+        f"{CURL} --show-error --fail --retry {TRIES} --retry-all-errors --max-time {scaled(REQUEST_TIMEOUT)}"
+        f" --cacert {CA_CERTIFICATE} --cert /dev/fd/3 --output /dev/null --request PATCH"
+        f" --header 'Content-Type: application/merge-patch+json' --data {patch} \"$server\"/api/v1/nodes/{name}"
+    )
+    return with_credentials(request, KUBELET_CONF)
+
+
+_TRACES = f"{_PINNED} {_RUNTIME} {CILIUM_CONFLIST} {_PLUGIN} {_SYSCTLS}"
+
+REMOVE = Command(
+    "remove Cilium's BPF programs, routing rules and files",
+    f"""\
+for link in $(ls /sys/class/net); do
+  for hook in ingress egress; do
+    ! tc filter show dev "$link" $hook 2>/dev/null | grep -q ' cil_' || tc filter delete dev "$link" $hook
+  done
+done
+for ip in 'ip -4' 'ip -6'; do
+  for table in 2004 2005; do while $ip rule delete lookup $table 2>/dev/null; do :; done; done
+  if $ip rule show priority 100 2>/dev/null | grep -q 'lookup local'; then
+    $ip rule show priority 0 | grep -q 'lookup local' || $ip rule add priority 0 lookup local
+    $ip rule delete priority 100 lookup local
+  fi
+done
+while mountpoint -q {_RUNTIME}/cgroupv2; do umount {_RUNTIME}/cgroupv2; done
+rm -rf --one-file-system {_TRACES}""",
+    unless=f'[ -z "$(ls -d {_TRACES})" ]',
+)
+"""For a node without pods. Deleting the pinned links detaches their programs; before Linux 6.6, tc does."""

@@ -1,0 +1,93 @@
+"""Detection and repair of faults in flannel's state on a node: NAT rules, routes and pod interfaces."""
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from kbootstrap.components.binaries import CRICTL
+from kbootstrap.components.node import flannel
+from kbootstrap.components.node.other_networks import BRIDGE
+from kbootstrap.components.node.pod_network import NODE_MISSING, NodeView
+from kbootstrap.components.node.pods import KUBELET_UNIT, STOP_SECONDS, stop_pods
+from kbootstrap.facts.fact import Fact, Facts, scaled
+from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.grouping import named
+from kbootstrap.steps.fault import Repair, RuntimeFault
+from kbootstrap.steps.step import quote
+
+_HAS_CNI_CONFIG = Succeeds(f"""grep -q '"subnet": ' {flannel.CONFLIST_PATH}""")
+_FLANNEL = Flannel(flannel.SUBNET_FILE, flannel.LINK)
+_DETACHED = DetachedPods(flannel.NETWORK, BRIDGE, flannel.SUBNET_FILE)
+
+# Conditions that hold on a working node, each with the fault that its failure means.
+_INVARIANTS = {
+    Succeeds(
+        "nft list chain ip flannel-ipv4 postrtg | grep -q masquerade ||"
+        " iptables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
+    ): RuntimeFault("flannel's masquerade rules are missing: pods have no egress", (flannel.UNIT,)),
+    _HAS_CNI_CONFIG: RuntimeFault(f"{flannel.CONFLIST_PATH} is missing or damaged: no pod can start", (flannel.UNIT,)),
+    Succeeds(f"flags=/sys/class/net/{BRIDGE}/flags; [ ! -e $flags ] || [ $(($(cat $flags) & 1)) = 1 ]"): RuntimeFault(
+        f"the bridge {BRIDGE} is down: pods have no network",
+        repair=Repair(f"set {BRIDGE} up", f"ip link set {BRIDGE} up", KUBELET_UNIT),
+    ),
+}
+
+FACTS: tuple[Fact[Any], ...] = (*_INVARIANTS, _FLANNEL, _DETACHED)
+
+
+def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
+    """Yield the faults in flannel's rules and files, and in the network of running pods."""
+    yield from (fault for invariant, fault in _INVARIANTS.items() if not facts[invariant])
+    if facts[_FLANNEL].subnet is None:
+        yield RuntimeFault(f"{flannel.SUBNET_FILE} is missing or damaged", (flannel.UNIT,))
+    for reason, problem in (
+        (Detachment.ADDRESS, "pods have addresses outside of the node's pod CIDR"),
+        (Detachment.LINK, f"pods are not attached to the bridge {BRIDGE}"),
+        (Detachment.HOST_PORT, "the hostPort rules of pods are missing"),
+    ):
+        # The CNI plugins cannot tear a sandbox down without their configuration.
+        if facts[_HAS_CNI_CONFIG] and (pods := [pod for pod in facts[_DETACHED] if pod.reason is reason]):
+            yield _recreate_sandboxes(problem, pods)
+
+
+def _recreate_sandboxes(problem: str, pods: Sequence[DetachedPod]) -> RuntimeFault:
+    """Return a fault whose repair stops the pods' sandboxes. The kubelet recreates them, and volumes are kept."""
+    crictl = f"{CRICTL.path()} --timeout={scaled(2 * STOP_SECONDS)}s"
+    script = f"""\
+for sandbox in {" ".join(quote(pod.sandbox) for pod in pods)}; do
+  {crictl} ps --quiet --pod="$sandbox" | xargs --no-run-if-empty {crictl} stop --timeout={STOP_SECONDS} >/dev/null &
+done
+wait
+{crictl} stopp {" ".join(quote(pod.sandbox) for pod in pods)} >/dev/null"""
+    return RuntimeFault(
+        f"{problem}: {named(pod.name for pod in pods)}",
+        repair=Repair("restart pods without a network", script, KUBELET_UNIT),
+    )
+
+
+def node_faults(view: NodeView) -> Iterator[RuntimeFault]:
+    """Yield the differences between flannel's subnet and routes on a node, and the Node objects."""
+    state, node = view.facts[_FLANNEL], view.node
+    if state.subnet is None:
+        return
+    if node is None:
+        yield _rejoin_network(NODE_MISSING)
+    elif node.pod_cidr is None:
+        return
+    elif state.subnet != node.pod_cidr:
+        yield _rejoin_network(f"flannel uses the pod CIDR {state.subnet}, and the node has {node.pod_cidr}")
+    elif not node.has_flannel_lease:
+        yield RuntimeFault(
+            "the node lacks flannel's annotations: other nodes have no route to its pods", (flannel.UNIT,)
+        )
+    elif lost := [name for cidr, name in view.routable.items() if cidr not in state.routes and name != node.name]:
+        yield RuntimeFault(f"no route to the pods of {named(lost)}", (flannel.UNIT,))
+
+
+def _rejoin_network(problem: str) -> RuntimeFault:
+    """Return a fault for a node that re-registers with a new pod CIDR. The repair stops pods until flanneld has it."""
+    units = (KUBELET_UNIT, flannel.UNIT)
+    script = (f"systemctl stop {' '.join(units)}", stop_pods(), flannel.CLEAN_CNI_STATE.script)
+    return RuntimeFault(
+        problem, units, Repair("stop the pods of the node's former pod CIDR", "\n".join(script), KUBELET_UNIT)
+    )

@@ -1,0 +1,117 @@
+"""The inventory's `network` and `flannel` sections."""
+
+import re
+from ipaddress import IPv4Network
+from typing import Annotated, Literal
+
+from pydantic import AfterValidator, BeforeValidator, Field
+
+from kbootstrap.model.sections.addons import CILIUM
+from kbootstrap.model.values.families import FirstCidr, IpNetwork, SecondCidr
+from kbootstrap.model.values.fields import Cidr, DnsLabel, DnsName, InvalidValue, Port
+from kbootstrap.model.values.section import Section
+
+BUILTIN_CNIS = ("flannel", CILIUM, "none")
+
+MAX_NODE_CIDR_BITS = 16
+"""kube-controller-manager splits a pod CIDR into at most 2^16 node CIDRs."""
+
+
+def _without_spaces(written: object) -> object:
+    return written.replace(" ", "") if isinstance(written, str) else written
+
+
+def _port_and_protocol(text: str) -> str:
+    match = re.fullmatch(r"([1-9][0-9]{0,4})/(tcp|udp)", text.lower())
+    if match is None or int(match[1]) > 65535:
+        raise InvalidValue(f"{text!r} is not a port with its protocol", "such as 4789/udp or 179/tcp")
+    return match[0]
+
+
+class Network(Section):
+    """The cluster's CIDRs, DNS domain and pod network."""
+
+    hosts: tuple[Cidr, ...] = Field(
+        (), description="IPv4 subnets of the hosts and the VIP; default: only a plausibility check"
+    )
+    pods: FirstCidr = Field(IPv4Network("10.244.0.0/16"), description="pod CIDR, or [IPv4, IPv6] for dual stack")
+    pods6: Annotated[SecondCidr, Field(validation_alias="pods")] = None
+    former_pods: tuple[Cidr, ...] = Field(
+        (), description="previous pod CIDRs: `up` migrates nodes out of them, one at a time"
+    )
+    services: FirstCidr = Field(
+        IPv4Network("10.96.0.0/16"),
+        description="Service CIDR, or [IPv4, IPv6]: the API gets the first address, DNS the tenth",
+    )
+    services6: Annotated[SecondCidr, Field(validation_alias="services")] = None
+    former_services: tuple[Cidr, ...] = Field(
+        (), description="previous Service CIDRs: existing Services keep their addresses; list each until it is unused"
+    )
+    node_prefix: Annotated[int, Field(ge=16, le=30)] = Field(
+        24, description="prefix length of each node's IPv4 pod CIDR"
+    )
+    domain: DnsName = Field("cluster.local", description="cluster DNS domain")
+    former_domains: tuple[DnsName, ...] = Field(
+        (), description="previous cluster domains: their names and tokens keep working until no pod uses them"
+    )
+    cni: DnsLabel = Field(
+        "flannel",
+        description="pod network: flannel, cilium, an entry of `charts` or `manifests`, or none to install it by hand",
+    )
+    former_cni: Literal["flannel"] | None = Field(
+        None,
+        description="previous pod network: `up` migrates pods to Cilium or your own plugin, one node at a time",
+    )
+    cni_ports: tuple[Annotated[str, AfterValidator(_port_and_protocol)], ...] = Field(
+        (), description="ports that your own plugin needs between nodes, such as 4789/udp, for preflight and firewalls"
+    )
+    node_ports: Annotated[str, Field(pattern=r"^\d+-\d+$"), BeforeValidator(_without_spaces)] = Field(
+        "30000-32767", description="port range for NodePort Services"
+    )
+    enforces_policies: bool = Field(
+        False, description="whether your own network plugin enforces NetworkPolicies; flannel alone does not"
+    )
+
+    @property
+    def cni_entry(self) -> str | None:
+        """The name of the chart, the manifests or both that install the pod network; None for flannel and none."""
+        return None if self.cni in ("flannel", "none") else self.cni
+
+    @property
+    def has_flannel(self) -> bool:
+        """Whether flannel runs on the nodes, either as the pod network or during a migration away from it."""
+        return "flannel" in (self.cni, self.former_cni)
+
+    @property
+    def moves_to_cilium(self) -> bool:
+        """Whether nodes are being migrated from flannel to Cilium."""
+        return self.cni == CILIUM and self.former_cni is not None
+
+    @property
+    def is_dual_stack(self) -> bool:
+        """Whether pods and Services have IPv6 addresses too."""
+        return self.pods6 is not None
+
+    @property
+    def pod_cidrs(self) -> tuple[IpNetwork, ...]:
+        """The current pod CIDR of each IP family."""
+        return (self.pods, self.pods6) if self.pods6 else (self.pods,)
+
+    @property
+    def service_cidrs(self) -> tuple[IpNetwork, ...]:
+        """The current Service CIDR of each IP family."""
+        return (self.services, self.services6) if self.services6 else (self.services,)
+
+    @property
+    def node_prefix6(self) -> int | None:
+        """The prefix length of each node's IPv6 pod CIDR: the one that allows the most nodes, such as /64 of a /48."""
+        return self.pods6.prefixlen + MAX_NODE_CIDR_BITS if self.pods6 else None
+
+
+class Flannel(Section):
+    """The flannel pod network."""
+
+    backend: Literal["vxlan", "host-gw"] = Field(
+        "vxlan", description="host-gw: plain routes, when all hosts are in one subnet"
+    )
+    port: Port = Field(8472, description="UDP port for vxlan")

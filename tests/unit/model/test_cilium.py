@@ -1,0 +1,81 @@
+"""Cilium's settings: their validation, and what follows from them."""
+
+import pytest
+
+from kbootstrap.components.cluster import addon_files
+from kbootstrap.components.footprint import expected_units
+from kbootstrap.model.reference.ports import overlay_ports
+from kbootstrap.workflows.planning.artifacts import release_of
+from tests.unit.model.inventories import BASE
+
+CILIUM = f"{BASE}network: {{cni: cilium}}\n"
+MOVING = f"{BASE}network: {{cni: cilium, former_cni: flannel}}\n"
+
+
+def chart(cluster):
+    return addon_files.charts(cluster, release_of(cluster))["cilium"]
+
+
+def test_the_name_alone_installs_it(desk):
+    cluster = desk.load(CILIUM)
+    assert (chart(cluster).repository, chart(cluster).values["k8sServiceHost"]) == (
+        "https://helm.cilium.io",
+        "198.18.0.100",
+    )
+    assert expected_units(cluster, cluster.host("w1")) == (
+        "containerd.service",
+        "kubelet.service",
+        "kube-proxy.service",
+    )
+    assert cluster.enforces_policies and not desk.notes
+
+
+def test_values_are_merged_and_kube_proxy_is_replaced(desk):
+    cluster = desk.load(
+        f"{CILIUM}addons: {{cilium: {{replace_kube_proxy: true, values: {{operator: {{replicas: 3}}}}}}}}"
+    )
+    operator = chart(cluster).values["operator"]
+    assert (operator["replicas"], operator["rollOutPods"], chart(cluster).values["kubeProxyReplacement"]) == (
+        3,
+        True,
+        True,
+    )
+    assert "kube-proxy.service" not in expected_units(cluster, cluster.host("w1"))
+
+
+@pytest.mark.parametrize(
+    ("text", "ports"),
+    [
+        (CILIUM, [8473]),
+        (MOVING, [8472, 8473]),
+        (f"{CILIUM}addons: {{cilium: {{native_routing: true}}}}", []),
+        (f"{BASE}network: {{cni: none, cni_ports: [4789/UDP, 179/tcp]}}", [4789]),
+    ],
+)
+def test_the_ports_between_nodes(desk, text, ports):
+    assert [port.number for port in overlay_ports(desk.load(text))] == ports
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (f"{BASE}addons: {{cilium: {{}}}}", "network.cni is flannel"),
+        (f"{BASE}network: {{cni: cillium}}", "is not flannel, cilium or none"),
+        (f"{BASE}network: {{cni: none, cni_ports: [4789]}}", "not a port with its protocol"),
+        (f"{BASE}network: {{cni: cilium, former_pods: [10.1.0.0/16]}}", "cannot be migrated"),
+        (f"{CILIUM}addons: {{cilium: {{values: {{kubeProxyReplacement: true}}}}}}", "depend on this value"),
+        (f"{CILIUM}addons: {{network-policies: }}", "Cilium already enforces"),
+        (f"{CILIUM}charts: {{cilium: {{chart: 'oci://example.com/c', version: 1.0.0}}}}", "the name of an add-on"),
+        (f"{CILIUM}addons: {{cilium: {{chart: nowhere}}}}", "nowhere"),
+        (f"{CILIUM}addons: {{cilium: {{version: '1.20'}}}}", "not a chart version"),
+        (f"{MOVING}addons: {{cilium: {{replace_kube_proxy: true}}}}", "need kube-proxy"),
+        (f"{MOVING}addons: {{cilium: {{native_routing: true}}}}", "needs Cilium's VXLAN"),
+        (f"{MOVING}addons: {{cilium: {{port: 8472}}}}", "flannel uses the UDP port"),
+    ],
+)
+def test_a_mistake_gives_one_error(desk, text, message):
+    assert message in desk.problem(text).message
+
+
+def test_a_migration_warns_that_policies_are_not_enforced(desk):
+    assert "do not enforce NetworkPolicies" in desk.warning(f"{MOVING}addons: {{network-policies: }}")
