@@ -3,7 +3,7 @@
 import os
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -11,10 +11,11 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from kbootstrap.artifacts.process import run_tool
+from kbootstrap.components.node.kubelet import taints
 from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import ArtifactError, CheckFailed, Unreachable
 from kbootstrap.events import Note, Progress, Sink
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Taint
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.private import private_dir
 from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus, Reason, Report
@@ -35,6 +36,8 @@ CLEANUP_SECONDS = 300
 _RESULTS = "junit_01.xml"
 _PROGRESS = re.compile(r"Progress: (\d+)/(\d+) tests")
 _SIG = re.compile(r"\[(sig-[a-z-]+)\]")
+_NOT_SELECTED = ("skipped", "pending")
+"""Ginkgo's messages for tests that it did not start. A test that skips itself adds its reason."""
 _TEST = "[It] "
 """The prefix of a test's name in Ginkgo's report. Other entries are the suite's setup and teardown."""
 
@@ -86,7 +89,8 @@ def run_conformance(cluster: Cluster, selection: Selection, emit: Sink) -> Repor
         finally:
             with suppress(ArtifactError):  # the next run tries again
                 hydrophone(CLEANUP_SECONDS, "--cleanup")
-    if not (outcomes := tuple(read_results(results))):
+    outcomes = tuple(read_results(results))
+    if all(outcome.verdict is OutcomeStatus.SKIPPED for outcome in outcomes):
         raise CheckFailed(f"no test ran: none matches {selection.focus}, or all were skipped", hint=f"see {results}")
     return Report(
         cluster.name, outcomes, time.monotonic() - began, (*_left_out(cluster), f"The logs are in {results}.")
@@ -97,13 +101,20 @@ def hydrophone_arguments(cluster: Cluster, selection: Selection) -> Sequence[str
     """Return hydrophone's arguments for the selected tests."""
     skip = "|".join(filter(None, (HARMFUL if cluster.settings.drills.production else "", selection.skip)))
     # The tests wait until all nodes are schedulable, except those with the control-plane taint.
-    tainted = sum(any(taint.effect != "PreferNoSchedule" for taint in node.taints) for node in cluster.nodes)
+    tainted = sum(_repels(node.taints) for node in cluster.nodes)
+    # Only the first of several parallel processes counts the nodes; the others would skip the tests that need two.
+    schedulable = sum(not _repels(taints(node)) for node in cluster.nodes)
+    nodes = f"--allowed-not-ready-nodes={tainted},--num-nodes={schedulable}"
     return (
         f"--focus={selection.focus}",
         f"--skip={skip}",
-        f"--extra-args=--dns-domain={cluster.settings.network.domain},--allowed-not-ready-nodes={tainted}",
+        f"--extra-args=--dns-domain={cluster.settings.network.domain},{nodes}",
         *selection.arguments,
     )
+
+
+def _repels(found: Iterable[Taint]) -> bool:
+    return any(taint.effect != "PreferNoSchedule" for taint in found)
 
 
 def _left_out(cluster: Cluster) -> Iterator[str]:
@@ -126,7 +137,7 @@ def _write_kubeconfig(cluster: Cluster, api: ApiAccess, directory: Path) -> Path
 
 
 def read_results(directory: Path) -> Iterator[Outcome]:
-    """Yield the tests that ran, and the failures of the suite's setup; nothing if there is no complete report."""
+    """Yield the selected tests, and the failures of the suite's setup; nothing if there is no complete report."""
     try:
         root = ElementTree.parse(directory / _RESULTS)  # noqa: S314 - expat limits entity expansion
     except (OSError, ElementTree.ParseError):
@@ -134,12 +145,14 @@ def read_results(directory: Path) -> Iterator[Outcome]:
     for case in root.iter("testcase"):
         name = case.get("name", "")
         problem = next((child for child in case if child.tag in ("failure", "error")), None)
-        if problem is None and (case.find("skipped") is not None or not name.startswith(_TEST)):
+        skipped = next((child.get("message", "") for child in case.iter("skipped")), None)
+        if problem is None and (skipped in _NOT_SELECTED or not name.startswith(_TEST)):
             continue
         name, sig = name.removeprefix(_TEST), _SIG.search(name)
-        reason = None
+        verdict, reason = OutcomeStatus.PASSED, None
         if problem is not None:
             text = problem.get("message") or problem.text or "it failed"
-            reason = Reason(text.strip()[:1000], hint=f"see {directory / 'e2e.log'}")
-        verdict = OutcomeStatus.FAILED if reason else OutcomeStatus.PASSED
+            verdict, reason = OutcomeStatus.FAILED, Reason(text.strip()[:1000], hint=f"see {directory / 'e2e.log'}")
+        elif skipped is not None:
+            verdict, reason = OutcomeStatus.SKIPPED, Reason(skipped.removeprefix("skipped - "))
         yield Outcome(CLUSTER, sig[1] if sig else "setup", name, name, verdict, float(case.get("time") or 0), reason)

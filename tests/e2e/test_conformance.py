@@ -15,7 +15,9 @@ from tests.e2e.versions import DEFAULT
 
 DUAL_STACK = r"\[Feature:IPv6DualStack\]"
 CONFORMANCE = r"\[sig-(network|auth)\].*\[Conformance\]"
-OTHER_IMAGES = r"DNS should|Proxy version v1 should proxy through"
+NEEDS_SCTP = "(?i)sctp"
+"""Not every kernel has it."""
+OTHER_IMAGES = r"DNS should|Proxy version v1 should proxy through|EndpointSlice should create Endpoints and"
 """These need images that have no stand-in."""
 
 
@@ -47,7 +49,7 @@ def arguments(bed: Bed, focus: str, skip: str = "") -> list[str]:
     return ["verify", "--conformance", "--focus", focus, "--skip", skip, *(f"--hydrophone-arg={one}" for one in flags)]
 
 
-@pytest.mark.parametrize(("focus", "skip", "at_least"), [(DUAL_STACK, "", 20), (CONFORMANCE, OTHER_IMAGES, 40)])
+@pytest.mark.parametrize(("focus", "skip", "at_least"), [(DUAL_STACK, NEEDS_SCTP, 20), (CONFORMANCE, OTHER_IMAGES, 40)])
 def test_upstream_tests_pass(bed: Bed, focus: str, skip: str, at_least: int) -> None:
     outcome = bed.run(*arguments(bed, focus, skip), "--json", timeout=1500)
     report = json.loads(outcome.out)

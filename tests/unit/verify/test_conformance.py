@@ -10,11 +10,12 @@ REPORT = """\
   <testcase name="[It] [sig-node] Pods should stop [Conformance]" time="2">
     <failure message="timed out">x</failure></testcase>
   <testcase name="[It] [sig-cli] Kubectl should not run"><skipped message="skipped"/></testcase>
+  <testcase name="[It] [sig-auth] Two"><skipped message="skipped - Requires 2 nodes"/></testcase>
   <testcase name="[SynchronizedAfterSuite]"><error>interrupted</error></testcase>
 </testsuite></testsuites>"""
 
 
-def test_only_tests_that_ran_and_failed_setups_count(tmp_path):
+def test_only_selected_tests_and_failed_setups_count(tmp_path):
     assert not [*read_results(tmp_path)]
     (tmp_path / "junit_01.xml").write_text(REPORT[:200])
     assert not [*read_results(tmp_path)]
@@ -22,6 +23,7 @@ def test_only_tests_that_ran_and_failed_setups_count(tmp_path):
     assert [(one.suite, one.verdict, one.finding and one.finding.message) for one in read_results(tmp_path)] == [
         ("sig-apps", "passed", None),
         ("sig-node", "failed", "timed out"),
+        ("sig-auth", "skipped", "Requires 2 nodes"),
         ("setup", "failed", "interrupted"),
     ]
 
@@ -31,3 +33,10 @@ def test_tests_that_evict_pods_do_not_run_in_production():
     clusters = (contexts.cluster(hosts, settings) for settings in ({}, {"drills": {"production": False}}))
     skipped = [hydrophone_arguments(cluster, Selection(skip="DNS"))[1] for cluster in clusters]
     assert skipped == [r"--skip=\[Disruptive\]|\[Serial\]|DNS", "--skip=DNS"]
+
+
+def test_parallel_processes_are_told_the_schedulable_nodes():
+    cluster = contexts.TOPOLOGIES["vip"]
+    workers = [node for node in cluster.nodes if "worker" in node.roles]
+    assert 0 < len(workers) < len(cluster.nodes)
+    assert hydrophone_arguments(cluster, Selection())[2].endswith(f",--num-nodes={len(workers)}")
