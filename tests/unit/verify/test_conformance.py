@@ -36,7 +36,7 @@ def test_tests_that_evict_pods_do_not_run_in_production():
 
 
 def test_parallel_processes_are_told_the_schedulable_nodes():
-    cluster = contexts.TOPOLOGIES["vip"]
-    workers = [node for node in cluster.nodes if "worker" in node.roles]
-    assert 0 < len(workers) < len(cluster.nodes)
-    assert hydrophone_arguments(cluster, Selection())[2].endswith(f",--num-nodes={len(workers)}")
+    """In `vip`, the only worker has a taint."""
+    single, vip = (hydrophone_arguments(contexts.TOPOLOGIES[name], Selection())[2] for name in ("single", "vip"))
+    assert single.endswith(",--allowed-not-ready-nodes=0,--num-nodes=1")
+    assert vip.endswith(",--allowed-not-ready-nodes=1,--num-nodes=0")
