@@ -161,7 +161,7 @@ SUITES = {
     ),
     "cilium-migration": Suite(
         "A dual-stack cluster moves from flannel to Cilium, and leaves kube-proxy",
-        20,
+        12,
         "cilium",
         select="from_flannel",
         artifacts=("helm",),
