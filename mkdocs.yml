@@ -18,6 +18,7 @@ nav:
   - How-to guides:
       - Install:
           - how-to/install.md
+          - how-to/kubeadm.md
           - how-to/ssh.md
           - how-to/arm64.md
           - how-to/offline.md

@@ -175,6 +175,28 @@ SUITES = {
     "conformance": Suite(
         "Upstream's dual-stack tests, and some of its conformance tests", 15, "conformance", artifacts=("hydrophone",)
     ),
+    "kubeadm": Suite(
+        "A cluster of kubeadm: discovery, status, backups, verify and drills",
+        20,
+        "kubeadm",
+        artifacts=("age",),
+        stop_at_failure=True,
+    ),
+    "adopt": Suite(
+        "A cluster of kubeadm is taken over, handed back, taken over and upgraded",
+        20,
+        "adopt",
+        artifacts=("age",),
+        versions=(NEWER,),
+        stop_at_failure=True,
+    ),
+    "kubespray": Suite(
+        "Kubernetes 1.29 in kubespray's layout; needs micromamba",
+        6,
+        "kubespray",
+        artifacts=("age",),
+        stop_at_failure=True,
+    ),
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
     "damage": Suite(
         "A seeded walk over damage by hand and edits of roles; SEED=7,8 STEPS=30 for another",

@@ -10,14 +10,15 @@ from kbootstrap.checks.absent_nodes import tolerating_absent
 from kbootstrap.checks.check import Check
 from kbootstrap.checks.vip import vip_condition
 from kbootstrap.facts.curl import CURL
+from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import ETCD_CLIENT, REGISTRY_SYNC
 from kbootstrap.model.sections.addons import CILIUM, PART_OF, EnabledAddon, enabled_addons
 from kbootstrap.model.sections.settings import Settings
 
-KUBECTL = "/usr/local/bin/kubectl"
+KUBECTL = OWN.kubectl
 CA = "/etc/kubernetes/pki/ca.crt"
-ETCDCTL = "/usr/local/bin/etcdctl"
+ETCDCTL = OWN.etcdctl
 LIBEXEC = "/opt/kbootstrap/libexec"
 
 RAFT_ENTRIES_BEHIND = 1000
@@ -26,12 +27,13 @@ entries behind (etcd's --experimental-snapshot-catch-up-entries) would need a fu
 
 _CURL = f"{CURL} --show-error --fail"
 _IN_SYNC = (
-    'NF > 12 { seen++; learners += ($10 == "true"); if (!low || $13 < low) low = $13; if ($13 > high) high = $13 }'
+    'NF > 8 { column = $6 ~ /^(true|false)$/ ? 6 : 10; seen++; learners += ($column == "true");'
+    " at = $(column + 3); if (!low || at < low) low = at; if (at > high) high = at }"
     " END { if (seen < members || learners || high - low > bound) {"
     ' print seen + 0 " of " members " members, " learners + 0 " learners, " high - low " raft entries apart"'
     "; exit 1 } }"
 )
-"""awk program for etcdctl's output: column 10 is the learner flag and column 13 is the applied index."""
+"""awk program for etcdctl's output: the learner flag is column 10 (etcd 3.5: 6), the applied index 3 further."""
 
 
 _CONTAINER_ERRORS = "{.state.waiting.reason} {.state.waiting.message} {.lastState.terminated.message}"
@@ -92,10 +94,11 @@ def etcd_in_sync(scope: CheckContext) -> Check:
 
 def _on_members(cluster: Cluster, query: str) -> str:
     """Return the command `etcdctl endpoint QUERY` for all etcd members, except those that are away."""
+    etcdctl = layout_of(cluster).etcdctl
     if not cluster.away_members:
-        return f"{ETCDCTL} endpoint {query} --cluster"
+        return f"{etcdctl} endpoint {query} --cluster"
     urls = (f"https://{host.address}:{ETCD_CLIENT}" for host in cluster.etcd_members if host.name not in cluster.away)
-    return f"ETCDCTL_ENDPOINTS={','.join(urls)} {ETCDCTL} endpoint {query}"
+    return f"ETCDCTL_ENDPOINTS={','.join(urls)} {etcdctl} endpoint {query}"
 
 
 def _sync_check(scope: CheckContext, name: str, health: str) -> Check:
@@ -265,12 +268,12 @@ def balancer_ready(scope: CheckContext) -> Check:
 def nodes_ready(scope: CheckContext) -> Check:
     """Check that every selected host that should be a node is registered and Ready."""
     nodes = [node.name for node in scope.hosts if node.is_node]
-    names = " ".join(f"node/{name}" for name in nodes)
+    names, kubectl = " ".join(f"node/{name}" for name in nodes), layout_of(scope.cluster).kubectl
     return Check(
         "nodes-ready",
         f"{fast_path.nodes_ready(nodes)} ||"
-        f' {{ {KUBECTL} wait --for=create --timeout="$(remaining)s" {names} >/dev/null &&'
-        f' {KUBECTL} wait --for=condition=Ready --timeout="$(remaining)s" {names} >/dev/null; }}',
+        f' {{ {kubectl} wait --for=create --timeout="$(remaining)s" {names} >/dev/null &&'
+        f' {kubectl} wait --for=condition=Ready --timeout="$(remaining)s" {names} >/dev/null; }}',
         deadline=180,
         hint=f"on a node that is not ready: {node_journal(scope.cluster.settings)}",
     )
@@ -278,12 +281,13 @@ def nodes_ready(scope: CheckContext) -> Check:
 
 def dns_ready(scope: CheckContext) -> Check:
     """Check that all CoreDNS replicas are available."""
-    rollout = f'{KUBECTL} --namespace=kube-system rollout status deployment/coredns --timeout="$(remaining)s"'
+    kubectl = layout_of(scope.cluster).kubectl
+    rollout = f'{kubectl} --namespace=kube-system rollout status deployment/coredns --timeout="$(remaining)s"'
     pods = "--namespace=kube-system --selector=k8s-app=kube-dns"
     return Check(
         "dns-ready",
         f"{fast_path.deployment_complete('kube-system', 'coredns')} ||"
-        f" {tolerating_absent(rollout, KUBECTL, scope.excluded_nodes, pods, minimum=1)}",
+        f" {tolerating_absent(rollout, kubectl, scope.excluded_nodes, pods, minimum=1)}",
         deadline=180,
         hint="kubectl -n kube-system describe deployment/coredns shows why its pods do not start",
     )

@@ -19,4 +19,4 @@ CILIUM_CONFLIST = "/etc/cni/net.d/05-cilium.conflist"
 
 def apiserver(cluster: Cluster, host: Host) -> str:
     """Return the readiness URL of a control-plane host's API server."""
-    return f"https://{host.address}:{cluster.settings.endpoint.port}/readyz"
+    return f"https://{host.address}:{cluster.apiserver_port}/readyz"

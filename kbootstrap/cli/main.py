@@ -23,6 +23,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "inventory": ("init", "validate", "schema", "inventory"),
     "preflight": ("preflight",),
     "up": ("plan", "up"),
+    "adopt": ("adopt",),
     "upgrade": ("upgrade",),
     "patch": ("patch",),
     "reboot": ("reboot",),

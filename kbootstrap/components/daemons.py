@@ -23,6 +23,7 @@ from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet,
 from kbootstrap.components.registry import registry, replication
 from kbootstrap.facts.installed.health import Health
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import (
     Cluster,
     Host,
@@ -213,8 +214,9 @@ DAEMONS = (
 
 def daemons(cluster: Cluster, host: Host) -> Iterator[Daemon]:
     """The daemons that should run on a host."""
+    layout = layout_of(cluster)
     for daemon in DAEMONS:
-        if not daemon.runs_on(cluster, host):
+        if not (daemon.runs_on(cluster, host) and layout.has_daemon(daemon.unit)):
             continue
         if daemon.unit == kube_apiserver.UNIT:
             yield replace(daemon, health=Health(endpoints.apiserver(cluster, host), paths.CA_CERTIFICATE))
@@ -226,7 +228,7 @@ def daemons(cluster: Cluster, host: Host) -> Iterator[Daemon]:
 
 def credentials(cluster: Cluster, host: Host) -> set[PurePosixPath]:
     """The certificates and kubeconfigs that the daemons of a host need."""
-    return {path for daemon in daemons(cluster, host) for path in daemon.credentials}
+    return layout_of(cluster).credentials({path for daemon in daemons(cluster, host) for path in daemon.credentials})
 
 
 def issuer(credential: PurePosixPath) -> PurePosixPath:

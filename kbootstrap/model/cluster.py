@@ -319,6 +319,11 @@ class Cluster:
             return endpoint.address
         return str(self.control_planes[0].address)
 
+    @property
+    def apiserver_port(self) -> int:
+        """The port on which the apiservers listen."""
+        return self.settings.endpoint.apiserver_port or self.settings.endpoint.port
+
     def api_server_for(self, host: Host) -> str:
         """Return the API's `host:port` for the daemons on `host` (kubelet, kube-proxy, flannel)."""
         endpoint = self.settings.endpoint
@@ -403,7 +408,9 @@ def holds_vip(cluster: Cluster, host: Host) -> bool:
 
 
 def has_proxy(cluster: Cluster, host: Host) -> bool:
-    """Whether a proxy on the host balances connections across the apiservers."""
+    """Whether a proxy of kbootstrap on the host balances connections across the apiservers."""
+    if cluster.settings.managed_by:
+        return False
     if cluster.settings.endpoint.mode == "local":
         return host.is_node
     return host.is_control_plane if cluster.lvs is not None else holds_vip(cluster, host)

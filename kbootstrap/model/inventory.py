@@ -8,7 +8,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, mod
 from kbootstrap.model.cluster import HostKeys, Role, Sudo, Taint
 from kbootstrap.model.host_patterns import host_pattern
 from kbootstrap.model.sections.host import HostPreparation
-from kbootstrap.model.sections.settings import Containerd, Endpoint, Kubelet, Tuning
+from kbootstrap.model.sections.settings import Containerd, Endpoint, Kubelet, OtherTool, Tuning
 from kbootstrap.model.values.families import FirstAddress, SecondAddress
 from kbootstrap.model.values.fields import (
     DnsLabel,
@@ -163,6 +163,9 @@ class ClusterEntry(Section):
     name: DnsLabel = Field(description="a DNS label")
     kubernetes: ReleasedVersion = Field(description="three numbers such as 1.36.4")
     endpoint: Endpoint = Endpoint()
+    managed_by: OtherTool | None = Field(
+        None, description="the tool that installs and upgrades the cluster; default: kbootstrap"
+    )
 
 
 class Inventory(Tuning):

@@ -55,7 +55,9 @@ def resolve(inventory: Inventory, paths: PathResolver) -> Cluster:
     sections = {name: _with_absolute_paths(getattr(inventory, name), paths) for name in Tuning.model_fields}
     if inventory.network.cni == CILIUM:
         sections["addons"] = with_addon(sections["addons"], CILIUM)
-    settings = Settings.model_construct(endpoint=inventory.cluster.endpoint, **sections)
+    settings = Settings.model_construct(
+        endpoint=inventory.cluster.endpoint, managed_by=inventory.cluster.managed_by, **sections
+    )
     return Cluster(inventory.cluster.name, inventory.cluster.kubernetes, tuple(hosts), settings)
 
 

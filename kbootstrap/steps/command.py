@@ -18,6 +18,8 @@ class Command:
     script: str
     unless: str
     inputs: tuple[PurePosixPath, ...] = ()
+    shown: bool = True
+    """Whether a plan shows the script."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (Succeeds(self.unless),)
@@ -25,7 +27,9 @@ class Command:
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         if seen[Succeeds(self.unless)] and not any(path in touched for path in self.inputs):
             return None
-        return Change(self.title, self.script, fingerprint("command", self.script), diff=self.script)
+        return Change(
+            self.title, self.script, fingerprint("command", self.script), diff=self.script if self.shown else ""
+        )
 
 
 def after_change(title: str, script: str, file: PurePosixPath, stamp: PurePosixPath) -> Command:

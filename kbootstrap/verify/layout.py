@@ -167,7 +167,8 @@ def ports(cluster: Cluster, host: Host) -> tuple[Port, ...]:
     """Return the host's expected TCP ports and listen addresses: loopback only, unless listed in `public` below."""
     own, settings = str(host.address), cluster.settings
     public = {2379: {own, "127.0.0.1"}, 2380: {own}, 6445: {own}, 10250: {ANYWHERE}, 10256: {ANYWHERE}, 22000: {own}}
-    public[settings.endpoint.port] = _api_addresses(cluster, host)
+    is_wildcard = host.is_control_plane and settings.kube_apiserver.listens_everywhere
+    public[settings.endpoint.port] = {ANYWHERE} if is_wildcard else _api_addresses(cluster, host)
     if addresses := _registry_addresses(cluster, host):
         public[settings.registry.port] = addresses
     if has_application_proxy(cluster, host):

@@ -57,6 +57,11 @@ def scope(
         raise InvalidInput("--live-only cannot be combined with --limit: live checks involve all hosts")
     chosen = apply_limit(cluster, limit)
     days = min(MINIMUM_DAYS, cluster.settings.certificates.days // 3) if minimum_days is None else minimum_days
+    if tool := cluster.settings.managed_by:
+        if limit:
+            raise InvalidInput(f"--limit selects the hosts' suites, and those do not apply to a cluster of {tool}")
+        note = f"The hosts' suites are skipped: {tool} manages this cluster."
+        return Scope((), hosts, live, days, (note, *(() if live else ("Live checks are skipped.",))))
     if limit:
         note = "With --limit, the cluster-wide tests and the live checks are skipped."
         return Scope(chosen, cluster=False, live=False, minimum_days=days, left_out=(note,))

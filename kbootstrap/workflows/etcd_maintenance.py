@@ -4,10 +4,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 
-from kbootstrap.checks.catalogue import ETCDCTL, CheckContext, etcd_replicating
+from kbootstrap.checks.catalogue import CheckContext, etcd_replicating
 from kbootstrap.checks.check import Check
 from kbootstrap.components.control_plane import backup, defrag, etcd, kube_apiserver
-from kbootstrap.components.control_plane.alarms import DISARM
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -15,7 +14,8 @@ from kbootstrap.engine.runner import Runner, wait_for_check
 from kbootstrap.errors import CheckFailed, PreflightFailed, Problem
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.installed.etcd import AlarmKind, MemberStatus
+from kbootstrap.facts.installed.etcd import AlarmKind, EtcdStatus, MemberStatus
+from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change, fingerprint, quote
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
@@ -81,6 +81,7 @@ def maintain(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Plan:
 def run_maintenance(cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, run: Run) -> Plan:
     """Do the work of `maintain` on hosts that are already locked."""
     plan, quota = _checked_plan(cluster, connections, wanted, run.emit), etcd.quota_bytes(cluster)
+    etcdctl = layout_of(cluster).etcdctl
 
     def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
         host = cluster.host(task.host)
@@ -93,7 +94,7 @@ def run_maintenance(cluster: Cluster, connections: Mapping[str, Connection], wan
             plan=plan,
             connections=connections,
             deliver=lambda _connection, _digests: "",
-            checks=lambda task: [below_quota(quota, wanted)] if task.phase == "quota" and quota else [],
+            checks=lambda task: [below_quota(quota, wanted, etcdctl)] if task.phase == "quota" and quota else [],
             guards=guards,
             emit=run.emit,
             scale=cluster.settings.timeouts.scale,
@@ -113,7 +114,7 @@ def _checked_plan(cluster: Cluster, connections: Mapping[str, Connection], wante
     """Plan the maintenance. Raises PreflightFailed if it is not safe now."""
     hosts = {host.name: connections[host.name] for host in cluster.etcd_members}
     with reported_phase(emit, "check"):
-        statuses = _read_members(hosts)
+        statuses = _read_members(hosts, layout_of(cluster).etcd_status)
         revision = min(status.revision for status in statuses.values())
         if wanted.defrag:
             _require_defragmentable(cluster, hosts)
@@ -128,7 +129,8 @@ def _checked_plan(cluster: Cluster, connections: Mapping[str, Connection], wante
 
 def make_plan(cluster: Cluster, statuses: Mapping[str, MemberStatus], wanted: Maintenance, revision: int) -> Plan:
     """Plan the maintenance of the members, whose `statuses` are by host. `revision` is the oldest one to keep."""
-    tasks = [Task("compact", name, (compaction(revision),)) for name in statuses] if wanted.compact else []
+    etcdctl = layout_of(cluster).etcdctl
+    tasks = [Task("compact", name, (compaction(revision, etcdctl),)) for name in statuses] if wanted.compact else []
     if wanted.defrag:
         leader_last = sorted(statuses, key=lambda name: statuses[name].member == statuses[name].leader)
         tasks += [
@@ -138,14 +140,14 @@ def make_plan(cluster: Cluster, statuses: Mapping[str, MemberStatus], wanted: Ma
         if any(status.has_alarm(AlarmKind.NOSPACE) for status in statuses.values()):
             tasks += [
                 *(Task("quota", name, ()) for name in statuses),
-                Task("disarm", leader_last[0], (DISARM_NOSPACE,)),
+                Task("disarm", leader_last[0], (disarm_nospace(etcdctl),)),
             ]
     return Plan(PLAYBOOK, tuple(tasks))
 
 
-def _read_members(hosts: Mapping[str, Connection]) -> dict[str, MemberStatus]:
+def _read_members(hosts: Mapping[str, Connection], fact: EtcdStatus) -> dict[str, MemberStatus]:
     """Read the members' status. Raises PreflightFailed unless all respond, have a leader and are not corrupt."""
-    found = on_all(hosts, lambda _name, host: read_facts(host, (etcd.STATUS,))[etcd.STATUS])
+    found = on_all(hosts, lambda _name, host: read_facts(host, (fact,))[fact])
     statuses = {name: status for name in hosts if (status := found[name]) and status.leader}
     problems = [
         Problem(f"{name}: its etcd member {'has no leader' if found[name] else 'does not respond'}")
@@ -195,7 +197,7 @@ def recorded(revision: int) -> Check:
     )
 
 
-def compaction(revision: int) -> Change:
+def compaction(revision: int, etcdctl: str = OWN.etcdctl) -> Change:
     """The change that drops etcd's history before `revision`, and waits until the host's member has freed the space.
 
     The first request compacts all members. etcd rejects the others, but only once their member has finished.
@@ -203,7 +205,7 @@ def compaction(revision: int) -> Change:
     return Change(
         title=f"compact etcd's history up to revision {revision}",
         script=f"sleep {CATCH_UP_SECONDS}\n"
-        f"reply=$({ETCDCTL} --command-timeout=10m compaction --physical {revision} 2>&1) ||\n"
+        f"reply=$({etcdctl} --command-timeout=10m compaction --physical {revision} 2>&1) ||\n"
         """  case $reply in *'has been compacted'*) ;; *) echo "$reply" >&2; exit 1 ;; esac""",
         fingerprint=fingerprint("compact", str(revision)),
     )
@@ -229,10 +231,10 @@ def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Chang
     )
 
 
-def below_quota(quota: int, wanted: Maintenance) -> Check:
+def below_quota(quota: int, wanted: Maintenance, etcdctl: str = OWN.etcdctl) -> Check:
     """Check that the host's etcd database is small enough for a NOSPACE alarm not to return at once."""
     probe = (
-        f"""size=$({ETCDCTL} endpoint status --write-out=fields | sed -n 's/^"DBSize" : //p') &&"""
+        f"""size=$({etcdctl} endpoint status --write-out=fields | sed -n 's/^"DBSize" : //p') &&"""
         f' echo "the NOSPACE alarm stays: the database still has $size bytes, and etcd.quota_bytes is {quota}" &&'
         f' [ "$size" -lt {int(quota * NOSPACE_THRESHOLD)} ]'
     )
@@ -240,9 +242,8 @@ def below_quota(quota: int, wanted: Maintenance) -> Check:
     return Check("below-quota", probe, deadline=2, hint=hint)
 
 
-DISARM_NOSPACE = Change(
-    title="disarm etcd's NOSPACE alarm",
-    # etcdctl disarms all alarms, and a compaction can reveal a corruption.
-    script=f'alarms=$({ETCDCTL} alarm list)\ncase $alarms in *CORRUPT*) echo "$alarms" >&2; exit 1 ;; esac\n{DISARM}',
-    fingerprint=fingerprint("disarm"),
-)
+def disarm_nospace(etcdctl: str = OWN.etcdctl) -> Change:
+    """The change that disarms the NOSPACE alarm. etcdctl disarms all alarms, so it fails if there is a CORRUPT one."""
+    refuse = 'case $alarms in *CORRUPT*) echo "$alarms" >&2; exit 1 ;; esac'
+    script = f"alarms=$({etcdctl} alarm list)\n{refuse}\n{etcdctl} --command-timeout=30s alarm disarm"
+    return Change("disarm etcd's NOSPACE alarm", script, fingerprint("disarm"))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import Event, Note, Sink
 
 if TYPE_CHECKING:
@@ -64,14 +64,25 @@ STDIO = Path("-")
 KEEP_HINT = "pass --keep-inventory to leave it unchanged"
 
 
-def load(inventory: Path, *, prompts: bool = False, local: bool = True, files: bool = True) -> "Cluster":
+def load(
+    inventory: Path, *, prompts: bool = False, local: bool = True, files: bool = True, foreign: bool = False
+) -> "Cluster":
     """Load the cluster from the inventory, printing warnings to standard error. See `read_inventory` for `local`.
 
     Raises InvalidInput, also if the command prompts (`prompts`) while the inventory comes from standard input.
+    Raises PreflightFailed for a cluster that another tool manages, unless the command supports those (`foreign`).
     """
     if prompts and inventory == STDIO:
         raise InvalidInput("cannot prompt while reading the inventory from standard input", hint="pass --yes")
-    return read_inventory(inventory, local=local, emit=print_note, files=files)
+    cluster = read_inventory(inventory, local=local, emit=print_note, files=files)
+    if (tool := cluster.settings.managed_by) and not foreign:
+        raise PreflightFailed(
+            f"{tool} manages {cluster.name} (`cluster.managed_by`), and this command is for clusters that kbootstrap"
+            " manages: each tool would overwrite the other's files; nothing was changed",
+            hint=f"use {tool}, or take the cluster over: `kbootstrap adopt --plan`; docs/how-to/kubeadm.md lists the"
+            " commands that work now",
+        )
+    return cluster
 
 
 def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = True) -> "Cluster":

@@ -54,7 +54,7 @@ def run(
     """
     from kbootstrap.workflows.backups.operations import run_backups  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     console = Output(stderr=json_)
     with timed_progress(console, f"backup run {cluster.name}") as (emit, timings):
         created = run_backups(cluster, tuple(limit or ()), emit)
@@ -74,7 +74,7 @@ def list_(
     """
     from kbootstrap.workflows.backups.overview import list_backups  # noqa: PLC0415
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup list {cluster.name}") as emit:
         found = list_backups(cluster, emit)
     if json_:
@@ -175,7 +175,7 @@ def verify(
     """
     from kbootstrap.workflows.backups.operations import verify_backups  # noqa: PLC0415
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup verify {cluster.name}") as emit:
         found = verify_backups(cluster, None if all_ else backup, emit)
     if json_:
@@ -209,7 +209,7 @@ def prune(
     """
     from kbootstrap.workflows.backups.operations import prune_backups  # noqa: PLC0415
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup prune {cluster.name}") as emit:
         dropped = prune_backups(cluster, emit, dry_run=plan or dry_run)
     code = CHANGES_PENDING if dry_run and dropped else 0
@@ -235,6 +235,7 @@ def schedule(
     A change is written to the inventory and applied to the hosts.
     """
     from kbootstrap.workflows.backups import schedule as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.backups.install import install_backups  # noqa: PLC0415
     from kbootstrap.workflows.backups.overview import next_backup_times  # noqa: PLC0415
     from kbootstrap.workflows.converge.converge import PlaybookRequest, converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
@@ -243,15 +244,18 @@ def schedule(
         raise InvalidInput("specify a schedule or --off, not both")
     if when is not None or off:
         options.require_file(inventory)
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     console = Output()
     with show_progress(Output(stderr=True), f"backup schedule {cluster.name}") as emit:
         if when is not None or off:
             if when is not None:
                 console.print(f"Next: {escape(workflow.check_schedule(cluster, when, emit))}")
             set_schedule(inventory, when)
-            cluster = options.load(inventory)
-            converge(cluster, PlaybookRequest(builtin_playbook("backup")), emit, command="backup schedule")
+            cluster = options.load(inventory, foreign=True)
+            if cluster.settings.managed_by:
+                install_backups(cluster, "backup schedule", emit)
+            else:
+                converge(cluster, PlaybookRequest(builtin_playbook("backup")), emit, command="backup schedule")
         next_runs = next_backup_times(cluster, emit)
     console.print(f"Schedule: {escape(cluster.settings.backup.schedule or 'on demand only')}")
     table = Table("host", "next")

@@ -53,7 +53,11 @@ def kubectl(
     from kbootstrap.workflows.rehearsal.serve import scratch_apiserver, scratch_etcd  # noqa: PLC0415
 
     workflow.require_kubectl_arguments(arguments or ())
-    cluster, key, console = options.load(inventory), require_identity(identity), Output(stderr=True, aside=True)
+    cluster, key, console = (
+        options.load(inventory, foreign=True),
+        require_identity(identity),
+        Output(stderr=True, aside=True),
+    )
     with ExitStack() as stack:
         with show_progress(console, f"backup kubectl {cluster.name}") as emit, target_sources(cluster, emit) as targets:
             selection = BackupSelection(key, backup, origin, targets, keys, to)
@@ -87,7 +91,7 @@ def diff(
     from kbootstrap.workflows.objects.scope import Scope  # noqa: PLC0415
 
     scope = Scope(tuple(namespaces or ()), tuple(objects or ()))
-    cluster, key = options.load(inventory), require_identity(identity)
+    cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     with (
         show_progress(Output(stderr=True), f"backup diff {cluster.name}") as emit,
         target_sources(cluster, emit) as targets,

@@ -74,7 +74,7 @@ def rehearse(
         raise InvalidInput("a scheduled rehearsal tests the newest moment", hint="leave out --to or --schedule")
     if schedule is not None:
         options.require_file(inventory)
-    cluster, key = options.load(inventory), require_identity(identity)
+    cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     console = Output(stderr=json_)
     if schedule is not None:
         from kbootstrap.workflows.rehearsal import schedule as timers  # noqa: PLC0415
@@ -130,7 +130,7 @@ def export_keys(
     from kbootstrap.workflows.restore.runbook import runbook as render_runbook  # noqa: PLC0415
 
     options.require_file(inventory)
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     console = Output(stderr=json_)
     with show_progress(console, f"backup export-keys {cluster.name}") as emit:
         export = export_keys(cluster, output, emit)

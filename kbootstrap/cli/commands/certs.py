@@ -53,7 +53,7 @@ def check(
     """
     from kbootstrap.workflows.certificates.check import check_certificates  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"certs check {cluster.name}"):
         found = check_certificates(cluster, days)
     if json_:

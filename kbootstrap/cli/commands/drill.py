@@ -67,7 +67,7 @@ def list_(
     """
     from kbootstrap.drills.catalogue import DRILLS  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     if json_:
         typer.echo(json.dumps([_value(drill, cluster) for drill in DRILLS]))
         return
@@ -124,7 +124,7 @@ def run(opts: DrillFlags, names: Names) -> int:
     """
     from kbootstrap.drills.catalogue import find_drills  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = options.load(opts.inventory)
+    cluster = options.load(opts.inventory, foreign=True)
     return _run(cluster, find_drills(names), opts)
 
 
@@ -136,7 +136,7 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     """
     from kbootstrap.drills.catalogue import DRILLS, find_drills  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = options.load(opts.inventory)
+    cluster = options.load(opts.inventory, foreign=True)
     excluded = {drill.name for drill in find_drills(without or [])}
     chosen = []
     for drill in (drill for drill in DRILLS if drill.in_suite):

@@ -86,7 +86,7 @@ def report(
     from kbootstrap.drills.results import store  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.drills.results.directory import drills_dir  # noqa: PLC0415
 
-    results = store.load_run(drills_dir(options.load(inventory).name), run)
+    results = store.load_run(drills_dir(options.load(inventory, foreign=True).name), run)
     show(results, ReportFiles(html, junit, metrics), Output(), wide=wide, json_=json_)
 
 
@@ -116,7 +116,7 @@ def history(
     from kbootstrap.drills.results.history import histories  # noqa: PLC0415
 
     rates = fault_rates(faults or [])
-    results = store.load_all(drills_dir(options.load(inventory).name))
+    results = store.load_all(drills_dir(options.load(inventory, foreign=True).name))
     found = [one for one in histories(results) if not drill or one.drill in drill]
     if json_:
         typer.echo(json.dumps(as_value(found, rates)))

@@ -75,7 +75,7 @@ def schedule(
 
     if every or calendar or cron or print_:
         options.require_file(inventory)
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     files = {"--identity": identity, "--metrics": metrics}
     if print_ is PrintFormat.CRONJOB:
         arguments = suite_options(cluster, without or [], allowed, files)

@@ -36,7 +36,7 @@ def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: opti
     from kbootstrap.workflows.status.diagnosis import etcd_problems  # noqa: PLC0415
     from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"etcd status {cluster.name}"):
         found = read_status(cluster)
     problems, quota = etcd_problems(found, cluster.settings), quota_bytes(cluster)
@@ -66,7 +66,7 @@ def defrag(
     if force and not compact_first:
         raise InvalidInput("--force applies only to the compaction", hint="add --compact, or leave out --force")
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    return _maintain(options.load(inventory), screen, compact=compact_first, defrag=True, force=force)
+    return _maintain(options.load(inventory, foreign=True), screen, compact=compact_first, defrag=True, force=force)
 
 
 def compact(
@@ -82,7 +82,7 @@ def compact(
     Waits for continuous backups and watches to catch up first. etcd reuses the space; only `defrag` shrinks the files.
     """
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    return _maintain(options.load(inventory), screen, compact=True, defrag=False, force=force)
+    return _maintain(options.load(inventory, foreign=True), screen, compact=True, defrag=False, force=force)
 
 
 def _maintain(cluster: Cluster, screen: Screen, *, compact: bool, defrag: bool, force: bool) -> int:

@@ -38,7 +38,7 @@ def history(
     """
     from kbootstrap.workflows.history import read_history  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"history {cluster.name}"):
         past = read_history(cluster)
     runs = past.runs[-count:]
@@ -91,7 +91,7 @@ def unlock(
     from kbootstrap.workflows.history import format_lock_age, lock_owners, release_locks  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.hosts.access import connect_reachable  # noqa: PLC0415
 
-    cluster = options.load(inventory, prompts=not yes)
+    cluster = options.load(inventory, prompts=not yes, foreign=True)
     console = Output(stderr=json_)
     with connect_reachable(cluster) as (connections, failures):
         owners = lock_owners(connections)

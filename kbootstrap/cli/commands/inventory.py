@@ -13,6 +13,7 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.new_inventory import Force, write_inventory
 from kbootstrap.cli.arguments.registration import add_command
+from kbootstrap.cli.commands.inventory_discover import discover
 from kbootstrap.cli.commands.inventory_recover import recover
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
@@ -38,9 +39,10 @@ def register(app: typer.Typer) -> None:
     add_command(app, validate)
     add_command(app, schema)
     inventory_app = typer.Typer(
-        name="inventory", help="Import an inventory, or recover a lost one.", no_args_is_help=True
+        name="inventory", help="Discover or import an inventory, or recover a lost one.", no_args_is_help=True
     )
     add_command(inventory_app, import_, "import")
+    add_command(inventory_app, discover, exits=(4, 7))
     add_command(inventory_app, recover, exits=(4, 9))
     app.add_typer(inventory_app)
 

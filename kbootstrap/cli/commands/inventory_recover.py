@@ -103,7 +103,7 @@ def recover(
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:
         raise InvalidInput("cannot write both the inventory and JSON to standard output")
-    existing = None if to_stdout else _read_existing(inventory)
+    existing = None if to_stdout else read_existing(inventory)
     if "/" in source or source.startswith(".") or source.endswith(".age") or (identity and os.access(source, os.F_OK)):
         copy = from_backup(Path(source), require_identity(identity), options.print_note)
     else:
@@ -127,7 +127,7 @@ def recover(
         _print_references(console, references, inventory)
 
 
-def _read_existing(path: Path) -> bytes | None:
+def read_existing(path: Path) -> bytes | None:
     """Return the content of the file to write, if any. Raises InvalidInput for a key: `ssh` takes its key with -i."""
     content = None
     with suppress(OSError):

@@ -79,7 +79,9 @@ def restore(
         raise InvalidInput("--undo and --without apply to the whole cluster, not to --namespace or --object")
     if (overwrite or node) and not (namespaces or objects):
         raise InvalidInput("--overwrite and --node need --namespace or --object")
-    cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
+    cluster = source.apply_to(
+        options.load(inventory, prompts=not (yes or dry_run), foreign=bool(namespaces or objects))
+    )
     screen = _RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)
     abandoned = tuple(without or ())
     with ExitStack() as stack:

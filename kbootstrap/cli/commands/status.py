@@ -45,17 +45,19 @@ def status(
 ) -> int:
     """Show cluster health and suggested next steps."""
     from kbootstrap.workflows.status.diagnosis import diagnose  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.status.foreign_diagnosis import weak_points  # noqa: PLC0415
     from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
 
-    cluster = options.load(inventory)
+    cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"status {cluster.name}"):
         found = read_status(cluster)
-    problems = diagnose(found, cluster.settings)
+    problems, weak = diagnose(found, cluster.settings), weak_points(found, cluster.settings)
     drilled = _newest_drills(cluster.name)
     if json_:
         value = {
             "healthy": not problems,
             "problems": to_value(problems),
+            "weak_points": to_value(weak),
             "status": to_value(found),
             "drills": [_drill_value(result) for result in drilled],
             "recovery_point": _recovery_point(found),
@@ -70,6 +72,7 @@ def status(
             else status_summary.merge_problems(problems, found.hosts),
             console,
         )
+        _show_list("[bold yellow]weak points:[/]", "[yellow]![/]", weak, console)
     return CheckFailed.exit_code if problems else 0
 
 
@@ -90,7 +93,8 @@ def show_status(found: "Status", console: Output, drilled: "Sequence[DrillResult
     Large clusters get a line per host only if `wide` is set.
     """
     brief = status_summary.is_large(found) and not wide
-    console.print(f"[bold]{escape(found.cluster)}[/]  Kubernetes {escape(found.version)}")
+    tool = f", managed by {found.foreign.tool}" if found.foreign else ""
+    console.print(f"[bold]{escape(found.cluster)}[/]  Kubernetes {escape(found.version)}{tool}")
     for title, lines in (
         ("endpoint", _endpoint(found, brief=brief)),
         ("etcd", _etcd(found)),
@@ -127,10 +131,14 @@ def show_problems(problems: "list[HealthProblem]", console: Output) -> None:
     """Print the problems and their next steps."""
     if not problems:
         console.print("[green]healthy[/]")
-        return
-    console.print("[bold red]problems:[/]")
+    _show_list("[bold red]problems:[/]", BAD, problems, console)
+
+
+def _show_list(heading: str, mark: str, problems: "list[HealthProblem]", console: Output) -> None:
+    if problems:
+        console.print(heading)
     for problem in problems:
-        console.print(f"  {BAD} [bold]{escape(problem.where)}[/]: {escape(problem.what)}")
+        console.print(f"  {mark} [bold]{escape(problem.where)}[/]: {escape(problem.what)}")
         console.print(f"    [dim]next: {escape(problem.advice)}[/]")
 
 
@@ -242,7 +250,7 @@ def _certificates(found: "Status") -> Iterator[str]:
     yield escape(f"{first.days_left(found.seen_at)} days left: {first.path} on {host} is the first to expire")
     if last := found.renewal:
         yield escape(f"renewed on a schedule ({last.who}, last seen {last.at:%Y-%m-%d %H:%M} UTC)")
-    else:
+    elif not found.foreign:
         yield "no renewal is scheduled: `kbootstrap certs schedule --every day`"
 
 

@@ -89,7 +89,7 @@ def _rbac_yaml(cluster: Cluster) -> bytes:
     return render_file(
         "addons/rbac.yaml.j2",
         policies_user=network_policies.USER if has_kube_router(cluster.settings.addons) else None,
-        flannel_user=FLANNEL_USER,
+        flannel_user=FLANNEL_USER if cluster.settings.network.has_flannel else None,
         kubelet_client_user=KUBELET_CLIENT_USER,
     )
 

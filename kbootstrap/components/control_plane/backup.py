@@ -3,13 +3,14 @@
 import hashlib
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path, PurePath, PurePosixPath
 from types import MappingProxyType
 
 from kbootstrap.components import binaries
 from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.control_plane import etcd_tools
 from kbootstrap.components.control_plane.etcd import UNIT as ETCD_UNIT
 from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
@@ -20,6 +21,7 @@ from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.layouts.kubeadm import FUNCTIONS
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.model.sections.backup import Backup, Target
 from kbootstrap.model.versions import Version
@@ -96,6 +98,8 @@ class BackupScript:
     changes_hours: int
     images: str = ""
     """The image registry's directory, if its images are backed up too."""
+    foreign: str = ""
+    """The shell functions of the layout, if another tool manages the cluster."""
     search_path: str = SEARCH_PATH
     directory: PurePosixPath = DIRECTORY
     seen: PurePosixPath = TARGET_CACHE
@@ -191,7 +195,7 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
 
 def _key_digests(ctx: HostContext) -> Step:
     """Write checksums of the PKI files, so that a backup detects a damaged certificate or key without parsing it."""
-    if not ctx.host.is_control_plane:
+    if not ctx.host.is_control_plane or ctx.cluster.settings.managed_by:
         return Absent(KEY_DIGESTS)
     files = (file for file in pki_files(ctx.pki) if file.path not in (paths.ENCRYPTION_CONFIG, paths.ROTATION))
     lines = "".join(f"{hashlib.sha256(file.content).hexdigest()}  {file.path}\n" for file in files)
@@ -202,7 +206,7 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
     """Return the template variables of the host's etcd backup script."""
     cluster, keep = ctx.cluster, wanted.keep
     reloads = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args
-    return BackupScript(
+    script = BackupScript(
         cluster=cluster.name,
         host=ctx.host.name,
         kubernetes=str(cluster.kubernetes),
@@ -218,6 +222,9 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         images=str(REGISTRY_STORAGE) if ctx.host.is_control_plane and cluster.settings.registry.backed_up else "",
         running_encryption=paths.ENCRYPTION_CONFIG if reloads else paths.RUNNING_ENCRYPTION_CONFIG,
     )
+    if not cluster.settings.managed_by:
+        return script
+    return replace(script, foreign=FUNCTIONS, etcdctl=etcd_tools.ETCDCTL, etcdutl=etcd_tools.ETCDUTL)
 
 
 def sftp_servers(wanted: Backup) -> dict[str, str]:
@@ -254,19 +261,21 @@ def _remote(target: Target, files: Mapping[Path, bytes]) -> dict[str, str]:
     return {"type": target.type, **_DEFAULTS.get(target.type, {}), **target.options, **secrets}
 
 
-def _sandbox(wanted: Backup) -> dict[str, str]:
+def _sandbox(ctx: HostContext, wanted: Backup) -> dict[str, str]:
     """systemd settings for the backup script: it reads keys as root and reaches any target, but writes little."""
     local_targets = (target.path for target in wanted.targets.values() if target.type == "local")
     optional = sorted({str(wanted.metrics), *local_targets})
     writes = " ".join((str(DIRECTORY), *(unit_word(f"-{path}", dollar="$") for path in optional)))
-    return {**STRICT_SANDBOX, "CapabilityBoundingSet": "CAP_DAC_OVERRIDE", "ReadWritePaths": writes, "UMask": "0077"}
+    # Another tool's etcdctl and keys are found through /proc.
+    capabilities = "CAP_DAC_OVERRIDE CAP_SYS_PTRACE" if ctx.cluster.settings.managed_by else "CAP_DAC_OVERRIDE"
+    return {**STRICT_SANDBOX, "CapabilityBoundingSet": capabilities, "ReadWritePaths": writes, "UMask": "0077"}
 
 
 def _schedule(ctx: HostContext, wanted: Backup) -> list[Step]:
     """Install the service that takes a backup, if a timer or the recorder starts it, and that timer."""
     if wanted.schedule is None and not wanted.continuous:
         return _retire(TIMER, SERVICE, FAILURE_SERVICE)
-    delay, options = ctx.cluster.etcd_members.index(ctx.host) * STAGGER_SECONDS, _sandbox(wanted)
+    delay, options = ctx.cluster.etcd_members.index(ctx.host) * STAGGER_SECONDS, _sandbox(ctx, wanted)
     service = _Service({**options, **LIMITS}, (FAILURE_SERVICE, *wanted.on_failure), delay)
     files = [
         File(unit_path(SERVICE), render("backup/etcd-backup.service.j2", service)),
@@ -290,7 +299,7 @@ def _recorder(ctx: HostContext, wanted: Backup) -> list[Step]:
         after=(ETCD_UNIT,),
         restart_seconds=5,
         stop_seconds=10,
-        options=_sandbox(wanted),
+        options=_sandbox(ctx, wanted),
     )
     steps = service.steps(RECORDER, SCRIPT, unit_path(SERVICE), unit_path(FAILURE_SERVICE))
     if settings_of(ctx.cluster.settings.addons, "monitoring") is None:

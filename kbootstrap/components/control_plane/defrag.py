@@ -11,6 +11,8 @@ from kbootstrap.components.control_plane import backup, etcd, kube_apiserver
 from kbootstrap.components.service import NETWORK_SANDBOX, unit_path
 from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, LOCK_FILE, OWNER_FILE
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.layouts.kubeadm import ETCD_DATA
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Defrag
@@ -42,6 +44,9 @@ class DefragScript:
     check_seconds: int
     recovery_seconds: int
     member_seconds: int
+    foreign_etcdctl: str = ""
+    """The command that runs etcdctl, if another tool manages the cluster."""
+    foreign_data: str = ETCD_DATA
     leader_delay: int = 20
     settle_seconds: int = 4
     spare: int = etcd.MIN_DISK_BYTES
@@ -63,7 +68,10 @@ def units_to_stop(cluster: Cluster, host: Host) -> tuple[str, ...]:
 
     Only a graceful shutdown makes clients with open connections move to another host. So the local apiserver is
     stopped if there are others, and etcd itself if remote apiservers use it and the other members have a quorum.
+    Another tool's daemons are never stopped.
     """
+    if cluster.settings.managed_by:
+        return ()
     members = len(cluster.etcd_members)
     has_remote_clients = any(not other.is_etcd for other in cluster.control_planes)
     return (
@@ -85,6 +93,7 @@ def script_variables(cluster: Cluster, host: Host) -> DefragScript:
         check_seconds=scaled(CHECK_SECONDS),
         recovery_seconds=scaled(kube_apiserver.START_SECONDS),
         member_seconds=scaled(MEMBER_SECONDS),
+        foreign_etcdctl=layout_of(cluster).etcdctl if cluster.settings.managed_by else "",
     )
 
 

@@ -9,8 +9,8 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import system_user
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, PRIVATE, STRICT_SANDBOX, Service, flags, unit_path
 from kbootstrap.components.wrapper import wrapper
-from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference import ports
 from kbootstrap.model.versions import Version
@@ -28,7 +28,7 @@ MEMBER_MARKER = STATE_DIR / "etcd-member"
 """Marker file: this host has been a member. Remove it too when deleting the data on purpose."""
 INITIAL_CLUSTER = PurePosixPath("/etc/etcd/initial-cluster.env")
 GUARD = LIBEXEC / "etcd-guard"
-STATUS = EtcdStatus(LOCAL_BIN / "etcdctl")
+STATUS = OWN.etcd_status
 
 CLIENT_PORT = ports.ETCD_CLIENT
 PEER_PORT = ports.ETCD_PEER

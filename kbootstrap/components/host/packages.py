@@ -121,6 +121,13 @@ def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tu
         wanted.update(_EDGE)
     if has_registry(cluster, host):
         wanted.update(_REGISTRY)
+    wanted.update(backup_packages(cluster, host), of_addons(cluster.settings.addons))
+    return distro.package_names(wanted)
+
+
+def backup_packages(cluster: Cluster, host: Host) -> set[str]:
+    """The packages that the backup scripts of a host need."""
+    wanted: set[str] = set()
     if host.is_etcd and cluster.settings.backup.on:
         wanted.update(_BACKUP)
     if backs_up_volumes(cluster, host):
@@ -128,5 +135,4 @@ def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tu
     backs_up = host.is_etcd or backs_up_volumes(cluster, host)
     if backs_up and any(target.has_host_key for target in cluster.settings.backup.targets.values()):
         wanted.update(_SFTP)
-    wanted.update(of_addons(cluster.settings.addons))
-    return distro.package_names(wanted)
+    return wanted

@@ -46,4 +46,7 @@ class TomlFile(File):
         with suppress(ValueError):
             if tomllib.loads(content.decode()) == tomllib.loads(self.content.decode()):
                 return File.diff(replace(self, content=content), seen, touched)
-        return File.diff(self, seen, touched)
+        change = File.diff(self, seen, touched)
+        if change and content and b"kbootstrap" not in content:  # it may have the passwords of registries
+            return replace(change, diff="replaces the configuration of another installation")
+        return change

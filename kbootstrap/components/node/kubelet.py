@@ -51,21 +51,24 @@ def kubelet(ctx: HostContext) -> list[Step]:
     Healthy when `curl http://127.0.0.1:10248/healthz` on the host returns ok and the node is Ready.
     """
     host = ctx.host
-    addresses = ctx.cluster.node_addresses(host)
-    serving = CertificateSpec(
-        f"system:node:{host.name}", ("system:nodes",), names=(host.name,), addresses=addresses, server=True
-    )
     return [
         KUBELET.activate(ctx),
         Directory(DIRECTORY, 0o700),
         Directory(SERVING.parent, 0o700),
-        certificate(ctx, SERVING, ctx.pki.kubernetes, serving),
+        serving_certificate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), f"system:node:{host.name}", ("system:nodes",)),
         *name_servers(ctx),
         File(CONFIG, yaml_file(deep_merge(_config(ctx), ctx.settings.kubelet.config)), 0o600),
         *pod_network_of(ctx.cluster).before_kubelet(ctx),
         *_service(ctx),
     ]
+
+
+def serving_certificate(ctx: HostContext) -> Step:
+    """Return the step that issues the certificate of the kubelet's API."""
+    name, addresses = ctx.host.name, ctx.cluster.node_addresses(ctx.host)
+    spec = CertificateSpec(f"system:node:{name}", ("system:nodes",), names=(name,), addresses=addresses, server=True)
+    return certificate(ctx, SERVING, ctx.pki.kubernetes, spec)
 
 
 def taints(host: Host) -> tuple[Taint, ...]:

@@ -20,7 +20,7 @@ def _select_target(ctx: DrillContext) -> Host:
 
 def _stop(ctx: DrillContext) -> Fault:
     delay = ctx.cluster.settings.kube_apiserver.shutdown_delay_seconds
-    return stop_fault(UNIT, _select_target(ctx), delay + AFTER_STOP_SECONDS)
+    return stop_fault(UNIT, _select_target(ctx), delay + AFTER_STOP_SECONDS, ctx.layout)
 
 
 STOP = Drill(
@@ -35,6 +35,6 @@ KILL = Drill(
     name="apiserver-kill",
     title="An apiserver is killed",
     budget=lambda _cluster: (outage("requests", 1, *READS, *WRITES),),
-    prepare=lambda ctx: kill_fault(UNIT, _select_target(ctx)),
+    prepare=lambda ctx: kill_fault(UNIT, _select_target(ctx), layout=ctx.layout),
     needs=several_control_planes,
 )

@@ -23,6 +23,9 @@ findmnt --noheadings --output FSTYPE,FSROOT --target {etcd.DATA} | {{
 }}"""
 """Script that prints the reason why the file system must not be filled, if any."""
 
+CHECK_DATA = f"[ -d {etcd.DATA}/member ] || echo 'the data of etcd is not in {etcd.DATA}'"
+"""Another tool may keep it elsewhere."""
+
 FILL = f"""\
 free=$(df --block-size=1 --output=avail {etcd.DATA} | tail -n 1)
 fallocate --length "$free" {FILLER} 2>/dev/null || true
@@ -37,8 +40,9 @@ def _fill(ctx: DrillContext) -> Fault:
     """Build the fault that fills an etcd follower's dedicated disk. Another drill covers the leader's loss."""
     leader = ctx.etcd_leader
     followers = [member for member in ctx.cluster.etcd_members if member != leader]
+    check = f"{CHECK_DATA}\n{CHECK_SHARED}" if ctx.layout.tool else CHECK_SHARED
     reasons = {
-        host.name: ctx.connections[host.name].run(CHECK_SHARED).require("cannot inspect the etcd data disk").text
+        host.name: ctx.connections[host.name].run(check).require("cannot inspect the etcd data disk").text
         for host in followers
     }
     host = next((host for host in followers if not reasons[host.name]), None)
@@ -48,7 +52,7 @@ def _fill(ctx: DrillContext) -> Fault:
         title=f"fill the etcd data disk of {host.name}",
         hosts=(host.name,),
         inject={host.name: FILL},
-        undo={host.name: f"{REMOVE_FILLER}\nsystemctl start --no-block {etcd.UNIT}"},
+        undo={host.name: f"{REMOVE_FILLER}\n{ctx.layout.start(etcd.UNIT)}"},
         seconds=FILLED_SECONDS,
     )
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from kbootstrap.components.endpoint import edge, keepalived, nginx
 from kbootstrap.components.endpoint.handover import drain_vips
-from kbootstrap.drills.faults.units import start_command, stop_fault
+from kbootstrap.drills.faults.units import stop_fault
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault, Rule
 from kbootstrap.drills.model.measure import (
@@ -18,6 +18,7 @@ from kbootstrap.drills.model.measure import (
     outage,
 )
 from kbootstrap.drills.model.prerequisites import applications, proxied_vip, vip
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 
 NEW_HOLDER = "another host holds the VIP"
@@ -74,7 +75,7 @@ def _hand_over(ctx: DrillContext) -> Fault:
         title=f"{host} hands the VIP over",
         hosts=(host,),
         inject={host: f"{drain}\nsystemctl restart --no-block {keepalived.UNIT}"},
-        undo={host: start_command(keepalived.UNIT)},
+        undo={host: OWN.start(keepalived.UNIT)},
     )
 
 

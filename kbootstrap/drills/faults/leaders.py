@@ -29,7 +29,7 @@ def _drill(unit: str, name: str) -> Drill:
         name=name,
         title=f"The {daemon} leader is killed",
         budget=lambda _cluster: (met_within(what, ELECTION_SECONDS),),
-        prepare=lambda ctx: kill_and_stop_fault(unit, ctx.leader_of(unit)),
+        prepare=lambda ctx: kill_and_stop_fault(unit, ctx.leader_of(unit), layout=ctx.layout),
         conditions=lambda _cluster: (Condition(what, ELECTION_TIMEOUT, leads),),
         needs=several_control_planes,
     )
@@ -43,6 +43,6 @@ ETCD = Drill(
     name="etcd-leader-kill",
     title="The etcd leader is killed",
     budget=lambda _cluster: (outage("writes", 2, *WRITES), outage("reads", 2, *READS)),
-    prepare=lambda ctx: kill_fault(etcd.UNIT, ctx.etcd_leader, seconds=10.0),
+    prepare=lambda ctx: kill_fault(etcd.UNIT, ctx.etcd_leader, 10.0, ctx.layout),
     needs=quorum_to_spare,
 )

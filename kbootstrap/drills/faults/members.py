@@ -13,7 +13,7 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import NotPossible
 from kbootstrap.drills.model.measure import APPLICATION, EDGE, READS, WRITES, no_failures, recovers_within
-from kbootstrap.drills.model.prerequisites import quorum_to_spare
+from kbootstrap.drills.model.prerequisites import own_cluster, quorum_to_spare
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.engine.lock import new_owner
@@ -42,6 +42,10 @@ def rejoin_script(cluster: Cluster, member: Host) -> str:
     join = replace(joining_member(cluster, member), admitted_seconds=JOINING_SECONDS, caught_up_seconds=JOINING_SECONDS)
     start_apiserver = f"systemctl start --no-block {kube_apiserver.UNIT}\n" if member.is_control_plane else ""
     return join.shell("drills/rejoin") + start_apiserver
+
+
+def _can_rebuild(cluster: Cluster) -> str | None:
+    return own_cluster(cluster) or quorum_to_spare(cluster)
 
 
 def _proxies(ctx: DrillContext) -> list[str]:
@@ -86,7 +90,7 @@ MEMBER_WIPE = Drill(
     title="An etcd member is wiped and rejoins",
     budget=lambda _cluster: (no_failures(*READS, *WRITES, *APPLICATION, *EDGE), recovers_within("recovery", 60)),
     prepare=_wipe,
-    needs=quorum_to_spare,
+    needs=_can_rebuild,
 )
 
 LOST = etcd.DATA / "lost"
@@ -181,7 +185,7 @@ def _lose_quorum(ctx: DrillContext) -> Fault:
 
 
 def _needs_backups(cluster: Cluster) -> str | None:
-    return quorum_to_spare(cluster) or (None if cluster.settings.backup.on else "backups are disabled in the inventory")
+    return _can_rebuild(cluster) or (None if cluster.settings.backup.on else "backups are disabled in the inventory")
 
 
 QUORUM_LOSS = Drill(
@@ -210,7 +214,7 @@ QUORUM_RECOVERY = Drill(
     title="Most etcd members lose their data, and a survivor's is used",
     budget=lambda _cluster: (recovers_within("recovery", RECOVERY_SECONDS),),
     prepare=lambda ctx: _lose_majority(ctx.cluster, _recover),
-    needs=quorum_to_spare,
+    needs=_can_rebuild,
     breaks_quorum=True,
     in_suite=False,  # it needs no key, so existing schedules would begin to take the API down
     recovery_timeout=300.0,

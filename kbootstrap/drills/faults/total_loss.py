@@ -16,6 +16,7 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import NotPossible
 from kbootstrap.drills.model.lost_writes import loses_at_most
+from kbootstrap.drills.model.prerequisites import own_cluster
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.engine.lock import new_owner
@@ -140,7 +141,7 @@ TOTAL_LOSS = Drill(
     title=f"All etcd hosts fail, and a restore from a target discards up to {MAX_LAG_SECONDS} s of everyone's writes",
     budget=lambda _cluster: (loses_at_most(MAX_LAG_SECONDS),),
     prepare=_lose_all,
-    needs=_needs_continuous_backups,
+    needs=lambda cluster: own_cluster(cluster) or _needs_continuous_backups(cluster),
     breaks_quorum=True,
     recovery_timeout=300.0,
     in_suite=False,

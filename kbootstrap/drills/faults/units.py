@@ -1,38 +1,32 @@
-"""Faults that stop or kill a systemd unit. The undo starts it again."""
-
-from dataclasses import replace
+"""Faults that stop or kill a daemon. The undo starts it again."""
 
 from kbootstrap.drills.model.drill import Fault
+from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Host
 
 FAULT_SECONDS = 8.0
 
-_STOP, _KILL = "systemctl stop --no-block", "systemctl kill --signal=KILL"
+
+def stop_fault(unit: str, host: Host, seconds: float = FAULT_SECONDS, layout: Layout = OWN) -> Fault:
+    """Build the fault that stops a daemon gracefully and leaves it stopped."""
+    return _fault(f"stop {_title(unit, host)}", host, layout.stop(unit), layout.start(unit), seconds)
 
 
-def stop_fault(unit: str, host: Host, seconds: float = FAULT_SECONDS) -> Fault:
-    """Build the fault that stops a unit with `systemctl stop` and leaves it stopped."""
-    return _unit_fault("stop", unit, host, f"{_STOP} {unit}", seconds)
+def kill_fault(unit: str, host: Host, seconds: float = FAULT_SECONDS, layout: Layout = OWN) -> Fault:
+    """Build the fault that kills all processes of a daemon; its supervisor restarts it."""
+    return _fault(f"kill -9 {_title(unit, host)}", host, layout.kill(unit), layout.start(unit), seconds)
 
 
-def kill_fault(unit: str, host: Host, seconds: float = FAULT_SECONDS) -> Fault:
-    """Build the fault that kills all processes of a unit; systemd restarts it."""
-    return _unit_fault("kill -9", unit, host, f"{_KILL} {unit}", seconds)
+def kill_and_stop_fault(unit: str, host: Host, seconds: float = FAULT_SECONDS, layout: Layout = OWN) -> Fault:
+    """Build the fault that kills a daemon and keeps it stopped, as if its host were lost."""
+    title, script = f"kill -9 {_title(unit, host)} without restart", f"{layout.kill(unit)}\n{layout.stop(unit)}"
+    return _fault(title, host, script, layout.start(unit), seconds)
 
 
-def kill_and_stop_fault(unit: str, host: Host, seconds: float = FAULT_SECONDS) -> Fault:
-    """Build the fault that kills a unit and keeps it stopped, as if its host were lost."""
-    fault = _unit_fault("kill -9", unit, host, f"{_KILL} {unit}\n{_STOP} {unit}", seconds)
-    return replace(fault, title=f"{fault.title} without restart")
+def _title(unit: str, host: Host) -> str:
+    return f"{unit.removesuffix('.service')} on {host.name}"
 
 
-def start_command(unit: str) -> str:
-    """Return the command that starts a unit without waiting; the steady-state check verifies that it comes up."""
-    return f"systemctl start --no-block {unit}"
-
-
-def _unit_fault(action: str, unit: str, host: Host, strike: str, seconds: float) -> Fault:
-    title = f"{action} {unit.removesuffix('.service')} on {host.name}"
-    return Fault(
-        title, (host.name,), inject={host.name: strike}, undo={host.name: start_command(unit)}, seconds=seconds
-    )
+def _fault(title: str, host: Host, inject: str, undo: str, seconds: float) -> Fault:
+    return Fault(title, (host.name,), inject={host.name: inject}, undo={host.name: undo}, seconds=seconds)

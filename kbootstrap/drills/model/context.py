@@ -11,6 +11,8 @@ from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.power.power import Power
 from kbootstrap.engine.lock import LockOwner, hold_lock
 from kbootstrap.errors import KbootstrapError, Unreachable
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.probes.recording import Recording
 from kbootstrap.transport.connection import Connection
@@ -52,6 +54,11 @@ class DrillContext:
     def scale(self) -> float:
         """The inventory's `timeouts.scale`, by which the drill multiplies all its timeouts."""
         return self.cluster.settings.timeouts.scale
+
+    @property
+    def layout(self) -> Layout:
+        """How the cluster's daemons are stopped and started."""
+        return layout_of(self.cluster)
 
     @property
     def holder(self) -> Host:

@@ -57,6 +57,12 @@ def power(cluster: Cluster) -> str | None:
     return "the inventory does not define how to power hosts off (power: {turn_off: …, turn_on: …}, or sysrq: true)"
 
 
+def own_cluster(cluster: Cluster) -> str | None:
+    """Require that kbootstrap manages the cluster, and so can rebuild its etcd."""
+    tool = cluster.settings.managed_by
+    return f"it deletes etcd's data, and kbootstrap cannot rebuild an etcd that {tool} manages" if tool else None
+
+
 def several_workers(cluster: Cluster) -> str | None:
     """Require a second worker to which pods can be rescheduled."""
     workers = sum(host.is_worker for host in cluster.hosts)

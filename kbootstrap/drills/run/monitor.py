@@ -14,6 +14,8 @@ from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.errors import KbootstrapError
+from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.layouts.layout import Layout
 from kbootstrap.transport.connection import Connection
 
 UNITS = (etcd.UNIT, endpoint.UNIT, kube_controller_manager.UNIT, kube_scheduler.UNIT)
@@ -29,13 +31,13 @@ _GONE = re.compile(r"(\S+) (?:is gone|does not recover), connections ended: (\d+
 _ADDRESS = re.compile(r"(Deleted )?\d+: .* inet (\S+)/32 ")
 
 
-def script(directory: str, seconds: float) -> str:
+def script(directory: str, seconds: float, layout: Layout = OWN) -> str:
     """Return a script that streams address changes and daemon logs until `directory` is removed or `seconds` pass."""
-    units = " ".join(f"--unit={unit}" for unit in UNITS)
+    logs = "\n".join(f"timeout {seconds:.0f} {command} 2>/dev/null &" for command in layout.follow_logs(UNITS))
     return f"""\
 mkdir -p {directory}
 timeout {seconds:.0f} ip -4 -oneline monitor address 2>/dev/null &
-timeout {seconds:.0f} journalctl --follow --lines=0 --output=cat {units} 2>/dev/null &
+{logs}
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 echo {READY}
 while [ -d {directory} ]; do sleep 0.5; done
@@ -88,7 +90,11 @@ class EventParser:
 
 @contextmanager
 def monitoring(
-    connections: Mapping[str, Connection], run: str, seconds: float, parser_for: Callable[[str], EventParser]
+    connections: Mapping[str, Connection],
+    run: str,
+    seconds: float,
+    parser_for: Callable[[str], EventParser],
+    layout: Layout = OWN,
 ) -> Iterator[None]:
     """Stream VIP, leader and proxy events from the hosts in this context. No stream resumes after a power-off."""
     directory = f"/run/kbootstrap/lookout-{run}"
@@ -102,7 +108,9 @@ def monitoring(
                 parser.parse(line)
 
         with suppress(KbootstrapError):  # the host was powered off, or the drill has ended
-            connections[host].run_script(script(directory, seconds), timeout=seconds + END_SECONDS, on_line=on_line)
+            connections[host].run_script(
+                script(directory, seconds, layout), timeout=seconds + END_SECONDS, on_line=on_line
+            )
         started[host].set()
 
     threads = [

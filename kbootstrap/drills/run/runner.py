@@ -234,7 +234,7 @@ def _monitor_hosts(ctx: DrillContext, fault_seconds: float) -> AbstractContextMa
         return EventParser(host, vip, members, names, ctx.timeline, hold)
 
     monitored = ctx.powered_on((*ctx.cluster.control_planes, *ctx.cluster.vip_hosts))
-    return monitoring(monitored, ctx.owner.run, (fault_seconds + 600) * ctx.scale, parser_for)
+    return monitoring(monitored, ctx.owner.run, (fault_seconds + 600) * ctx.scale, parser_for, ctx.layout)
 
 
 @contextmanager

@@ -163,6 +163,9 @@ def describe_settings(cluster: Cluster, status: Status) -> dict[str, str]:
         "kube-proxy": settings.kube_proxy.mode if settings.has_kube_proxy else "replaced by Cilium",
         "pod network": settings.network.cni,
     }
+    if settings.managed_by:  # the inventory does not determine these
+        del values["apiserver shutdown delay"], values["kube-proxy"], values["pod network"]
+        values["managed by"] = settings.managed_by
     if cluster.vip_hosts:
         values["VRRP interval"] = f"{settings.keepalived.advert_interval:g} s"
     if cluster.lvs is not None:

@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
-from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import CommandFact, scaled
@@ -84,7 +83,7 @@ class EtcdMembers(CommandFact[tuple[ListedMember, ...]]):
 
     concurrent = True
 
-    etcdctl: PurePosixPath
+    etcdctl: str
     local_view: bool = False
 
     @property
@@ -108,7 +107,7 @@ def _parse_member(member: Mapping[str, Any]) -> ListedMember:
     )
 
 
-def _etcdctl_command(etcdctl: PurePosixPath, subcommand: str, seconds: int = REQUEST_TIMEOUT) -> str:
+def _etcdctl_command(etcdctl: str, subcommand: str, seconds: int = REQUEST_TIMEOUT) -> str:
     return (
         f"timeout {scaled(seconds + 1)} {etcdctl} --dial-timeout={scaled(REQUEST_TIMEOUT)}s"
         f" --command-timeout={scaled(seconds)}s {subcommand} --write-out=json"
@@ -124,7 +123,7 @@ class EtcdStatus(CommandFact[MemberStatus | None]):
 
     concurrent = True
 
-    etcdctl: PurePosixPath
+    etcdctl: str
 
     @property
     def command(self) -> str:
@@ -170,7 +169,7 @@ class EtcdHash(CommandFact[KeySpaceHash | None]):
 
     concurrent = True
 
-    etcdctl: PurePosixPath
+    etcdctl: str
 
     @property
     def command(self) -> str:

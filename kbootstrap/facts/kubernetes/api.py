@@ -25,8 +25,10 @@ REQUEST_TIMEOUT = 10
 
 AS_TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 """The table that `kubectl get` prints, as JSON: one row of `cells` per object."""
-AS_DISCOVERY = "application/json;as=APIGroupDiscoveryList;g=apidiscovery.k8s.io;v=v2"
-"""All groups with their versions and kinds in one response."""
+AS_DISCOVERY = ",".join(
+    f"application/json;as=APIGroupDiscoveryList;g=apidiscovery.k8s.io;v={version}" for version in ("v2", "v2beta1")
+)
+"""All groups with their versions and kinds in one response. Kubernetes 1.29 has only v2beta1, with the same fields."""
 
 
 _K8S_IO_GROUPS = (

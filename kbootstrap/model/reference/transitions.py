@@ -23,8 +23,9 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
         key: transition
         for transition, keys in {
             "nothing changes on the hosts": """
-                apiVersion hosts.vars groups.vars network.hosts drills drills.production
-                drills.probe_rates drills.probe_rates.control drills.probe_rates.worker power power.turn_off
+                apiVersion cluster.endpoint.apiserver_port hosts.vars groups.vars network.hosts drills
+                drills.production drills.probe_rates
+                drills.probe_rates.control drills.probe_rates.worker power power.turn_off
                 power.turn_on power.sysrq upgrades upgrades.batch upgrades.pause_seconds
                 upgrades.topology_key
                 upgrades.max_failures upgrades.drain_seconds timeouts.connect_seconds
@@ -153,6 +154,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "move the old value to `former_vips`": "cluster.endpoint.vip",
             "the API is no longer served there": "cluster.endpoint.former_vips",
             "immutable after the cluster is created": "cluster.endpoint.port",
+            "only `adopt` may remove it": "cluster.managed_by",
             "daemons switch to it, host by host": "cluster.endpoint.mode cluster.endpoint.address",
             "move the old value to `former_services`; IPv6 cannot be added, changed or removed": "network.services",
             "the API and DNS are no longer served there": "network.former_services",

@@ -104,6 +104,9 @@ class Endpoint(Section):
     vip6: Annotated[SecondAddress, Field(validation_alias="vip")] = None
     address: DnsName | None = Field(None, description="name or address of an existing load balancer")
     port: Port = Field(6443, description="API port for clients")
+    apiserver_port: Port | None = Field(
+        None, description="with `managed_by`: the port of the apiservers behind the load balancer; default: `port`"
+    )
     former_vips: tuple[Address, ...] = Field(
         (), description="previous virtual IPs, which keep serving the API until no client uses them"
     )
@@ -200,6 +203,11 @@ class ApiServer(Component):
     shutdown_delay_seconds: Annotated[int, Field(ge=0, le=120)] = Field(
         10, description="how long it keeps serving after announcing its shutdown"
     )
+
+    @property
+    def listens_everywhere(self) -> bool:
+        """Whether `extra_args` binds it to all addresses, as kubeadm does."""
+        return self.extra_args.get("bind-address") in ("0.0.0.0", "::")  # noqa: S104
 
 
 class Kubelet(Component):
@@ -380,10 +388,14 @@ class Tuning(Section):
     tenants: dict[DnsLabel, Tenant] = Field({}, description="teams that share the cluster, by name")
 
 
+OtherTool = Literal["kubeadm", "kubespray"]
+
+
 class Settings(Tuning):
-    """All settings sections. In the inventory, the endpoint is under `cluster`."""
+    """All settings sections. In the inventory, `endpoint` and `managed_by` are under `cluster`."""
 
     endpoint: Endpoint = Endpoint()
+    managed_by: OtherTool | None = None
 
     @property
     def has_kube_proxy(self) -> bool:

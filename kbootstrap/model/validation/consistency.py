@@ -11,6 +11,7 @@ from kbootstrap.model.validation import (
     cni_checks,
     daemon_config_checks,
     flag_checks,
+    foreign_checks,
     host_checks,
     ipv6_checks,
     load_balancer_checks,
@@ -101,6 +102,7 @@ def check_consistency(
         (tenant_checks.check_quantities(cluster), []),
         (tenant_checks.check_defaults(cluster), []),
         (tenant_checks.check_isolation(cluster), ["network"]),
+        (foreign_checks.check_managed_by(cluster), ["cluster", "network"]),
         (settings_checks.check_version(cluster, known), ["cluster"]),
     ]
     for check, sections in checks:

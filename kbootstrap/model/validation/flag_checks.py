@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 
-from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.model.overrides import locate
 from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.versions import Version
@@ -232,6 +232,10 @@ def check_apiserver(cluster: Cluster) -> Iterator[Issue]:
         if flag in flags and (missing := [item for item in needed if item not in flags[flag].split(",")]):
             message = f"this replaces kbootstrap's list, and turns {' and '.join(missing)} off"
             yield Issue((*where, flag), message, f"write '{','.join((*missing, flags[flag]))}'", warning=True)
+    has_proxies = any(has_proxy(cluster, host) for host in cluster.control_planes)
+    if cluster.settings.kube_apiserver.listens_everywhere and has_proxies and "permit-port-sharing" not in flags:
+        message = "the apiservers would occupy the port of the endpoint's proxies on their hosts"
+        yield Issue((*where, "bind-address"), message, "remove it")
     log = flags.get("audit-log-path", "")
     if log not in ("", "-") and not PurePosixPath(log).is_relative_to(AUDIT_LOGS):
         message = f"kube-apiserver may only write to {AUDIT_LOGS}, and does not start if it cannot open its audit log"

@@ -115,6 +115,6 @@ def check_unused(inventory: Inventory, cluster: Cluster) -> Iterator[Issue]:
 
 def check_version(cluster: Cluster, known: Collection[str] | None) -> Iterator[Issue]:
     """Check that the Kubernetes version belongs to a known minor release, such as `1.36`. None allows any."""
-    if known is not None and cluster.kubernetes.series not in known:
+    if known is not None and cluster.kubernetes.series not in known and not cluster.settings.managed_by:
         hint = f"supported: any patch of {', '.join(known)}"
         yield Issue(("cluster", "kubernetes"), f"Kubernetes {cluster.kubernetes} is not supported", hint)

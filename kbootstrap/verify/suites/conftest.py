@@ -63,3 +63,10 @@ def api(spec: SessionSpec) -> Kube:
     if isinstance(spec.api, str):
         pytest.skip("the API is not accessible")
     return kube.create_client(spec.api, spec.cluster.settings.timeouts.scale)
+
+
+@pytest.fixture
+def own_cluster(cluster: Cluster) -> None:
+    """Skip a test of what only kbootstrap sets up, if another tool manages the cluster."""
+    if cluster.settings.managed_by:
+        pytest.skip(f"{cluster.settings.managed_by} manages this")

@@ -33,7 +33,7 @@ def open_api(cluster: Cluster, connections: Mapping[str, Connection], stack: Exi
         if connection := connections.get(host.name):
             try:
                 credentials = issue_credentials(connection, CLUSTER_CA, USER, SERVER_NAME)
-                tunnel = connection.tunnel(str(host.address), cluster.settings.endpoint.port)
+                tunnel = connection.tunnel(str(host.address), cluster.apiserver_port)
                 return ApiAccess(stack.enter_context(tunnel), credentials)
             except (KbootstrapError, ValueError) as error:
                 problems.append(f"{host.name}: {error}")

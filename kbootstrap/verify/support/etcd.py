@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.facts.installed.etcd import EtcdMembers, ListedMember, MemberStatus
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support import queries
 from kbootstrap.verify.support.fanout import HostGroup
@@ -34,7 +35,8 @@ def query_members(hosts: HostGroup, cluster: Cluster) -> EtcdCluster:
     """Read the member list and status from every etcd member, with etcdctl on its own host."""
     etcdctl = f"{queries.etcdctl(cluster)} --write-out=json"
     # A serializable member list and the member's own status: neither needs a quorum.
-    script = f"{etcdctl} member list --consistency=s; echo; echo '{_BOUNDARY}'; {etcdctl} endpoint status"
+    consistency = " --consistency=s" if layout_of(cluster).etcd_members.local_view else ""
+    script = f"{etcdctl} member list{consistency}; echo; echo '{_BOUNDARY}'; {etcdctl} endpoint status"
     lists, statuses, problems = {}, {}, {}
     for name, output in hosts.run(script, [host.name for host in cluster.etcd_members]).items():
         listed, _, own = output.partition(_BOUNDARY)

@@ -3,6 +3,7 @@
 from testinfra.host import Host as Remote
 
 from kbootstrap.facts.curl import CURL
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 
@@ -22,7 +23,7 @@ def status_code(cluster: Cluster) -> str:
 
 def etcdctl(cluster: Cluster) -> str:
     """An etcdctl command with the timeout set."""
-    return f"/usr/local/bin/etcdctl --command-timeout={cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}s"
+    return f"{layout_of(cluster).etcdctl} --command-timeout={cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}s"
 
 
 def readyz(host: Remote, cluster: Cluster, server: str, *options: str) -> str:

@@ -19,15 +19,20 @@ import pyrage  # type: ignore[import-untyped]
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki
+from kbootstrap.layouts.kubeadm import ClusterKey
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.files import pki_files
+from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.private import private_dir
+from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.age import decrypt
 from kbootstrap.workflows.archives.archive import read_members, select_keys
 from kbootstrap.workflows.archives.errors import BackupDamaged, WrongCluster
 from kbootstrap.workflows.backups.hosts import require_configured
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
+from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning.artifacts import read_inventory_files
 from kbootstrap.workflows.planning.planner import gather_initial_facts
 
@@ -67,16 +72,12 @@ def _collect_members(cluster: Cluster, now: datetime, emit: Sink) -> dict[str, b
             require_all(failures)
         for failure in failures.values():
             emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
-        looks = gather_initial_facts(cluster, connections)
-    # Fails if an unreachable host may have keys that the others lack.
-    pki = gather_pki(cluster, {name: look.facts for name, look in looks.items()}, now)
-    if pki is None:
-        raise PreflightFailed("the control-plane hosts have no keys: there is no cluster yet", hint="kbootstrap up")
+        keys = _foreign_keys(connections) if cluster.settings.managed_by else _keys(cluster, connections, now)
     metadata = {"kind": KIND, "cluster": cluster.name, "made": now.isoformat(timespec="seconds")}
     files = read_inventory_files(cluster)
     return {
         METADATA: json.dumps(metadata).encode(),
-        **{str(file.path).lstrip("/"): file.content for file in pki_files(pki)},
+        **{str(path).lstrip("/"): content for path, content in keys.items()},
         INVENTORY: cluster.inventory.encode(),
         **{
             str(TARGETS / name / option): files[source.file]
@@ -84,6 +85,23 @@ def _collect_members(cluster: Cluster, now: datetime, emit: Sink) -> dict[str, b
             for option, source in target.secrets.items()
         },
     }
+
+
+def _keys(cluster: Cluster, connections: Mapping[str, Connection], now: datetime) -> dict[PurePosixPath, bytes]:
+    """Read the cluster's keys. Raises PkiUnusable if an unreachable host may have keys that the others lack."""
+    pki = gather_pki(
+        cluster, {name: one.facts for name, one in gather_initial_facts(cluster, connections).items()}, now
+    )
+    if pki is None:
+        raise PreflightFailed("the control-plane hosts have no keys: there is no cluster yet", hint="kbootstrap up")
+    return {file.path: file.content for file in pki_files(pki)}
+
+
+def _foreign_keys(connections: Mapping[str, Connection]) -> dict[PurePosixPath, bytes]:
+    """Read the keys of a cluster that another tool manages, each from the first host that has it."""
+    facts = [ClusterKey(path) for path in PKI_PATHS]
+    seen = on_all(connections, lambda _name, host: read_facts(host, facts))
+    return {fact.path: one[fact] for one in reversed(seen.values()) for fact in facts if one[fact]}
 
 
 def _tar(members: Mapping[str, bytes]) -> bytes:

@@ -8,6 +8,7 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.backups import HostBackups
 from kbootstrap.facts.installed.changes import HostChanges
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_reachable
@@ -21,7 +22,8 @@ def require_configured(cluster: Cluster) -> None:
     if not cluster.settings.backup.on:
         raise InvalidInput(
             "the inventory has no recipients for backups (age public keys), so backups are not enabled",
-            hint="age-keygen -o backup.key; then in the inventory backup: {recipients: [age1…]}, and kbootstrap up",
+            hint="age-keygen -o backup.key; then in the inventory backup: {recipients: [age1…]}, and "
+            + layout_of(cluster).backup_installer,
         )
 
 

@@ -10,10 +10,12 @@ from kbootstrap.errors import CommandFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import LOCAL
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.backups.hosts import BACKUPS, etcd_hosts
+from kbootstrap.workflows.backups.install import install_backups
 from kbootstrap.workflows.backups.volumes import back_up_volumes
 from kbootstrap.workflows.hosts.leaders import leads_etcd
 from kbootstrap.workflows.hosts.parallel import on_all, raise_failures
@@ -39,6 +41,8 @@ def run_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str,
     etcd is backed up even if a volume fails. Raises the errors of `back_up_volumes` and `take_backups`.
     """
     hosts = apply_limit(cluster, limit) if limit else cluster.hosts
+    if cluster.settings.managed_by:
+        install_backups(cluster, "backup run", emit)
     with_volumes = [host for host in hosts if backs_up_volumes(cluster, host)]
     others = [host.name for host in hosts if limit and (host.is_etcd or host not in with_volumes)]
     failures, backup_ids = [], {}
@@ -75,7 +79,7 @@ def take_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str
         missing = [name for name in requested if name not in connections]
         if missing:
             raise CommandFailed(f"no backup was taken, as these etcd hosts cannot be reached: {', '.join(missing)}")
-        for name in requested or _leader(connections):
+        for name in requested or _leader(cluster, connections):
             started, error = time.monotonic(), None
             emit(PhaseStarted("backup", name))
             try:
@@ -88,8 +92,8 @@ def take_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str
     return backup_ids
 
 
-def _leader(connections: Mapping[str, Connection]) -> list[str]:
-    leads = on_all(connections, lambda _name, connection: leads_etcd(connection))
+def _leader(cluster: Cluster, connections: Mapping[str, Connection]) -> list[str]:
+    leads = on_all(connections, lambda _name, connection: leads_etcd(connection, layout_of(cluster).etcd_status))
     return [name for name, is_leader in leads.items() if is_leader] or [next(iter(connections))]
 
 

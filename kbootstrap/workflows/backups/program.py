@@ -71,9 +71,8 @@ def _run_script(
     if result.exit_code == BUSY_EXIT_CODE:
         raise Locked(result.errors.removeprefix(_ERROR_PREFIX), host=result.host, hint="wait until it has finished")
     if result.exit_code == _NOT_FOUND:
-        raise CommandFailed(
-            "the backup script is not installed on the host yet", host=result.host, hint="kbootstrap up"
-        )
+        hint = "kbootstrap up; if another tool manages the cluster: kbootstrap backup run"
+        raise CommandFailed("the backup script is not installed on the host yet", host=result.host, hint=hint)
     return result
 
 

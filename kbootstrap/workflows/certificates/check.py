@@ -5,12 +5,13 @@ The Kubernetes API is not used, so this also works on a cluster that is down bec
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 
 from kbootstrap.components.daemons import DAEMONS, credentials, issuer
-from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR, CertificateFile, CertificateFiles
+from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR, CertificateFile
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.validation.server_certificates import EXPIRY_WARNING
 from kbootstrap.pki import paths
@@ -30,7 +31,6 @@ _ROTATIONS = {**dict(zip(_CAS, ("ca", "etcd-ca", "front-proxy-ca"), strict=True)
 """The argument of `kbootstrap rotate` that replaces each CA file."""
 _ISSUERS = {path: issuer(path) for daemon in DAEMONS for path in daemon.credentials if path not in _CAS}
 """The issuing CA of each certificate and kubeconfig that kbootstrap manages."""
-_FILES = CertificateFiles()
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,10 +43,14 @@ class CheckedCertificate:
     days_left: int | None
     issuer: str
     faults: tuple[str, ...]
+    other_advice: str | None = None
+    """How to renew it, if another tool manages the cluster."""
 
     @property
     def advice(self) -> str:
         """The advice for fixing the certificate's faults."""
+        if self.other_advice:
+            return self.other_advice
         is_lost = self.days_left is None and self.path in (*_CAS, *_ISSUERS)
         return "`kbootstrap up` restores it" if is_lost else renewal_advice(self.path)
 
@@ -68,8 +72,9 @@ def check_certificates(cluster: Cluster, days: int | None) -> Certificates:
 
     A certificate needs attention if it has fewer than `days` left or, if `days` is None, if `up` would renew it.
     """
-    answers = gather_facts(cluster, lambda _host: (_FILES,))
-    files = {name: facts[_FILES] for name, facts in answers.seen.items()}
+    wanted = layout_of(cluster).certificates
+    answers = gather_facts(cluster, lambda _host: (wanted,))
+    files = {name: facts[wanted] for name, facts in answers.seen.items()}
     return Certificates(validate_certificates(cluster, files, datetime.now(UTC), days), answers.unread)
 
 
@@ -77,7 +82,8 @@ def validate_certificates(
     cluster: Cluster, files: Mapping[str, Sequence[CertificateFile]], now: datetime, days: int | None = None
 ) -> tuple[CheckedCertificate, ...]:
     """Check each host's certificates for presence, expiry and issuer. Return all of them, faulty ones first."""
-    cas = _majority_cas(files)
+    cas, layout = _majority_cas(files), layout_of(cluster)
+    known = layout.credentials({*_CAS, *_ISSUERS})
 
     def is_expiring(path: PurePosixPath, details: CertificateInfo) -> bool:
         if days is not None:
@@ -87,14 +93,14 @@ def validate_certificates(
     checked = []
     for host, file in ((host, file) for host, held in files.items() for file in held):
         found = parse_certificates(file.pem)[: 1 if file.path in _ISSUERS else None]  # without a server's chain
-        if not found and (file.pem or file.path in (*_CAS, *_ISSUERS)):
+        if not found and (file.pem or file.path in known):
             checked.append(CheckedCertificate(host, file.path, "", None, "", ("it cannot be read",)))
         for number, details in enumerate(found):
             left = days_left(details.not_after, now)
             expiry = "it has expired" if left < 0 else f"it has {left} days left"
             faults = (
                 *((expiry,) if is_expiring(file.path, details) else ()),
-                *(_issuer_faults(file, cas) if number == 0 else ()),
+                *(_issuer_faults(file, cas) if number == 0 and file.path in known else ()),
             )
             checked.append(
                 CheckedCertificate(host, file.path, describe_purpose(details.spec), left, details.issuer, faults)
@@ -102,6 +108,7 @@ def validate_certificates(
     for host, held in files.items():
         absent = credentials(cluster, cluster.host(host)) - {file.path for file in held}
         checked += [CheckedCertificate(host, path, "", None, "", ("it is missing or empty",)) for path in absent]
+    checked = [replace(one, other_advice=layout.renewal_advice(one.path)) for one in checked]
     return tuple(sorted(checked, key=lambda one: (not one.faults, one.days_left or 0, one.path, one.host)))
 
 

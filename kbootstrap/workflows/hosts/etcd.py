@@ -25,7 +25,7 @@ from kbootstrap.workflows.hosts.parallel import on_all
 
 STATUS = etcd.STATUS
 HASH = EtcdHash(STATUS.etcdctl)
-MEMBER_LIST = EtcdMembers(LOCAL_BIN / "etcdctl")
+MEMBER_LIST = EtcdMembers(STATUS.etcdctl)
 HAS_DATA = Succeeds(f"[ -d {etcd.DATA}/member ]")
 INSTALLED = Succeeds(f"[ -d {ETCD.current.parent} ]")
 """Whether kbootstrap's etcd is on the host: its binaries are installed first and removed last."""

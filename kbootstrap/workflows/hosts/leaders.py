@@ -12,6 +12,7 @@ from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.components.endpoint.keepalived import CONFIG
 from kbootstrap.engine.plan import Plan, move_hosts_last
 from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 
@@ -30,9 +31,9 @@ _HOLDS_VIP = (
 )
 
 
-def leads_etcd(connection: Connection) -> bool:
+def leads_etcd(connection: Connection, fact: EtcdStatus = STATUS) -> bool:
     """Whether the host's etcd member is the leader."""
-    status = read_facts(connection, (STATUS,))[STATUS]
+    status = read_facts(connection, (fact,))[fact]
     return status is not None and status.member == status.leader
 
 

@@ -6,30 +6,25 @@ import re
 import tarfile
 from dataclasses import replace
 from datetime import UTC, datetime
-from ipaddress import IPv4Address
 from pathlib import Path
 
 from kbootstrap.components.control_plane.backup import DIRECTORY
 from kbootstrap.components.host.hosts_file import HOSTS_FILE
-from kbootstrap.errors import CommandFailed, InvalidInput, KbootstrapError
+from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.inventory import INVENTORY_HOSTS, InventoryCopy, StoredInventory
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.grouping import named
-from kbootstrap.model.cluster import Host, Ssh
+from kbootstrap.model.cluster import Ssh
 from kbootstrap.private import private_dir
 from kbootstrap.transport.connection import Connection
-from kbootstrap.transport.ssh import connect
 from kbootstrap.workflows.archives.age import decrypt
 from kbootstrap.workflows.archives.archive import INVENTORY, MANIFEST
 from kbootstrap.workflows.archives.errors import BackupDamaged, BackupMissing, BackupUnusable
 from kbootstrap.workflows.archives.export import METADATA
-from kbootstrap.workflows.hosts.passwords import sudo_passwords
+from kbootstrap.workflows.inventory.login import log_in
 
-_DESTINATION = re.compile(r"(?:(?P<user>\w[^\s:]*)@)?(?P<host>\w[\w.-]*)(?::(?P<port>\d{1,5}))?")
-_SSH_KEYS = re.compile(r"`(user|identity_file|known_hosts|host_keys|config_file|sudo|sudo_password)(?::( [\w-]+))?`")
-"""The keys of an inventory's `ssh` section, as connection hints quote them."""
 _ARCHIVE = re.compile(r"(?P<cluster>.+?)(?:-keys(?=-\w+\.tar))?-(?P<time>\d{8}T\d{6}Z)(?:-[a-z0-9-]+)?\.tar\.age")
 """The file name of a backup, CLUSTER-TIME-HOST, or of a key export, CLUSTER-keys-TIME."""
 _ARCHIVE_HINT = "pass a backup's ID.tar.age, the directory that has it, or the file from `backup export-keys`"
@@ -37,26 +32,8 @@ _ARCHIVE_HINT = "pass a backup's ID.tar.age, the directory that has it, or the f
 
 def from_host(destination: str, ssh: Ssh) -> InventoryCopy:
     """Read the copy on the host `[user@]host[:port]`. Raises Unreachable, InvalidInput, or CommandFailed if none."""
-    match = _DESTINATION.fullmatch(destination)
-    if match is None or not 0 < int(match["port"] or ssh.port) < 2**16:
-        raise InvalidInput(f"{destination!r} is not a host", hint="write [user@]host[:port], or the path of a backup")
-    ssh = replace(ssh, user=match["user"] or ssh.user, port=int(match["port"] or ssh.port))
-    # The host's address in the cluster is unknown, and SSH does not use it.
-    host = Host(match["host"], IPv4Address(0), frozenset(), ssh, ssh_address=match["host"])
-    try:
-        connection = connect(host, sudo_password=sudo_passwords())
-    except KbootstrapError as error:
-        error.hint = error.hint and _SSH_KEYS.sub(_as_option, error.hint)
-        raise
-    try:
+    with log_in(destination, ssh, "write [user@]host[:port], or the path of a backup") as (connection, _):
         return read_copy(connection)
-    finally:
-        connection.close()
-
-
-def _as_option(key: re.Match[str]) -> str:
-    name = "sudo-password-file" if key[1] == "sudo_password" else key[1].replace("_", "-")
-    return f"`--{name}{key[2] or ''}`"
 
 
 def read_copy(connection: Connection) -> InventoryCopy:

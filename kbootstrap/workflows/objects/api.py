@@ -216,7 +216,8 @@ def cluster_api(cluster: Cluster, connections: Mapping[str, Connection]) -> Iter
                 if (connection := connections.get(host.name)) is None:
                     raise Unreachable("the host is unreachable")
                 tls = tls_context(issue_credentials(connection, CLUSTER_CA, USER, LOOPBACK))
-                port = stack.enter_context(connection.tunnel(str(host.address), cluster.settings.endpoint.port))
+                tls.check_hostname = False  # SSH has identified the host; kubeadm's certificates lack 127.0.0.1
+                port = stack.enter_context(connection.tunnel(str(host.address), cluster.apiserver_port))
                 api = ObjectApi(Api(port, tls))
                 api.send("GET", f"{COUNTED['namespaces']}/default")
             except KbootstrapError as error:

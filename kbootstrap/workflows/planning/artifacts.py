@@ -73,8 +73,13 @@ class ClusterArtifacts:
 
 
 def release_of(cluster: Cluster) -> ReleaseSet:
-    """Return the versions of Kubernetes, etcd and the other components for the cluster. Raises UnknownRelease."""
-    return load_catalogue().release(cluster.kubernetes, cluster.settings.artifacts.versions)
+    """Return the versions of Kubernetes, etcd and the other components for the cluster. Raises UnknownRelease.
+
+    A cluster that another tool manages needs only tools such as age, so it may have any version.
+    """
+    catalogue = load_catalogue()
+    version = catalogue.newest() if cluster.settings.managed_by else cluster.kubernetes
+    return catalogue.release(version, cluster.settings.artifacts.versions)
 
 
 def fetch_cluster_artifacts(
@@ -93,10 +98,11 @@ def fetch_cluster_artifacts(
     for arch, names in grouped(connections, lambda name: architecture_of(name, facts[name][Identity()].arch)).items():
         needed = needed_by([cluster.host(name) for name in names], wanted)
         artifacts[arch] = {ref.name: found for ref, found in fetch_artifacts(cluster, needed, arch, emit).items()}
+    missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
     return ClusterArtifacts(
         release=release_of(cluster),
         artifacts=artifacts,
-        packages=_fetch_packages(cluster, facts, connections, proxy, emit),
+        packages=fetch_host_packages(cluster, facts, connections, missing, emit),
         files=read_inventory_files(cluster) | read_daemon_files(cluster),
         http_proxy=proxy,
         secrets=addon_secrets(cluster),
@@ -216,16 +222,15 @@ def _read(path: Path) -> bytes:
         raise InvalidInput(f"{path}, which the inventory names, cannot be read: {error.strerror}") from error
 
 
-def _fetch_packages(
+def fetch_host_packages(
     cluster: Cluster,
     facts: Mapping[str, Facts],
     connections: Mapping[str, Connection],
-    http_proxy: ProxyConfig | None,
+    missing: Mapping[str, Sequence[str]],
     emit: Sink,
 ) -> dict[str, tuple[Artifact, ...]]:
-    """Fetch the missing packages of every host that cannot use its own package sources."""
-    settings = cluster.settings.artifacts
-    missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
+    """Fetch the `missing` packages of every host that cannot use its own package sources."""
+    settings, http_proxy = cluster.settings.artifacts, cluster_proxy(cluster)
     probed = {name: host for name, host in connections.items() if missing.get(name)}
     from_here = hosts_supplied_from_here(cluster, facts, probed, http_proxy, emit, missing)
 

@@ -12,6 +12,7 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.services import EnabledUnits, RunningServices
+from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy
 from kbootstrap.model.reference.ports import listening_ports
 from kbootstrap.workflows.preflight.finding import PreflightFinding
@@ -51,11 +52,21 @@ NGINX_IN_USE = Succeeds(disable_package_unit("nginx", NGINX).unless)
 """Whether the distribution's Nginx is in use by the user. Otherwise `up` disables it."""
 IN_CONTAINER = Succeeds("[ -e /run/systemd/container ]")
 """Whether the host is a container, which has no clock of its own to set."""
-SOFTWARE_FACTS = (Listeners(), RUNNING, AT_BOOT, STATIC_PODS, IS_MANAGED, CONTAINERD_DATA, NGINX_IN_USE, IN_CONTAINER)
+SOFTWARE_FACTS = (
+    *(Listeners(), RUNNING, AT_BOOT, STATIC_PODS, IS_FOREIGN),
+    *(IS_MANAGED, CONTAINERD_DATA, NGINX_IN_USE, IN_CONTAINER),
+)
 
 
 def check_software(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
     """Report conflicting software and a missing time service."""
+    if facts[IS_FOREIGN]:  # the other findings would advise stopping that cluster
+        hint = (
+            "to keep that cluster: `kbootstrap inventory discover HOST`, or `kbootstrap adopt` if that has begun;"
+            " to delete it, reset the host with its tool"
+        )
+        yield PreflightFinding(host.name, "services", "belongs to a cluster of kubeadm or kubespray", hint)
+        return
     yield from _taken_ports(cluster, host, facts)
     yield from _other_installations(cluster, host, facts)
     if (

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.probes import kinds
 from kbootstrap.probes.application import ProbeNamespace
 from kbootstrap.probes.samples import Track
@@ -25,12 +26,16 @@ def etcd_prefix(stage: ProbeNamespace) -> str:
 
 
 def delete_probe_objects(
-    members: Sequence[Connection], stage: ProbeNamespace, tracks: Sequence[Track], emit: Sink
+    members: Sequence[Connection],
+    stage: ProbeNamespace,
+    tracks: Sequence[Track],
+    emit: Sink,
+    program: str = OWN.etcdctl,
 ) -> None:
     """Delete the probes' ConfigMaps from etcd. On failure, report it and leave them to the namespace controller."""
     try:
         for prefix in prefixes(tracks):
-            etcdctl(members, f"del --prefix {etcd_prefix(stage)}{prefix}")
+            etcdctl(members, f"del --prefix {etcd_prefix(stage)}{prefix}", program)
     except KbootstrapError as error:
         emit(Note(f"the probes' objects are left to the namespace controller: {error}"))
 

@@ -9,10 +9,12 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane.etcd import CLIENT_PORT
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.layouts.kubeadm import ApiserverFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes.application import PREFIX, ProbeNamespace
@@ -44,13 +46,13 @@ def prefix_of(stage: ProbeNamespace) -> str:
 
 
 @contextmanager
-def grant_lease(members: Sequence[Connection], emit: Sink) -> Iterator[int]:
+def grant_lease(members: Sequence[Connection], emit: Sink, program: str = OWN.etcdctl) -> Iterator[int]:
     """Delete the etcd keys of killed probe runs, then yield a new lease's ID. The lease and its keys go on exit.
 
     The caller holds the cluster lock, so no other run is probing. Raises CommandFailed if no member responds.
     """
-    etcdctl(members, f"del --prefix /{PREFIX}-")
-    output = etcdctl(members, f"lease grant {LEASE_SECONDS}")
+    etcdctl(members, f"del --prefix /{PREFIX}-", program)
+    output = etcdctl(members, f"lease grant {LEASE_SECONDS}", program)
     granted = _GRANTED.search(output)
     if granted is None:
         raise CommandFailed("etcd did not grant a lease for the write probe's keys", output=output)
@@ -58,7 +60,7 @@ def grant_lease(members: Sequence[Connection], emit: Sink) -> Iterator[int]:
         yield int(granted[1], 16)
     finally:
         try:
-            etcdctl(members, f"lease revoke {granted[1]}")
+            etcdctl(members, f"lease revoke {granted[1]}", program)
         except KbootstrapError as error:
             emit(Note(f"the keys of {ETCD_WRITE} could not be deleted, and will expire: {error}"))
 
@@ -77,6 +79,16 @@ def write_targets(cluster: Cluster, routes: Routes, hurt: Collection[str]) -> li
 def credentials(connection: Connection) -> Credentials:
     """Issue a client certificate with the etcd CA on a control-plane host. Raises CommandFailed."""
     return issue_credentials(connection, ETCD_CA, CLIENT, SERVER_NAME)
+
+
+def apiserver_credentials(connection: Connection) -> Credentials:
+    """Read the client certificate of another tool's apiserver: the key of its etcd CA may be on no such host."""
+    files = [ApiserverFile(f"etcd-{name}file") for name in ("ca", "cert", "key")]
+    seen = read_facts(connection, files)
+    ca, certificate, key = (seen[file].decode() for file in files)
+    if not (ca and certificate and key):
+        raise CommandFailed("the apiserver's client certificate for etcd cannot be read", host=connection.name)
+    return Credentials(SERVER_NAME, ca, certificate, key)
 
 
 def probe(targets: Sequence[Target], client: Credentials, stage: ProbeNamespace, lease: int, rate: float) -> Probe:
@@ -102,10 +114,10 @@ def member_connections(
     return [connections[member.name] for member in members if member.name in connections]
 
 
-def etcdctl(members: Sequence[Connection], arguments: str) -> str:
+def etcdctl(members: Sequence[Connection], arguments: str, program: str = OWN.etcdctl) -> str:
     """Try etcdctl on each member and return the first successful output. Else raise the last member's error."""
     *others, last = members
-    command = f"{LOCAL_BIN}/etcdctl --command-timeout={COMMAND_SECONDS:.0f}s {arguments}"
+    command = f"{program} --command-timeout={COMMAND_SECONDS:.0f}s {arguments}"
     for member in others:
         try:
             return member.run(command, timeout=2 * COMMAND_SECONDS).require().text

@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.components.node.images import CTR, IMPORT
 from kbootstrap.engine.delivery import serve_artifacts
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Sink
@@ -26,7 +25,8 @@ if {ctr} images list --quiet name=={reference} | grep -q .; then exit 0; fi
 dir=$(mktemp -d -p /var/tmp)
 trap 'rm -rf "$dir"' EXIT
 fetch {sha256} "$dir/image.tar"
-{import_} "$dir/image.tar" >/dev/null
+# containerd 1.6, which another tool may have installed, has no --local.
+{ctr} images import --local "$dir/image.tar" >/dev/null || {ctr} images import "$dir/image.tar" >/dev/null
 {ctr} images list --quiet name=={reference} | grep -q .
 """
 
@@ -44,7 +44,9 @@ class Image:
         artifact = self.artifacts.get(connection.name)
         if artifact is None or self.fetch is None:
             return
-        script = _SCRIPT.format(ctr=CTR, import_=IMPORT, reference=shlex.quote(self.reference), sha256=artifact.sha256)
+        script = _SCRIPT.format(
+            ctr="ctr --namespace k8s.io", reference=shlex.quote(self.reference), sha256=artifact.sha256
+        )
         fetch = self.fetch(connection, (artifact.sha256,))
         connection.run_script(f"{fetch}\n{script}", timeout=IMPORT_SECONDS * connection.scale).require(
             f"the test image {self.reference} could not be imported into containerd",

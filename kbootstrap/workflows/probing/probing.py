@@ -10,6 +10,7 @@ from pathlib import Path
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.api import NODES
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import cluster_wide_controllers
 from kbootstrap.model.sections.applications import HTTP_PORT
@@ -243,9 +244,10 @@ def _etcd_probe(
     """Yield the probe that writes directly to etcd, if a member stays reachable throughout."""
     cluster, connections = routes.cluster, routes.connections
     if targets := etcd_writes.write_targets(cluster, routes, hurt):
-        client = etcd_writes.credentials(_control_plane(cluster, connections))
+        credentials = etcd_writes.apiserver_credentials if cluster.settings.managed_by else etcd_writes.credentials
+        client = credentials(_control_plane(cluster, connections))
         members = etcd_writes.member_connections(cluster, connections, hurt)
-        lease = routes.stack.enter_context(etcd_writes.grant_lease(members, emit))
+        lease = routes.stack.enter_context(etcd_writes.grant_lease(members, emit, layout_of(cluster).etcdctl))
         probe = etcd_writes.probe(targets, client, stage, lease, settings.etcd_rate or settings.rate)
         yield replace(probe, throttled=not settings.etcd_rate)
 
@@ -254,7 +256,7 @@ def _delete_writes(
     routes: Routes, hurt: Collection[str], stage: ProbeNamespace, recording: Recording, emit: Sink
 ) -> None:
     if members := etcd_writes.member_connections(routes.cluster, routes.connections, hurt):
-        delete_probe_objects(members, stage, recording.samples().tracks, emit)
+        delete_probe_objects(members, stage, recording.samples().tracks, emit, layout_of(routes.cluster).etcdctl)
 
 
 def _read_back(recording: Recording, api: Api, readers: Mapping[str, Reader], stage: ProbeNamespace) -> None:

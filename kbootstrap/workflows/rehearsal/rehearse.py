@@ -12,13 +12,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from kbootstrap.components.binaries import LOCAL_BIN
-from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.formats import to_value
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
@@ -109,15 +108,15 @@ def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtc
 
     Return whether they were compared. Raises Unproven if they differ.
     """
-    reason = "no etcd member of the backup's cluster responds"
+    reason, layout = "no etcd member of the backup's cluster responds", layout_of(cluster)
     with reported_phase(emit, "compare"), connect_reachable(cluster, cluster.etcd_members) as (connections, _):
         for connection in connections.values():
-            status = read_facts(connection, (STATUS,))[STATUS]
+            status = read_facts(connection, (layout.etcd_status,))[layout.etcd_status]
             if status is None or f"{status.cluster:x}" != backup.archive.manifest.cluster_id:
                 continue
             try:
                 replayed = partial(etcd.member.run_etcdctl, etcd.scratch)
-                require_same_keys(replayed, partial(_run_etcdctl, connection), backup.revision)
+                require_same_keys(replayed, partial(_run_etcdctl, connection, layout.etcdctl), backup.revision)
             except CommandFailed as error:
                 reason = "it has compacted that revision" if "compacted" in (error.output or "") else error.message
             else:
@@ -126,6 +125,6 @@ def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtc
     return False
 
 
-def _run_etcdctl(connection: Connection, *arguments: str) -> str:
-    words = (LOCAL_BIN / "etcdctl", f"--command-timeout={COMMAND_SECONDS:.0f}s", *arguments, "--write-out=json")
-    return connection.run(" ".join(map(quote, words)), timeout=2 * COMMAND_SECONDS).require("etcd cannot be read").text
+def _run_etcdctl(connection: Connection, etcdctl: str, *arguments: str) -> str:
+    words = " ".join(map(quote, (f"--command-timeout={COMMAND_SECONDS:.0f}s", *arguments, "--write-out=json")))
+    return connection.run(f"{etcdctl} {words}", timeout=2 * COMMAND_SECONDS).require("etcd cannot be read").text

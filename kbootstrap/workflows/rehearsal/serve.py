@@ -3,13 +3,17 @@
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
+from kbootstrap.pki.create import ETCD_CA
+from kbootstrap.pki.issue import create_ca
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.backup_keys import backup_pki
 from kbootstrap.workflows.archives.errors import Unproven
@@ -52,7 +56,12 @@ def scratch_etcd(cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | Non
 
     `on` names the host to run it on; the default is this machine, or a control-plane host if it cannot run here.
     """
-    manifest, pki = backup.archive.manifest, backup_pki(backup.archive.keys, cluster.name)
+    manifest, keys = backup.archive.manifest, backup.archive.keys
+    if cluster.settings.managed_by and paths.ETCD_CA_KEY not in keys:
+        # The CA of an external etcd may be kept elsewhere. No data depends on it.
+        ca = create_ca(ETCD_CA, cluster.name, datetime.now(UTC), 1)
+        keys = {**keys, paths.ETCD_CA_CERTIFICATE: ca.certificate, paths.ETCD_CA_KEY: ca.key}
+    pki = backup_pki(keys, cluster.name)
     with ExitStack() as stack:
         with reported_phase(emit, "programs"):
             scratch, binaries = _open_scratch(stack, cluster, on, manifest, emit)

@@ -9,8 +9,11 @@ from kbootstrap.engine.lock import hold_lock
 from kbootstrap.engine.plan import HostSteps, Plan, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.runner import Runner
+from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.grouping import named
+from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import quote
@@ -77,8 +80,15 @@ def plan_reset(
     """Plan a reset of hosts that are already connected and locked."""
     steps = {name: _steps(playbook, cluster, cluster.host(name), removal) for name in connections}
     is_managed = managed_host_guard(removal)
-    seen = on_all(connections, lambda name, host: read_facts(host, (is_managed, *needed_facts(steps[name]))))
+    seen = on_all(
+        connections, lambda name, host: read_facts(host, (is_managed, IS_FOREIGN, *needed_facts(steps[name])))
+    )
     managed = {name: wanted for name, wanted in steps.items() if seen[name][is_managed]}
+    if foreign := [name for name in managed if seen[name][IS_FOREIGN]]:  # backups and drills leave files on them
+        raise PreflightFailed(
+            f"kubeadm or kubespray has installed {named(foreign)}; nothing was changed",
+            hint="reset these hosts with that tool; if an adoption has begun, first run `kbootstrap adopt --undo`",
+        )
     plan = make_plan(playbook, managed, seen)
     return PreparedReset(cluster, connections, plan, tuple(name for name in steps if name not in managed), run)
 

@@ -8,12 +8,11 @@ from typing import Any
 
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.components import disks
-from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts, read_facts
-from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.transport.connection import Connection
@@ -27,7 +26,7 @@ from kbootstrap.workflows.restore.steps import STAGE
 SPARE_BYTES = 256 * 2**20
 """Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""
 
-STATUS = EtcdStatus(LOCAL_BIN / "etcdctl")
+STATUS = OWN.etcd_status
 SPACES = {path: DiskSpace(PurePosixPath(path)) for path in (etcd.DATA, STAGE)}
 
 ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, *SPACES.values(), *RECORD_FACTS)

@@ -12,6 +12,7 @@ from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
 from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
 from kbootstrap.facts.network.proxies import RECOVERING
+from kbootstrap.layouts.catalogue import LAYOUTS
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.certificates.check import renewal_advice
@@ -19,6 +20,7 @@ from kbootstrap.workflows.converge.member_hints import removal_hint, role_change
 from kbootstrap.workflows.converge.versions import kubelet_versions
 from kbootstrap.workflows.history import CUT_SHORT
 from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags
+from kbootstrap.workflows.status.foreign_diagnosis import unready_daemon_sets, with_working_advice
 from kbootstrap.workflows.status.host_diagnosis import (
     broken_hosts,
     drifted_files,
@@ -44,7 +46,7 @@ def diagnose(status: Status, settings: Settings) -> list[HealthProblem]:
 def failures(status: Status, settings: Settings) -> list[HealthProblem]:
     """Return the problems that break something now. Failed DNS queries are included only if no cause is known."""
     causes = _collect((*_DEGRADING, broken_hosts, _dns), status, settings)
-    others = _collect((_api_services, _addons, _charts), status, settings)
+    others = _collect((_api_services, _addons, _charts, unready_daemon_sets), status, settings)
     return [*(causes or _collect((failed_queries,), status, settings)), *others, *_in_maintenance(status)]
 
 
@@ -64,7 +66,7 @@ def etcd_problems(status: Status, settings: Settings) -> list[HealthProblem]:
 def _collect(sources: Iterable[_Source], status: Status, settings: Settings) -> list[HealthProblem]:
     """Return the sources' problems, except those of hosts in maintenance, where anything may be stopped."""
     found = (problem for source in sources for problem in source(status, settings))
-    return [problem for problem in found if problem.where not in status.maintenance]
+    return [with_working_advice(one, settings) for one in found if one.where not in status.maintenance]
 
 
 def _in_maintenance(status: Status) -> Iterator[HealthProblem]:
@@ -241,11 +243,12 @@ def _charts(status: Status, _: Settings) -> Iterator[HealthProblem]:
             )
 
 
-def _certificates(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def _certificates(status: Status, settings: Settings) -> Iterator[HealthProblem]:
     for host, first in status.due_certificates.items():
         left = first.days_left(status.seen_at)
         what = "has expired" if left < 0 else f"expires in {left} days"
-        yield HealthProblem(host, f"the certificate {first.path} {what}", renewal_advice(first.path))
+        advice = LAYOUTS[settings.managed_by].renewal_advice(first.path) or renewal_advice(first.path)
+        yield HealthProblem(host, f"the certificate {first.path} {what}", advice)
     if (last := status.renewal) is None:
         return
     run, log = f"{last.at:%Y-%m-%d %H:%M} UTC, {last.who}", "on that machine: journalctl -u 'kbootstrap-certs-*'"

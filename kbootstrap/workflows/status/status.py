@@ -7,7 +7,6 @@ from functools import cached_property
 from statistics import median
 from typing import Any
 
-from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
@@ -16,9 +15,9 @@ from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import LockOwner, parse_owner_file
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.installed.certificates import CertificateFiles, Expiry, by_expiry
+from kbootstrap.facts.installed.certificates import Expiry, by_expiry
 from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
-from kbootstrap.facts.installed.etcd import EtcdMembers, MemberStatus
+from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, newest_record
 from kbootstrap.facts.installed.renewal import LastRenewal, Renewal
@@ -32,6 +31,7 @@ from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.facts.system.updates import Updates
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.policy.membership import divergent_hosts
 from kbootstrap.model.sections.addons import enabled_addons
@@ -54,6 +54,7 @@ from kbootstrap.workflows.status.balancing import (
     unused_apiservers,
     unused_by_directors,
 )
+from kbootstrap.workflows.status.foreign import ForeignChecks, foreign_checks, foreign_facts
 from kbootstrap.workflows.status.problem import RESTORE_FILES
 from kbootstrap.workflows.status.runtime import HostRuntime, Runtime, runtime, runtime_facts
 
@@ -61,8 +62,6 @@ _JOURNAL = LastLines(HOST_JOURNAL, 100)
 """The start and end entries of recent runs: enough for two suites of drills."""
 _LOCK = LockOwnerFile(OWNER_FILE)
 _NODES = ApiState()
-_ETCD_LIST = EtcdMembers(LOCAL_BIN / "etcdctl", local_view=True)
-_CERTIFICATES = CertificateFiles()
 _RENEWAL = LastRenewal()
 _DRILL = DrillMarkerFile()
 _REBOOT = RebootDue()
@@ -164,6 +163,8 @@ class Status:
     """The pending OS updates of each host; empty if they were not read."""
     reboot_reasons: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Why installed updates need a reboot, for each host that needs one."""
+    foreign: ForeignChecks | None = None
+    """What replaces the runtime checks in a cluster that another tool manages."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
@@ -202,13 +203,15 @@ class Status:
 
 def read_status(cluster: Cluster) -> Status:
     """Read the status in one round trip per reachable host. Never raises because of the cluster's state."""
-    responses = gather_facts(cluster, lambda host: (*all_facts(cluster, host), _UPDATES))
+    updates = () if cluster.settings.managed_by else (_UPDATES,)
+    responses = gather_facts(cluster, lambda host: (*all_facts(cluster, host), *updates))
     return build_full_status(cluster, responses.seen, responses.unread, datetime.now(UTC))
 
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_full_status` needs from a host."""
-    return (*status_facts(cluster, host), *runtime_facts(cluster, host))
+    more = foreign_facts if cluster.settings.managed_by else runtime_facts
+    return (*status_facts(cluster, host), *more(cluster, host))
 
 
 def build_full_status(
@@ -216,6 +219,8 @@ def build_full_status(
 ) -> Status:
     """Build the cluster's status, including the runtime checks."""
     status = build_status(cluster, seen, unreachable, now)
+    if cluster.settings.managed_by:
+        return replace(status, foreign=foreign_checks(cluster, seen), reboot_reasons={})
     return replace(status, runtime=runtime(cluster, seen, status.api))
 
 
@@ -232,9 +237,10 @@ def read_basic_status(
 
 def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_status` needs from a host: all of `status` except the runtime checks."""
-    found: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, _CERTIFICATES, _RENEWAL]
-    found += [] if is_director(cluster, host) else [_endpoint(cluster, host)]
-    found += [UnitState(unit) for unit in expected_units(cluster, host)]
+    layout = layout_of(cluster)
+    found: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, layout.certificates, _RENEWAL]
+    found += [_endpoint(cluster, host)] if _can_query_endpoint(cluster, host) else []
+    found += map(layout.state, expected_units(cluster, host))
     found += balancing_facts(cluster, host)
     found += [] if host.is_only_worker else [MAINTENANCE]
     found += [LastVolumeRun()] if backs_up_volumes(cluster, host) else []
@@ -243,10 +249,16 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         found += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
         found += [RELEASES] if cluster.settings.charts else []
     if host.is_etcd:
-        found += [etcd.STATUS, _ETCD_LIST, _ETCD_DISK]
+        found += [layout.etcd_status, layout.etcd_members, _ETCD_DISK]
         found += [BACKUPS] if cluster.settings.backup.on else []
         found += [CHANGES] if cluster.settings.backup.continuous else []
     return found
+
+
+def _can_query_endpoint(cluster: Cluster, host: Host) -> bool:
+    """Whether the host has a route to the endpoint, and the cluster's CA certificate."""
+    is_for_nodes = cluster.settings.managed_by or cluster.settings.endpoint.mode == "local"
+    return host.is_node or not (is_for_nodes or is_director(cluster, host))
 
 
 def _endpoint(cluster: Cluster, host: Host) -> Health:
@@ -263,14 +275,14 @@ def build_status(
     """Build the cluster's status from the facts of the hosts that responded."""
     views = (facts[_NODES] for name, facts in seen.items() if cluster.host(name).is_control_plane)
     api = next(filter(None, views), None)
-    vip = cluster.settings.endpoint.vip
+    vip, layout = cluster.settings.endpoint.vip, layout_of(cluster)
     forwarding = ipvs_entries(cluster, seen)
     runs = merge_runs(entry for facts in seen.values() for entry in parse_entries(facts[_JOURNAL]))
     locks = [note[1] for facts in seen.values() if (note := parse_owner_file(facts[_LOCK])) is not None]
-    expiries = {name: by_expiry(facts[_CERTIFICATES]) for name, facts in seen.items()}
+    expiries = {name: by_expiry(facts[layout.certificates]) for name, facts in seen.items()}
     renewals = [renewal for facts in seen.values() if (renewal := facts.get(_RENEWAL, None))]
     etcd_facts = {host.name: seen[host.name] for host in cluster.etcd_members if host.name in seen}
-    members = {name: facts[etcd.STATUS] for name, facts in etcd_facts.items()}
+    members = {name: facts[layout.etcd_status] for name, facts in etcd_facts.items()}
     backups = {name: facts[BACKUPS] for name, facts in etcd_facts.items() if cluster.settings.backup.on}
     changes = {name: facts[CHANGES] for name, facts in etcd_facts.items() if cluster.settings.backup.continuous}
     volumes = {name: run for name, facts in seen.items() if (run := facts.get(LastVolumeRun(), None))}
@@ -294,7 +306,7 @@ def build_status(
         forwarding=forwarding,
         members={host.name: members.get(host.name) for host in cluster.etcd_members},
         stale_member_lists=divergent_hosts(
-            {name: [member.id for member in facts[_ETCD_LIST]] for name, facts in etcd_facts.items()}
+            {name: [member.id for member in facts[layout.etcd_members]] for name, facts in etcd_facts.items()}
         ),
         disks={name: facts[_ETCD_DISK] for name, facts in etcd_facts.items()},
         daemons=tuple(_daemon_states(cluster, seen, api)),
@@ -362,10 +374,11 @@ def _charts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, str]:
 
 
 def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str, ...]:
+    layout = layout_of(cluster)
     views = {
-        name: (member, facts[_ETCD_LIST] if member.leader == member.member else ())
+        name: (member, facts[layout.etcd_members] if member.leader == member.member else ())
         for name, facts in etcd_facts.items()
-        if (member := facts[etcd.STATUS])
+        if (member := facts[layout.etcd_status])
     }
     urls = {url for member in current_list(cluster, views) for url in member.peer_urls}
     return tuple(host.name for host in cluster.etcd_members if urls and etcd.peer_url(host) not in urls)
@@ -373,7 +386,7 @@ def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str
 
 def _endpoint_state(cluster: Cluster, seen: Mapping[str, Facts]) -> Endpoint:
     queried = (cluster.host(name) for name in seen)
-    responses = {h.name: seen[h.name][_endpoint(cluster, h)] for h in queried if not is_director(cluster, h)}
+    responses = {h.name: seen[h.name][_endpoint(cluster, h)] for h in queried if _can_query_endpoint(cluster, h)}
     times = [response.seconds for response in responses.values() if response.ok]
     return Endpoint(
         address=f"{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
@@ -398,14 +411,13 @@ def _daemon_states(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | N
                 continue
             facts = seen[host.name]
             leads = bool(holder) and holder == facts[Identity()].hostname
-            yield DaemonStatus(
-                host.name, unit, facts[UnitState(unit)].active, facts[_health_checks(cluster, host)[unit]], leads
-            )
+            state, health = facts[layout_of(cluster).state(unit)], facts[_health_checks(cluster, host)[unit]]
+            yield DaemonStatus(host.name, unit, state.active, health, leads)
 
 
 def _stopped_units(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[StoppedUnit]:
     for name, facts in seen.items():
         for unit in expected_units(cluster, cluster.host(name)):
-            state = facts[UnitState(unit)]
+            state = facts[layout_of(cluster).state(unit)]
             if state.active != "active":
                 yield StoppedUnit(name, unit, f"{state.active} ({state.sub})" if state.loaded else "not installed")

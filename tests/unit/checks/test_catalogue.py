@@ -96,7 +96,7 @@ def test_a_small_lag_is_tolerated(binaries: Path) -> None:
         (WITH_A_LEARNER, "4 of 3 members, 1 learners, 0 raft entries apart"),
         (WITH_A_LEARNER.split("\n", 1)[1], "3 of 3 members, 1 learners, 0 raft entries apart"),
         (ONE_UNREACHABLE, "2 of 3 members, 0 learners, 4 raft entries apart"),
-        (OF_ETCD_3_5, "0 of 3 members, 0 learners, 0 raft entries apart"),
+        (OF_ETCD_3_5, "1 of 3 members, 0 learners, 0 raft entries apart"),
         ("", "0 of 3 members, 0 learners, 0 raft entries apart"),
     ],
 )

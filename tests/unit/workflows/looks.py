@@ -22,6 +22,7 @@ from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.services import EnabledUnits, RunningServices, Service
 from kbootstrap.facts.system.swap import SwapAtBoot
 from kbootstrap.facts.system.sysctls import SysctlSettings
+from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.model.versions import Version
@@ -76,7 +77,7 @@ def identity(host: Host) -> HostIdentity:
 
 
 FREE_SPACE = FileSystem("/", 100 * GB, 50 * GB, 1_000_000, read_only=False, occupied=False)
-GOOD_GUARDS = {STATIC_PODS: False, IS_MANAGED: False, IN_CONTAINER: False}
+GOOD_GUARDS = {IS_FOREIGN: False, STATIC_PODS: False, IS_MANAGED: False, IN_CONTAINER: False}
 
 
 def facts(cluster: Cluster, host: Host, changed: Mapping[Fact[Any], object] | None = None, **overrides: Any) -> Facts:

@@ -1,7 +1,10 @@
 """Consistency across hosts: the same CAs, the same control-plane keys, and clocks that agree."""
 
+from pathlib import PurePosixPath
+
 import pytest
 
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
 from kbootstrap.verify.support.fanout import HostGroup
@@ -12,14 +15,17 @@ SHARED = (paths.CA_KEY, paths.ETCD_CA_KEY, paths.FRONT_PROXY_CA_KEY, paths.SERVI
 
 
 @pytest.mark.parametrize("path", CAS, ids=str)
-def test_authority(hosts: HostGroup, path: object) -> None:
+def test_authority(hosts: HostGroup, cluster: Cluster, path: PurePosixPath) -> None:
     """All hosts trust the same CA."""
-    assert differing(hosts.run(f"sha256sum <{path}")) == {}, f"{path} differs on these hosts, or cannot be read"
+    _require_known(cluster, path)
+    names = [host.name for host in cluster.hosts if host.is_node or not cluster.settings.managed_by]
+    assert differing(hosts.run(f"sha256sum <{path}", names)) == {}, f"{path} differs on these hosts, or cannot be read"
 
 
 @pytest.mark.parametrize("path", SHARED, ids=str)
-def test_shared_key(hosts: HostGroup, cluster: Cluster, path: object) -> None:
+def test_shared_key(hosts: HostGroup, cluster: Cluster, path: PurePosixPath) -> None:
     """All control-plane hosts have the same CA or service account private key."""
+    _require_known(cluster, path)
     control_planes = {host.name for host in cluster.control_planes}
     digests = hosts.run(f"sha256sum <{path}", control_planes)
     assert sorted(differing(digests)) == [], f"{path} differs on these hosts, or cannot be read"
@@ -30,3 +36,8 @@ def test_clocks(hosts: HostGroup, cluster: Cluster) -> None:
     spread = hosts.clock_spread()
     limit = cluster.settings.host.max_clock_skew_seconds
     assert spread <= limit, "clock skew (seconds); etcd warns at 1 s, and certificates and leases are affected"
+
+
+def _require_known(cluster: Cluster, path: PurePosixPath) -> None:
+    if not layout_of(cluster).credentials({path}):
+        pytest.skip(f"{cluster.settings.managed_by} may keep this file elsewhere")

@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support import waiting
 from kbootstrap.verify.support.fanout import HostGroup
@@ -19,7 +20,7 @@ def test_leader(api: Kube, hosts: HostGroup, cluster: Cluster, daemon: str) -> N
     """One control-plane host is the leader and renews its lease."""
     # The lease holds the leader's hostname at startup, which may differ from the inventory and may not be unique.
     query = (
-        f"/usr/local/bin/kubectl --request-timeout={cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}s"
+        f"{layout_of(cluster).kubectl} --request-timeout={cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}s"
         f" --server=https://127.0.0.1:{PORTS[daemon]} --insecure-skip-tls-verify get --raw /metrics"
         " | grep --count '^leader_election_master_status{.*} 1$' || :"
     )

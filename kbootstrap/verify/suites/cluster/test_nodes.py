@@ -41,7 +41,10 @@ def test_version(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None
     """The node's kubelet version matches the inventory."""
     info = _node(nodes, node)["status"]["nodeInfo"]
     assert info["kubeletVersion"] == f"v{cluster.kubernetes}", "kubelet has the wrong version"
-    assert info["containerRuntimeVersion"].partition(":")[0] == "containerd", "the node has the wrong container runtime"
+    if not cluster.settings.managed_by:
+        assert info["containerRuntimeVersion"].partition(":")[0] == "containerd", (
+            "the node has the wrong container runtime"
+        )
 
 
 def test_address(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:
@@ -51,6 +54,7 @@ def test_address(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None
     assert found == comma_list(cluster.node_addresses(node)), "logs and exec use this address"
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_labels(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:
     """The node has its labels, and none that were removed from the inventory."""
     wanted, actual = labels_of(cluster, node), node_metadata(_node(nodes, node))
@@ -61,6 +65,7 @@ def test_labels(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None:
     assert actual.obsolete_labels(wanted) == [], "labels that the inventory no longer has: kbootstrap up"
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_taints(nodes: dict[str, Object], node: Host) -> None:
     """The node has its taints, and none that were removed from the inventory; other taints are ignored."""
     wanted, actual = taints(node), node_metadata(_node(nodes, node))
@@ -72,6 +77,8 @@ def test_pod_ranges(nodes: dict[str, Object], cluster: Cluster) -> None:
     """Every node has its own pod CIDR."""
     cidrs = {name: node["spec"].get("podCIDR", "") for name, node in nodes.items()}
     without = {name for name, network in cidrs.items() if not network}
+    if cluster.settings.managed_by and without == set(nodes):
+        pytest.skip("the pod network assigns addresses itself")
     assert without == set(), "nodes without a pod CIDR"
     assert len(set(cidrs.values())) == len(nodes), f"nodes share a pod CIDR: {cidrs}"
     pods = cluster.settings.network.pods
@@ -84,8 +91,9 @@ def test_dns(api: Kube, cluster: Cluster) -> None:
     deployment = api.get("/apis/apps/v1/namespaces/kube-system/deployments/coredns")
     wanted, ready = deployment["spec"]["replicas"], deployment["status"].get("readyReplicas", 0)
     assert ready == wanted, "ready CoreDNS pods; kubectl -n kube-system describe deployment/coredns"
-    service = api.get("/api/v1/namespaces/kube-system/services/kube-dns")
-    assert service["spec"]["clusterIP"] == str(cluster.dns_addresses[0]), "pods use a different DNS address"
+    if not cluster.settings.managed_by:  # kubespray's Service has another name and address
+        service = api.get("/api/v1/namespaces/kube-system/services/kube-dns")
+        assert service["spec"]["clusterIP"] == str(cluster.dns_addresses[0]), "pods use a different DNS address"
     former = {str(address) for address in cluster.dns_addresses[1:]}
     extra_services = (
         api.items("/api/v1/namespaces/kube-system/services", labelSelector=MIGRATION_LABEL) if former else []

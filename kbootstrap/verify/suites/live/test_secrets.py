@@ -12,6 +12,7 @@ ENCRYPTED = "k8s:enc:"
 """The prefix of a stored value with any provider but `identity`."""
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_encryption_at_rest(stage: Sandbox, hosts: HostGroup, cluster: Cluster) -> None:
     """A Secret that was written through the API is not readable in etcd."""
     if cluster.settings.kube_apiserver.encryption == "none":
@@ -23,6 +24,7 @@ def test_encryption_at_rest(stage: Sandbox, hosts: HostGroup, cluster: Cluster) 
     assert list(read.values()) == [ENCRYPTED], "the prefix of the value in etcd"
 
 
+@pytest.mark.usefixtures("own_cluster")
 def test_audit_log(stage: Sandbox, hosts: HostGroup, cluster: Cluster) -> None:
     """The requests of the live checks appear in an apiserver's audit log."""
     if cluster.settings.kube_apiserver.audit_log_days == 0:

@@ -25,7 +25,8 @@ def _no_downloads(monkeypatch: pytest.MonkeyPatch) -> None:
         return {ref: Artifact(ref, f"{ref.name}-{settings.arch}", 1, Path()) for ref in wanted}
 
     monkeypatch.setattr(artifacts, "get_artifacts", get)
-    monkeypatch.setattr(artifacts, "_fetch_packages", lambda *_: {})
+    monkeypatch.setattr(artifacts, "fetch_host_packages", lambda *_: {})
+    monkeypatch.setattr(artifacts, "missing_packages", lambda *_: [])
 
 
 def fetch(**machines: str) -> artifacts.ClusterArtifacts:

@@ -22,6 +22,7 @@ from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Interface, Route
 from kbootstrap.facts.system.services import Service
 from kbootstrap.facts.system.swap import SwapAtBoot
+from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.sections.network import Network
 from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Settings
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
@@ -496,3 +497,9 @@ def test_following_the_resolver_hint_clears_the_warning() -> None:
     assert "kubelet: {config: {resolvConf: PATH}}" in str(warning.hint)
     notes = cluster(Settings(endpoint=Endpoint(vip=VIP), kubelet=Kubelet(config={"resolvConf": "/etc/pods.conf"})))
     assert warnings(notes, initial_facts(notes, w1=host_facts(notes, "w1", {Resolver(): LOOPBACK}))) == []
+
+
+def test_a_host_of_kubeadm_gets_no_advice_to_stop_its_cluster() -> None:
+    [problem] = errors_of("cp1", {IS_FOREIGN: True, STATIC_PODS: True})
+    assert "inventory discover" in problem.hint
+    assert "kubeadm reset" not in problem.hint

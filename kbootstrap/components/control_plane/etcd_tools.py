@@ -1,0 +1,26 @@
+"""etcdctl and etcdutl for the backup script, on the etcd hosts of a cluster that another tool manages."""
+
+from kbootstrap.components.binaries import LIBEXEC, OPT, Binaries
+from kbootstrap.components.context import HostContext
+from kbootstrap.components.host.system import CONFIG_DIR
+from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.layouts.kubeadm import FUNCTIONS
+from kbootstrap.render.renderer import render_file
+from kbootstrap.steps.file import Directory, File
+from kbootstrap.steps.step import Step
+
+ETCDCTL = LIBEXEC / "etcdctl"
+ETCDUTL = LIBEXEC / "etcdutl"
+FALLBACK = Binaries("etcdutl", ("etcdutl",))
+"""For etcd images that lack etcdutl, as those of registry.k8s.io long did."""
+
+
+def etcd_tools(ctx: HostContext) -> list[Step]:
+    """Install scripts that run the tools of the member's own version, which the other tool may change at any time."""
+    etcdctl = f'#!/bin/sh\n# Written by kbootstrap.\n{FUNCTIONS}run_etcdctl "$@"\n'
+    return [
+        *map(Directory, (CONFIG_DIR, STATE_DIR, OPT, LIBEXEC)),
+        *FALLBACK.install(ctx),
+        File(ETCDCTL, etcdctl.encode(), 0o755),
+        File(ETCDUTL, render_file("etcd/etcdutl.sh.j2", functions=FUNCTIONS, fallback=FALLBACK.path()), 0o755),
+    ]

@@ -1,0 +1,1 @@
+"""How a cluster is installed on its hosts: by kbootstrap, kubeadm or kubespray."""

@@ -1,0 +1,171 @@
+"""The layout of kubeadm: static pods, and an etcd that is a static pod or a systemd unit. kubespray builds on it.
+
+Such hosts have no configured etcdctl, and their keys may be anywhere. Both are found through the running processes.
+"""
+
+import base64
+import shlex
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from importlib.resources import files
+from pathlib import PurePosixPath
+from typing import Self
+
+from kbootstrap.facts.fact import CommandFact, Fact
+from kbootstrap.facts.installed.certificates import CertificateFiles
+from kbootstrap.facts.installed.etcd import EtcdMembers
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF, KUBELET_CONF
+from kbootstrap.facts.system.units import UnitState, UnitStatus
+from kbootstrap.layouts.layout import Layout
+from kbootstrap.pki import paths
+
+FUNCTIONS = files(__package__).joinpath("kubeadm.sh").read_text(encoding="utf-8")
+MANIFESTS = paths.KUBERNETES / "manifests"
+STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
+KUBELET_PKI = PurePosixPath("/var/lib/kubelet/pki")
+ETCD_DATA = f"$(sh -c {shlex.quote(FUNCTIONS + 'option $(etcd_process) data-dir')})"
+"""A shell expression for the data directory of the running etcd member."""
+
+_KUBECONFIGS = ("admin", "super-admin", "controller-manager", "scheduler", "kubelet")
+_CERTIFICATES = (paths.PKI, KUBELET_PKI, *(paths.KUBERNETES / f"{name}.conf" for name in _KUBECONFIGS))
+"""Not all of /etc/kubernetes: every `kubeadm upgrade` leaves copies there."""
+_KUBESPRAY_ETCD = PurePosixPath("/etc/ssl/etcd/ssl")
+_UNITS = ("kubelet.service", "etcd-backup.timer", "etcd-backup-changes.service")
+
+
+def _pod(unit: str) -> str:
+    return unit.removesuffix(".service")
+
+
+def _processes(name: str) -> str:
+    return "etcd_process" if name == "etcd" else f"processes {name}"
+
+
+@dataclass(frozen=True, slots=True)
+class DaemonProcess(Fact[UnitStatus]):
+    """The state of a control-plane daemon, from its process. It is not loaded if it has no manifest or unit either."""
+
+    name: str
+
+    @classmethod
+    def script(cls, facts: Sequence[Self]) -> str:
+        return FUNCTIONS + "\n".join(
+            f'if [ -n "$({_processes(fact.name)})" ]; then echo active;'
+            f" elif [ -e {MANIFESTS}/{fact.name}.yaml ] || systemctl cat {fact.name}.service >/dev/null;"
+            " then echo inactive; else echo absent; fi"
+            for fact in facts
+        )
+
+    @classmethod
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, UnitStatus]:
+        return {
+            fact: UnitStatus(
+                state != "absent", "active" if state == "active" else "inactive", "dead", "", False, "", ""
+            )
+            for fact, state in zip(facts, output.decode().split(), strict=True)
+        }
+
+
+class _FileContent(CommandFact[bytes]):
+    """The base of facts whose command calls FUNCTIONS and prints a file in base64. Empty if there is no such file."""
+
+    @classmethod
+    def script(cls, facts: Sequence[Self]) -> str:
+        return FUNCTIONS + super().script(facts)
+
+    def value(self, output: bytes) -> bytes:
+        return base64.b64decode(output)
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterKey(_FileContent):
+    """The key file that has `path` in kbootstrap's layout."""
+
+    path: PurePosixPath
+
+    @property
+    def command(self) -> str:
+        return f"cluster_key {self.path} | base64"
+
+
+@dataclass(frozen=True, slots=True)
+class ApiserverFile(_FileContent):
+    """The file that a flag of the host's apiserver names."""
+
+    flag: str
+
+    @property
+    def command(self) -> str:
+        return f'base64 <"$(apiserver_file {self.flag})"'
+
+
+@dataclass(frozen=True)
+class KubeadmLayout(Layout):
+    """A cluster that kubeadm manages."""
+
+    tool: str = "kubeadm"
+    etcdctl: str = f"""sh -c {shlex.quote(FUNCTIONS + 'run_etcdctl "$@"')} etcdctl"""
+    kubectl: str = f"kubectl --kubeconfig={ADMIN_CONF} --cache-dir="
+    certificates: CertificateFiles = CertificateFiles(tuple(map(str, _CERTIFICATES)))  # noqa: RUF009 - it is frozen
+    backup_installer: str = "kbootstrap backup run"
+
+    @property
+    def etcd_members(self) -> EtcdMembers:
+        return EtcdMembers(self.etcdctl)  # etcdctl 3.5 has no option for the local view
+
+    def has_daemon(self, unit: str) -> bool:
+        return unit in _UNITS or _pod(unit) in STATIC_PODS
+
+    def credentials(self, own: set[PurePosixPath]) -> set[PurePosixPath]:
+        """The kubelet renews its own certificates, and an external etcd has other paths."""
+        optional = (
+            KUBELET_CONF,
+            KUBELET_PKI,
+            paths.ETCD_CA_CERTIFICATE.parent,
+            paths.PKI / "apiserver-etcd-client.crt",
+        )
+        return {path for path in own if not any(map(path.is_relative_to, optional))}
+
+    def renewal_advice(self, path: PurePosixPath) -> str:
+        if path.name in ("ca.crt", "ca.pem", "front-proxy-ca.crt"):
+            return f"{self.tool} cannot replace a CA; kbootstrap can, after `kbootstrap adopt`"
+        if path == KUBELET_PKI / "kubelet.crt":
+            return f"on the host: rm {KUBELET_PKI}/kubelet.crt {KUBELET_PKI}/kubelet.key; systemctl restart kubelet"
+        if path.is_relative_to(KUBELET_PKI) or path == KUBELET_CONF:
+            return "the kubelet should have renewed it; on the host: journalctl -u kubelet | grep certificate"
+        if path.is_relative_to(_KUBESPRAY_ETCD):
+            return "run kubespray's cluster.yml with -e force_etcd_cert_refresh=true"
+        return (
+            "on one control-plane host after another: `kubeadm certs renew all`; then restart its static pods by"
+            f" moving their files out of {MANIFESTS} for 30 s"
+        )
+
+    def state(self, unit: str) -> Fact[UnitStatus]:
+        return DaemonProcess(_pod(unit)) if _pod(unit) in STATIC_PODS else UnitState(unit)
+
+    def stop(self, unit: str) -> str:
+        manifest, parked = self._manifests(unit)
+        return f"if [ -e {manifest} ]; then mv {manifest} {parked}; else {super().stop(unit)}; fi"
+
+    def kill(self, unit: str) -> str:
+        return f'{FUNCTIONS}for process in $({_processes(_pod(unit))}); do kill -KILL "${{process#/proc/}}"; done'
+
+    def start(self, unit: str) -> str:
+        manifest, parked = self._manifests(unit)
+        return f"if [ -e {parked} ]; then mv {parked} {manifest}; fi\n[ -e {manifest} ] || {super().start(unit)}"
+
+    def follow_logs(self, units: Sequence[str]) -> tuple[str, ...]:
+        logs = " ".join(f"/var/log/pods/kube-system_{pod}-*/{pod}/*.log" for pod in map(_pod, units))
+        return (*super().follow_logs(units), f"tail --quiet --lines=0 --follow {logs}")
+
+    @staticmethod
+    def _manifests(unit: str) -> tuple[PurePosixPath, PurePosixPath]:
+        """Return a static pod's manifest, and its place while the pod is stopped. The kubelet ignores hidden files."""
+        return MANIFESTS / f"{_pod(unit)}.yaml", MANIFESTS / f".{_pod(unit)}.yaml.stopped-by-kbootstrap"
+
+
+KUBEADM = KubeadmLayout()
+KUBESPRAY = KubeadmLayout(
+    "kubespray", certificates=CertificateFiles((*KUBEADM.certificates.directories, str(_KUBESPRAY_ETCD)))
+)
+"""kubespray runs kubeadm, and links /etc/kubernetes/pki to its own directory."""

@@ -1,0 +1,67 @@
+"""The interface of layouts, and kbootstrap's own layout, in which every daemon is a systemd unit."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+
+from kbootstrap.facts.fact import Fact
+from kbootstrap.facts.installed.certificates import CertificateFiles
+from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus
+from kbootstrap.facts.system.units import UnitState, UnitStatus
+
+
+@dataclass(frozen=True)
+class Layout:
+    """How to query, stop and start a cluster's daemons. A daemon is named by its unit in kbootstrap's own layout."""
+
+    tool: str = ""
+    """The other tool that manages the cluster; empty for kbootstrap."""
+    etcdctl: str = "/usr/local/bin/etcdctl"
+    """The command that runs etcdctl against the host's member."""
+    kubectl: str = "/usr/local/bin/kubectl"
+    """The command that runs kubectl as administrator on a control-plane host."""
+    certificates: CertificateFiles = CertificateFiles()  # noqa: RUF009 - it is frozen
+    backup_installer: str = "kbootstrap up"
+    """The command that installs or updates the backup script."""
+
+    @property
+    def etcd_status(self) -> EtcdStatus:
+        """The fact with the status of the host's etcd member."""
+        return EtcdStatus(self.etcdctl)
+
+    @property
+    def etcd_members(self) -> EtcdMembers:
+        """The fact with the member list; the host's own view of it, if etcdctl can show that."""
+        return EtcdMembers(self.etcdctl, local_view=True)
+
+    def has_daemon(self, unit: str) -> bool:
+        """Whether clusters of this layout can have one of kbootstrap's daemons."""
+        return True
+
+    def credentials(self, own: set[PurePosixPath]) -> set[PurePosixPath]:
+        """Return those certificates and kubeconfigs of kbootstrap's layout that this one has too."""
+        return own
+
+    def renewal_advice(self, path: PurePosixPath) -> str | None:
+        """Return how the other tool renews a certificate; None if kbootstrap manages the cluster."""
+        return None
+
+    def state(self, unit: str) -> Fact[UnitStatus]:
+        """Return the fact that tells whether a daemon is running."""
+        return UnitState(unit)
+
+    def stop(self, unit: str) -> str:
+        """Return shell code that begins to stop a daemon gracefully, and keeps it stopped."""
+        return f"systemctl stop --no-block {unit}"
+
+    def kill(self, unit: str) -> str:
+        """Return shell code that kills a daemon; its supervisor restarts it."""
+        return f"systemctl kill --signal=KILL {unit}"
+
+    def start(self, unit: str) -> str:
+        """Return shell code that starts a daemon without waiting, unless it is running."""
+        return f"systemctl start --no-block {unit}"
+
+    def follow_logs(self, units: Sequence[str]) -> tuple[str, ...]:
+        """Return commands that together print the new log lines of the daemons, until they are killed."""
+        return (f"journalctl --follow --lines=0 --output=cat {' '.join(f'--unit={unit}' for unit in units)}",)

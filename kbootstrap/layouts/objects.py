@@ -1,0 +1,54 @@
+"""The objects in which kubeadm and kubespray describe their cluster."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
+from kbootstrap.layouts.setup import yaml_mapping
+
+Object = Mapping[str, Any]
+
+_SYSTEM = "namespaces/kube-system"
+_QUERIES = (
+    *(f"/api/v1/{_SYSTEM}/configmaps/{name}" for name in ("kubeadm-config", "kube-proxy", "coredns")),
+    f"/api/v1/{_SYSTEM}/services/kube-dns",
+    f"/apis/apps/v1/{_SYSTEM}/daemonsets/kube-proxy",
+    f"/apis/apps/v1/{_SYSTEM}/deployments/coredns",
+    f"/api/v1/{_SYSTEM}/pods?labelSelector=tier%3Dcontrol-plane",
+    NODES,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class SystemObjects:
+    """The Nodes, the control plane's mirror pods, and the other objects by `Kind/name`."""
+
+    nodes: tuple[Object, ...]
+    pods: tuple[Object, ...]
+    named: Mapping[str, Object]
+
+    def data(self, config_map: str) -> Mapping[str, str]:
+        """Return the data of a ConfigMap; empty if it does not exist."""
+        return dict(self.named.get(f"ConfigMap/{config_map}", {}).get("data") or {})
+
+    @property
+    def cluster_configuration(self) -> dict[str, Any]:
+        """kubeadm's ClusterConfiguration; empty if it was deleted."""
+        return yaml_mapping(self.data("kubeadm-config").get("ClusterConfiguration", ""))
+
+
+@dataclass(frozen=True, slots=True)
+class KubeadmObjects(CommandFact[SystemObjects | None]):
+    """The objects; None without an API response. Read on a control-plane host."""
+
+    concurrent = True
+    command = request_script(_QUERIES, retry=True, seconds=LIST_TIMEOUT)
+
+    def value(self, output: bytes) -> SystemObjects | None:
+        found = {f"{one['kind']}/{one['metadata'].get('name', '')}": one for one in parse_responses(output)}
+        if not {"NodeList/", "PodList/"} <= found.keys():
+            return None
+        return SystemObjects(tuple(items(found.pop("NodeList/"))), tuple(items(found.pop("PodList/"))), found)

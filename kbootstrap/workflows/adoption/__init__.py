@@ -1,0 +1,1 @@
+"""`adopt`: take over a cluster of kubeadm in place."""

@@ -1,0 +1,156 @@
+"""What a cluster of kubeadm has that an inventory cannot express."""
+
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.layouts.kubeadm import STATIC_PODS
+from kbootstrap.layouts.objects import SystemObjects
+from kbootstrap.layouts.setup import Setup
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.workflows.adoption.flags import SECTIONS, unsupported_flags
+
+_COREFILE = re.compile(
+    r"\.:53|errors|health|lameduck \w+|ready|kubernetes \S+ in-addr\.arpa ip6\.arpa|pods insecure|ttl 30|loop|reload"
+    r"|fallthrough in-addr\.arpa ip6\.arpa|prometheus :9153|forward \. /etc/resolv\.conf|max_concurrent 1000|cache 30"
+    r"|disable (success|denial) \S+|loadbalance|#.*|"
+)
+"""Matches the lines of kubeadm's Corefile, without their braces."""
+_CONTAINERD: Mapping[str, tuple[object, ...]] = {
+    "root": ("/var/lib/containerd", ""),
+    "state": ("/run/containerd",),
+    "snapshotter": ("overlayfs", ""),
+    "conf_dir": ("/etc/cni/net.d",),
+    "bin_dir": ("/opt/cni/bin", ""),
+    "bin_dirs": (["/opt/cni/bin"],),
+    "default_runtime_name": ("runc",),
+    "mirrors": ({},),
+    "configs": ({},),
+    "imports": ([], ["/etc/containerd/conf.d/*.toml"]),
+    "base_runtime_spec": ("",),
+}
+"""The keys of containerd's configuration on which pods depend, with the values that equal kbootstrap's."""
+
+
+@dataclass(frozen=True, slots=True)
+class Obstacle:
+    """A reason not to adopt a cluster. If it has a `setting`, `--discard` with that name overrides it."""
+
+    what: str
+    remedy: str
+    setting: str = ""
+    host: str = ""
+
+
+def cluster_obstacles(cluster: Cluster) -> Iterator[Obstacle]:
+    """Yield the obstacles that the inventory shows."""
+    endpoint, releases = cluster.settings.endpoint, load_catalogue().releases
+    if cluster.settings.managed_by != "kubeadm":
+        yield Obstacle("kubespray's etcd, DNS and proxies cannot be taken over", "keep operating it with kubespray")
+    if cluster.kubernetes.series not in releases:
+        remedy = f"upgrade it with kubeadm to one of {', '.join(releases)}"
+        yield Obstacle(f"kbootstrap does not install Kubernetes {cluster.kubernetes}", remedy)
+    if cluster.etcd_members != cluster.control_planes:
+        yield Obstacle("etcd is external", "only an etcd on the control-plane hosts can be taken over")
+    if cluster.apiserver_port != endpoint.port:
+        what = f"the endpoint has port {endpoint.port}, and the apiservers have {cluster.apiserver_port}"
+        yield Obstacle(what, "kbootstrap needs the same port for both")
+
+
+def object_obstacles(cluster: Cluster, objects: SystemObjects) -> Iterator[Obstacle]:
+    """Yield the obstacles among the Nodes, kube-proxy and CoreDNS."""
+    for node in objects.nodes:
+        name, info = node["metadata"]["name"], node["status"]["nodeInfo"]
+        if name not in {host.name for host in cluster.nodes}:
+            yield Obstacle("it is a node, but not in the inventory", "add it, or delete the node", host=name)
+        elif info["kubeletVersion"] != f"v{cluster.kubernetes}":
+            what = f"it runs Kubernetes {info['kubeletVersion']}, and the inventory has {cluster.kubernetes}"
+            yield Obstacle(what, "finish the upgrade with kubeadm, and update `cluster.kubernetes`", host=name)
+        elif not re.match(r"containerd://v?[2-9]\.", info["containerRuntimeVersion"]):
+            remedy = "install containerd 2 first: an older one could not take its containers back"
+            yield Obstacle(f"its runtime is {info['containerRuntimeVersion']}", remedy, host=name)
+        elif not node["spec"].get("podCIDR"):
+            yield Obstacle("it has no pod CIDR", "kbootstrap's clusters assign one to each node", host=name)
+    if "DaemonSet/kube-proxy" not in objects.named:
+        yield Obstacle("there is no kube-proxy, and kbootstrap would run one", "keep operating it with kubeadm")
+    service, deployment = (objects.named.get(name, {}) for name in ("Service/kube-dns", "Deployment/coredns"))
+    if not deployment or service.get("spec", {}).get("clusterIP") != str(cluster.dns_addresses[0]):
+        what = f"the cluster DNS is not the Deployment coredns behind kube-dns at {cluster.dns_addresses[0]}"
+        yield Obstacle(what, "keep operating it with kubeadm")
+    lines = (line.strip(" \t{}") for text in objects.data("coredns").values() for line in text.splitlines())
+    if custom := [line for line in lines if not _COREFILE.fullmatch(line)]:
+        what = f"the Corefile has `{'; '.join(custom)}`, and kbootstrap writes its own"
+        yield Obstacle(what, "move these names to the hosts' name servers, if you need them", "coredns:Corefile")
+    if (count := deployment.get("spec", {}).get("replicas", 0)) > 2:
+        yield Obstacle(f"CoreDNS has {count} replicas, and would get 2", "check that 2 suffice", "coredns:replicas")
+
+
+def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Obstacle]:
+    """Yield the obstacles in a host's configuration."""
+    found = [*_pods(setup), *_kubelet(setup), *_containerd(setup)]
+    for daemon in (*(SECTIONS if host.is_control_plane else ()), "kubelet"):
+        if not setup.flags(daemon):
+            yield Obstacle(f"the flags of {daemon} cannot be read", "`kbootstrap status` shows why", host=host.name)
+        found += unsupported_flags(cluster, host, daemon, setup.flags(daemon))
+    for setting, what in found:
+        remedy = "express it in the inventory, if you need it" if setting else "change it to kubeadm's default first"
+        yield Obstacle(what, remedy, setting, host.name)
+    for path in setup.lines("drop-ins"):
+        if not path.endswith("kubelet.service.d/10-kubeadm.conf"):
+            yield Obstacle(f"{path} would replace kbootstrap's command", "remove its ExecStart", host=host.name)
+
+
+def _pods(setup: Setup) -> Iterator[tuple[str, str]]:
+    for daemon in STATIC_PODS:
+        spec = setup.document(f"pod/{daemon}.yaml").get("spec", {})
+        if spec.get("containers", [])[1:] or spec.get("initContainers"):
+            yield f"{daemon}:containers", f"the static pod {daemon} has further containers"
+        if daemon not in ("etcd", "kube-apiserver") and setup.container(daemon).get("env"):
+            yield f"{daemon}:env", f"the static pod {daemon} has environment variables"
+        mounts = {one["mountPath"]: one["name"] for one in setup.container(daemon).get("volumeMounts", ())}
+        sources = {one["name"]: one.get("hostPath", {}).get("path") for one in spec.get("volumes", ())}
+        for path in ("/var/lib/etcd", "/etc/kubernetes/pki", "/etc/kubernetes/pki/etcd"):
+            if sources.get(mounts.get(path), path) != path:
+                yield "", f"{path} of {daemon} is {sources[mounts[path]]} on the host"
+
+
+def _kubelet(setup: Setup) -> Iterator[tuple[str, str]]:
+    config = setup.document("kubelet-config")
+    if config.get("authentication", {}).get("anonymous", {}).get("enabled"):
+        yield "kubelet:anonymous", "the kubelet accepts anonymous requests, and would reject them"
+    if config.get("authorization", {}).get("mode", "Webhook") != "Webhook":
+        yield "kubelet:authorization", "the kubelet authorizes all requests, and would ask the apiserver"
+    if config.get("cgroupDriver") != "systemd":
+        yield "", "the kubelet's cgroup driver is not systemd"
+
+
+def _containerd(setup: Setup) -> Iterator[tuple[str, str]]:
+    try:
+        config = tomllib.loads("\n".join(setup.lines("containerd-config")))
+    except tomllib.TOMLDecodeError as error:
+        yield "containerd:config", f"containerd's configuration cannot be parsed: {error}"
+        return
+    for key, value in _entries(config):
+        if key in _CONTAINERD and value not in _CONTAINERD[key]:
+            shown = ", ".join(value) if isinstance(value, dict) else value  # the values may be passwords
+            yield (
+                "" if key in ("root", "state", "snapshotter") else f"containerd:{key}",
+                f"containerd has {key}: {shown}",
+            )
+        elif key == "runtimes" and isinstance(value, dict):
+            yield from (
+                (f"containerd:{name}", f"containerd has the runtime {name}") for name in value if name != "runc"
+            )
+    for name in setup.lines("registries"):
+        yield f"containerd:{name}", f"containerd has settings for the registry {name}"
+
+
+def _entries(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    """Yield the keys and values of a TOML table, and of the tables in it."""
+    for key, value in table.items():
+        yield key, value
+        if isinstance(value, dict) and key not in ("mirrors", "configs"):
+            yield from _entries(value)

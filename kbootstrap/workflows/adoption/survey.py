@@ -1,0 +1,142 @@
+"""Read a cluster of kubeadm, and derive its inventory and keys for kbootstrap. Changes nothing."""
+
+import os
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+from kbootstrap.checks import endpoints
+from kbootstrap.components.control_plane import kube_apiserver
+from kbootstrap.errors import InvalidInput, PreflightFailed, Problem
+from kbootstrap.events import Sink
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.health import Health
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.paths import PathState
+from kbootstrap.grouping import grouped, named
+from kbootstrap.layouts.kubeadm import KUBEADM, ClusterKey
+from kbootstrap.layouts.objects import KubeadmObjects
+from kbootstrap.layouts.setup import ADOPTION, HostSetup
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.load import load_document
+from kbootstrap.model.versions import Version
+from kbootstrap.model.yaml.document import parse_document
+from kbootstrap.pki import paths
+from kbootstrap.pki.ca import Pki
+from kbootstrap.pki.certificate import parse_certificates
+from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.adoption.obstacles import Obstacle, cluster_obstacles, host_obstacles, object_obstacles
+from kbootstrap.workflows.adoption.translation import Findings, Translation
+from kbootstrap.workflows.inventory.discover import to_yaml
+from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
+from kbootstrap.workflows.status.foreign import is_unencrypted
+
+HEADER = "# Written by `kbootstrap adopt`, with the settings that kubeadm had; see docs/how-to/kubeadm.md.\n"
+HAS_BEGUN = Succeeds(f"[ -d {ADOPTION} ]")
+DONE = ADOPTION / "done"
+IS_DONE = Succeeds(f"[ -e {DONE} ]")
+
+_SERVING = PathState(kube_apiserver.SERVING.with_suffix(".crt"))
+_ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
+_OBJECTS = KubeadmObjects()
+
+
+@dataclass(frozen=True, slots=True)
+class Survey:
+    """A cluster that can be adopted. `adopted` is what it becomes, and its `inventory` the text of that."""
+
+    adopted: Cluster
+    pki: Pki = field(repr=False)
+    looks: Mapping[str, InitialFacts] = field(repr=False)
+
+    def hosts_with(self, fact: Succeeds) -> list[str]:
+        """The names of the hosts on which HAS_BEGUN or IS_DONE holds."""
+        return [name for name, look in self.looks.items() if look.facts[fact]]
+
+
+def survey(
+    cluster: Cluster, path: Path, connections: Mapping[str, Connection], discarded: Collection[str], emit: Sink
+) -> Survey:
+    """Read all hosts. `path` is the inventory's. Raises PreflightFailed with everything that prevents the adoption."""
+    obstacles = [*cluster_obstacles(cluster)]
+    if cluster.settings.managed_by != KUBEADM.tool:
+        raise _refusal(obstacles)
+    looks = gather_initial_facts(cluster, connections, {host.name: _facts(cluster, host) for host in cluster.hosts})
+    seen = {name: look.facts for name, look in looks.items()}
+    found = _findings(cluster, seen)
+    translation = Translation(cluster, found, discarded)
+    written = parse_document(cluster.inventory, path).value
+    text = HEADER + to_yaml(translation.inventory(written))
+    obstacles += [*object_obstacles(cluster, found.objects), *translation.obstacles]
+    obstacles += [one for host in cluster.nodes for one in host_obstacles(cluster, host, found.setups[host.name])]
+    obstacles = [one for one in obstacles if one.setting not in discarded or not one.setting]
+    try:
+        document = parse_document(text, path.with_name(f"{path.name} (as adopted)"))
+        adopted = load_document(document, environ=os.environ, known=None, local=True, emit=emit)
+    except InvalidInput as error:
+        raise _refusal([*obstacles, *(_invalid(problem, text) for problem in error.problems)]) from None
+    if obstacles:
+        raise _refusal(obstacles)
+    return Survey(adopted, _pki(cluster, seen), looks)
+
+
+def apiserver_health(cluster: Cluster, host: Host) -> Health:
+    """Return the fact that tells whether a control-plane host's apiserver is ready."""
+    return Health(endpoints.apiserver(cluster, host), paths.CA_CERTIFICATE)
+
+
+def _facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    of_control_plane = (_OBJECTS, _SERVING, _ENCRYPTION, KUBEADM.etcd_status, apiserver_health(cluster, host))
+    return (HostSetup(), HAS_BEGUN, IS_DONE, *(of_control_plane if host.is_control_plane else ()))
+
+
+def _findings(cluster: Cluster, seen: Mapping[str, Facts]) -> Findings:
+    control_planes = [seen[host.name] for host in cluster.control_planes]
+    objects = next(filter(None, (facts[_OBJECTS] for facts in control_planes)), None)
+    members = [member for facts in control_planes if (member := facts[KUBEADM.etcd_status])]
+    if objects is None or not members:
+        hint = "`kbootstrap status` shows why; if an adoption was interrupted, `kbootstrap adopt --undo` reverts it"
+        raise PreflightFailed("the API or the etcd on the control-plane hosts does not respond", hint=hint)
+    specs = [one.spec for facts in control_planes for one in parse_certificates(facts[_SERVING].content)[:1]]
+    return Findings(
+        setups={name: facts[HostSetup()] for name, facts in seen.items()},
+        objects=objects,
+        etcd=str(max(Version.parse(member.version) for member in members)),
+        names={str(name) for spec in specs for name in (*spec.names, *spec.addresses)},
+        is_encrypted=any(facts[_ENCRYPTION] and not is_unencrypted(facts[_ENCRYPTION]) for facts in control_planes),
+    )
+
+
+def _pki(cluster: Cluster, seen: Mapping[str, Facts]) -> Pki:
+    """Return the cluster's keys, with the encryption keys of all apiservers. Raises PkiUnusable."""
+    files, stored = {}, {}
+    for host in cluster.control_planes:
+        facts = seen[host.name]
+        files[host.name] = {path: facts[PathState(path)].content for path in PKI_PATHS}
+        stored[host.name] = files[host.name][paths.ENCRYPTION_CONFIG]
+        files[host.name][paths.ENCRYPTION_CONFIG] = facts[_ENCRYPTION] or stored[host.name]
+    remnants = dict.fromkeys(files, (str(paths.PKI),))  # never generate a key that is missing
+    pki = recover_pki(PkiScan(files, remnants, former_configs=stored), cluster.name, datetime.now(UTC), 1)
+    assert pki is not None  # noqa: S101 - with remnants, it raises instead
+    return pki
+
+
+def _invalid(problem: Problem, text: str) -> Obstacle:
+    """Convert a validation error of the derived inventory, which is in no file yet."""
+    line = text.splitlines()[problem.line - 1].strip() if problem.line else ""
+    remedy = f"{problem.hint or 'correct it'}; `--discard DAEMON:NAME` leaves out a flag or a configuration key"
+    return Obstacle(f"the inventory would have `{line}`: {problem.message}", remedy)
+
+
+def _refusal(obstacles: Sequence[Obstacle]) -> PreflightFailed:
+    problems = [
+        Problem(
+            f"{named(hosts)}: {what}" if (hosts := [one.host for one in same if one.host]) else what,
+            hint=f"{remedy}; then pass --discard {setting}" if setting else remedy,
+        )
+        for (what, remedy, setting), same in grouped(obstacles, lambda one: (one.what, one.remedy, one.setting)).items()
+    ]
+    return PreflightFailed("kbootstrap cannot express all settings of this cluster; nothing was changed", problems)

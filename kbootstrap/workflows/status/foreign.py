@@ -1,0 +1,109 @@
+"""What `status` reads, in place of its runtime checks, from a cluster that another tool manages."""
+
+import shlex
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
+from kbootstrap.facts.installed.certificates import Expiry, by_expiry
+from kbootstrap.facts.kubernetes.api import all_items, request_script
+from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT, Replicas, replicas
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.layouts.kubeadm import KUBELET_PKI, ClusterKey
+from kbootstrap.layouts.setup import ADOPTION
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.pki import paths
+from kbootstrap.pki.encryption import IDENTITY, SECRETS, parse_encryption
+
+_ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
+_IN_ADOPTION = Succeeds(f"[ -d {ADOPTION} ]")
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkDaemonSets(CommandFact[Mapping[str, Replicas]]):
+    """The DaemonSets in the hosts' network, such as kube-proxy and the pod network, by `namespace/name`."""
+
+    concurrent = True
+    command = request_script(["/apis/apps/v1/daemonsets"], seconds=STATUS_TIMEOUT)
+
+    def value(self, output: bytes) -> Mapping[str, Replicas]:
+        return {
+            "{namespace}/{name}".format(**item["metadata"]): replicas({**item, "kind": "DaemonSet"})
+            for item in all_items(output)
+            if item["spec"]["template"]["spec"].get("hostNetwork")
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class Addresses(CommandFact[frozenset[str]]):
+    """The IPv4 addresses to which the host resolves a name."""
+
+    concurrent = True
+
+    name: str
+
+    @property
+    def command(self) -> str:
+        return f"timeout {scaled(STATUS_TIMEOUT)} getent ahostsv4 {shlex.quote(self.name)} | cut -d' ' -f1"
+
+    def value(self, output: bytes) -> frozenset[str]:
+        return frozenset(output.decode(errors="replace").split())
+
+
+@dataclass(frozen=True, slots=True)
+class ForeignChecks:
+    """The results of the checks of a cluster that `tool` manages."""
+
+    tool: str
+    daemon_sets: Mapping[str, Replicas]
+    endpoint_host: str | None
+    """The one control-plane host that the endpoint is an address of, if it is."""
+    unencrypted: tuple[str, ...]
+    """The hosts whose apiservers store Secrets in plain text."""
+    expiries: Mapping[str, Expiry]
+    """Each host's first certificate to expire among those that nothing renews automatically."""
+    in_adoption: tuple[str, ...]
+    """The hosts that `adopt` has begun to take over."""
+
+
+def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
+    """The facts to read from a host in addition to the basic facts of `status`."""
+    yield _IN_ADOPTION
+    if host.is_control_plane:
+        yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host))
+
+
+def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks:
+    """Evaluate the facts of the hosts that could be read."""
+    layout = layout_of(cluster)
+    control_planes = {host.name: seen[host.name] for host in cluster.control_planes if host.name in seen}
+    expiries = {
+        name: [one for one in by_expiry(facts[layout.certificates]) if not one.path.is_relative_to(KUBELET_PKI)]
+        for name, facts in seen.items()
+    }
+    return ForeignChecks(
+        tool=layout.tool,
+        daemon_sets=next(filter(None, (facts[NetworkDaemonSets()] for facts in control_planes.values())), {}),
+        endpoint_host=_endpoint_host(cluster, control_planes),
+        unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
+        expiries={name: found[0] for name, found in expiries.items() if found},
+        in_adoption=tuple(name for name, facts in seen.items() if facts[_IN_ADOPTION]),
+    )
+
+
+def is_unencrypted(config: bytes) -> bool:
+    """Whether an EncryptionConfiguration is known to leave new Secrets in plain text."""
+    with suppress(ValueError):
+        return parse_encryption(config).providers(SECRETS)[0] == IDENTITY
+    return False
+
+
+def _endpoint_host(cluster: Cluster, control_planes: Mapping[str, Facts]) -> str | None:
+    if cluster.settings.endpoint.mode == "local":
+        return None
+    resolved = (facts[Addresses(cluster.endpoint_host)] for facts in control_planes.values())
+    addresses = {one for found in resolved for one in found if not one.startswith("127.")} or {cluster.endpoint_host}
+    return next((host.name for host in cluster.control_planes if {str(host.address)} == addresses), None)

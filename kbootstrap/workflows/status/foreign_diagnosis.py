@@ -1,0 +1,111 @@
+"""Diagnose a cluster that another tool manages: its weak points, and advice that does not need `kbootstrap up`."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import timedelta
+
+from kbootstrap.grouping import named
+from kbootstrap.layouts.catalogue import LAYOUTS
+from kbootstrap.layouts.kubeadm import MANIFESTS
+from kbootstrap.model.policy.membership import quorum
+from kbootstrap.model.sections.settings import Settings
+from kbootstrap.workflows.status.foreign import ForeignChecks
+from kbootstrap.workflows.status.problem import HealthProblem
+from kbootstrap.workflows.status.status import Status
+
+EXPIRY_WARNING = timedelta(days=90)
+"""kubeadm renews certificates only in an upgrade or on request, so its users need more notice."""
+
+_OWN_ADVICE = re.compile(
+    r"`kbootstrap (up|upgrade|node|recover|restore|rotate|certs)\b|(journalctl -u|systemctl restart) (etcd|kube-)"
+    r"|keepalived"
+)
+"""Matches advice that works only in kbootstrap's own layout."""
+_PODS = f"its manifest belongs in {MANIFESTS}; `crictl ps --all` and `crictl logs ID` show why it exits"
+_ADVICE = {
+    "^cannot be read": "is it powered on, and does `ssh` to it work by hand?",
+    "API endpoint": "see the problems below: etcd first, then the apiservers; then check the load balancer",
+    "etcd-backup": "`kbootstrap backup run` installs and starts it",
+    "alarm:NOSPACE|etcd database uses": "`kbootstrap etcd defrag --compact`",
+    "nothing can be written|quorum": "bring the other members back; if they are lost, see docs/how-to/kubeadm.md",
+    "etcd": f"on the host: journalctl -u etcd; for a static pod, {_PODS}",
+    "kube-(apiserver|controller-manager|scheduler)": f"on the host: {_PODS}",
+    "kubelet": "on the host: systemctl start kubelet; journalctl -u kubelet -n 50",
+    "not in the inventory|is not a node|not Ready": "update `hosts` in the inventory; see kubectl get nodes -o wide",
+    "scaled to 0|pods are ready": "kubectl -n kube-system describe deployment,pods -l k8s-app=kube-dns",
+}
+"""Advice by a pattern of the problem; the first match applies."""
+
+
+def with_working_advice(problem: HealthProblem, settings: Settings) -> HealthProblem:
+    """Return the problem with advice that works in the cluster's layout."""
+    if settings.managed_by is None or not _OWN_ADVICE.search(problem.advice):
+        return problem
+    found = (advice for pattern, advice in _ADVICE.items() if re.search(pattern, problem.what))
+    return replace(problem, advice=next(found, f"repair it with {settings.managed_by}, which manages this cluster"))
+
+
+def unready_daemon_sets(status: Status, _: Settings) -> Iterator[HealthProblem]:
+    """Report DaemonSets in the hosts' network, such as kube-proxy, that lack pods."""
+    for name, pods in status.foreign.daemon_sets.items() if status.foreign else ():
+        if pods.ready < pods.wanted:
+            advice = f"kubectl -n {name.partition('/')[0]} get pods -o wide"
+            yield HealthProblem(f"DaemonSet {name}", f"{pods.ready} of {pods.wanted} pods are ready", advice)
+
+
+def weak_points(status: Status, settings: Settings) -> list[HealthProblem]:
+    """Return what works now, but would turn the next failure into an outage or a loss. Empty for our own clusters."""
+    if (checks := status.foreign) is None:
+        return []
+    return [*_expiries(status, checks, settings), *_backups(status, settings), *_design(status, checks)]
+
+
+def _expiries(status: Status, checks: ForeignChecks, settings: Settings) -> Iterator[HealthProblem]:
+    soon = {host: one for host, one in checks.expiries.items() if one.not_after - status.seen_at < EXPIRY_WARNING}
+    if soon:
+        first = min(soon.values(), key=lambda one: one.not_after)
+        what = f"{first.path} is valid until {first.not_after:%Y-%m-%d}, and is not renewed by Kubernetes"
+        advice = LAYOUTS[settings.managed_by].renewal_advice(first.path) or ""
+        yield HealthProblem(f"certificates of {named(soon)}", what, advice)
+
+
+def _backups(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+    point = status.backups.recovery_point if status.backups else None
+    if status.backups is None:
+        advice = "`age-keygen -o backup.key`; put its public key into `backup.recipients`; `kbootstrap backup run`"
+        yield HealthProblem("backups", "kbootstrap takes none", advice)
+        return
+    if point is None:
+        yield HealthProblem("backups", "there is none yet", "`kbootstrap backup run`")
+    elif not any(one.proven for one in status.backups.backups):
+        yield HealthProblem("backups", "none was rehearsed", "`kbootstrap backup rehearse --identity backup.key`")
+    if not (settings.backup.schedule or settings.backup.continuous):
+        yield HealthProblem("backups", "they are not scheduled", "`kbootstrap backup schedule '0 */6 * * *'`")
+    if not settings.backup.targets:
+        yield HealthProblem("backups", "they would be lost with the etcd hosts", "add one of `backup.targets`")
+
+
+def _design(status: Status, checks: ForeignChecks) -> Iterator[HealthProblem]:
+    members, add = len(status.members), f"add a member with {checks.tool}, then add its host to the inventory"
+    if members % 2 == 0:
+        what = f"{members} members tolerate the loss of {members - quorum(members)}, as {members - 1} would"
+        yield HealthProblem("etcd", f"an even number of members: {what}", add)
+    elif members == 1:
+        yield HealthProblem("etcd", "it has one member", f"add two members with {checks.tool}")
+    if host := checks.endpoint_host:
+        advice = "put a load balancer in front of all apiservers, and point the kubelets and kubeconfigs to it"
+        yield HealthProblem(
+            status.endpoint.address, f"the endpoint is one host: without {host}, the API is down", advice
+        )
+    if checks.unencrypted:
+        advice = f"give the apiservers an --encryption-provider-config with {checks.tool}"
+        yield HealthProblem("Secrets", f"they are stored unencrypted by {named(checks.unencrypted)}", advice)
+    if status.api and (others := {node.version for node in status.api.nodes} - {status.version}):
+        what = f"it has Kubernetes {status.version}, but nodes run {', '.join(sorted(others))}"
+        yield HealthProblem(
+            "inventory", what, f"finish the upgrade with {checks.tool}, and update `cluster.kubernetes`"
+        )
+    if checks.in_adoption:
+        advice = "`kbootstrap adopt` continues it, and `kbootstrap adopt --undo` reverts it"
+        yield HealthProblem("adoption", f"it has begun on {named(checks.in_adoption)}, and is not finished", advice)

@@ -1,0 +1,59 @@
+"""What the owner of a cluster of kubeadm or kubespray does first, on any such cluster."""
+
+import json
+from typing import Any
+
+import pyrage  # type: ignore[import-untyped]
+import yaml
+
+from kbootstrap.lab.inventory import inventory
+from tests.e2e.bed import Bed
+
+IDENTITY = ("--identity", "backup.key")
+
+CHECKSUM = (
+    "find /etc /opt /root /home /srv /tmp /usr/local /usr/lib/systemd /var/lib /var/cache /var/tmp /var/log/kbootstrap"
+    " \\( -path /var/lib/etcd -o -path /var/lib/containerd -o -path /var/lib/kubelet/pods -o -path /var/lib/systemd \\)"
+    " -prune -o -type f -exec md5sum {} + -o -printf '%p %m %l\\n' 2>/dev/null | sort"
+)
+"""Lists a host's files with their digests, without the data that its daemons write."""
+
+
+def checksums(bed: Bed) -> set[tuple[str, str]]:
+    return {(host, line) for host, text in bed.on_all(CHECKSUM).items() for line in text.splitlines()}
+
+
+def discover(bed: Bed) -> dict[str, Any]:
+    """Replace the bed's inventory with the discovered one, and return that."""
+    bed.inventory.unlink(missing_ok=True)
+    login = ("--identity-file", str(bed.lab.identity_file), "--known-hosts", str(bed.lab.known_hosts))
+    bed.run("inventory", "discover", str(bed.spec.hosts["cp1"].address), *login).expect(0, "next: kbootstrap status")
+    return yaml.safe_load(bed.inventory.read_text())
+
+
+def add_lab_settings(bed: Bed) -> None:
+    """Add what only lab hosts need, and their power switches."""
+    lab = yaml.safe_load(inventory(bed.spec))
+    bed.change({key: lab[key] for key in ("containerd", "systemd", "power", "drills")})
+
+
+def weak_points(bed: Bed) -> list[str]:
+    found = json.loads(bed.run("status", "--json").expect().out)
+    return [f"{one['where']}: {one['what']}" for one in found["weak_points"]]
+
+
+def enable_backups(bed: Bed) -> None:
+    key = pyrage.x25519.Identity.generate()
+    (bed.directory / "backup.key").write_text(f"{key}\n")
+    (bed.directory / "backup.key").chmod(0o600)
+    bed.change({"backup": {"recipients": [str(key.to_public())]}})
+
+
+def back_up_and_restore_a_secret(bed: Bed) -> None:
+    """Take a backup on cp1, rehearse it, and get a deleted Secret back from it."""
+    bed.kubectl("create secret generic precious --from-literal=key=value")
+    bed.run("backup", "run", "--limit", "cp1").expect()
+    bed.run("backup", "rehearse", *IDENTITY).expect(0, "proven", "Secret")
+    bed.kubectl("delete secret precious")
+    bed.run("restore", "-n", "default", "--object", "secret/precious", *IDENTITY, "--yes").expect()
+    assert bed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="

@@ -1,0 +1,464 @@
+"""Clusters that kubeadm creates on lab hosts, with its own keys, static pods, kube-proxy and CoreDNS.
+
+kbootstrap's cache supplies the binaries and packages, but no step of kbootstrap runs on the hosts. The images are
+stand-ins with the paths of upstream's. kubespray's layout is reproduced from its roles; Ansible is not run.
+"""
+
+import base64
+import json
+import platform
+import secrets
+import subprocess
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import cached_property
+from ipaddress import IPv4Address
+from pathlib import Path
+from shlex import quote
+from typing import Any
+
+import yaml
+
+from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.deb.packages import fetch_packages
+from kbootstrap.artifacts.obtain import get_artifacts
+from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import Cache, bundled_key, default_cache
+from kbootstrap.distros.facts import InstalledPackages
+from kbootstrap.lab.inventory import inventory
+from kbootstrap.model.versions import Version
+from kbootstrap.pki.issue import create_ca, issue_certificate
+from kbootstrap.pki.spec import CertificateSpec
+from tests.e2e import upstream
+from tests.e2e.bed import Bed
+from tests.e2e.versions import DEFAULT
+
+OLDER = "1.29.4"
+"""The oldest supported minor version, as conda-forge builds it."""
+OLDER_ETCD = "3.5.33"
+PODS = "10.250.0.0/16"
+MANIFESTS = "/etc/kubernetes/manifests"
+TOKEN = "abcdef.0123456789abcdef"
+REPOSITORY = f"{upstream.REGISTRY}/kubeadm"
+
+_PACKAGES = ("conntrack", "curl", "dbus", "ethtool", "iptables", "kmod", "mount", "nftables", "socat")
+_NGINX = ("nginx-light", "libnginx-mod-stream")
+_IMAGE_PACKAGES = ("conntrack", "iptables", "nftables")
+_CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
+_RUNTIME = ("containerd", "containerd-shim-runc-v2", "ctr", "runc", "crictl")
+_PLUGINS = ("bridge", "loopback", "host-local", "portmap")
+
+_NODE = """\
+set -eu
+systemctl start dbus
+printf 'net.ipv4.ip_forward=1\\nnet.bridge.bridge-nf-call-iptables=1\\n' >/etc/sysctl.d/k8s.conf
+sysctl -qp /etc/sysctl.d/k8s.conf
+mkdir -p /etc/containerd /etc/kubernetes/manifests /usr/lib/systemd/system/kubelet.service.d
+echo "nameserver ADDRESS" >/etc/pods-resolv.conf
+cat >/etc/containerd/config.toml <<'END'
+version = 3
+[plugins.'io.containerd.cri.v1.images'.pinned_images]
+sandbox = 'PAUSE'
+[plugins.'io.containerd.cri.v1.runtime']
+restrict_oom_score_adj = true
+[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
+SystemdCgroup = true
+END
+cd /usr/lib/systemd/system
+printf '%s\\n' [Service] Type=notify ExecStart=/usr/bin/containerd Delegate=yes KillMode=process Restart=always \\
+  [Install] WantedBy=multi-user.target >containerd.service
+printf '%s\\n' [Unit] StartLimitIntervalSec=0 [Service] ExecStart=/usr/bin/kubelet Restart=always RestartSec=2 \\
+  [Install] WantedBy=multi-user.target >kubelet.service
+cat >kubelet.service.d/10-kubeadm.conf <<'END'
+[Service]
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+ExecStart=
+ExecStart=/usr/bin/kubelet --bootstrap-kubeconfig=/etc/kubernetes/bootstrap-kubelet.conf \\
+  --kubeconfig=/etc/kubernetes/kubelet.conf --config=/var/lib/kubelet/config.yaml $KUBELET_KUBEADM_ARGS
+END
+systemctl enable --quiet kubelet
+systemctl enable --quiet --now containerd
+"""
+"""What the packages of kubeadm and containerd install, and what their documentation asks for."""
+
+_NGINX_CONFIG = """\
+load_module /usr/lib/nginx/modules/ngx_stream_module.so;
+pid /run/nginx.pid;
+events {{}}
+stream {{
+  upstream api {{ least_conn; {servers} }}
+  server {{ listen {listen}; proxy_pass api; proxy_timeout 10m; proxy_connect_timeout 1s; }}
+}}
+"""
+"""A load balancer with the settings of kubespray's."""
+
+_FLANNELD = f"""\
+mkdir -p /etc/kube-flannel
+echo '{json.dumps({"Network": PODS, "Backend": {"Type": "vxlan"}})}' >/etc/kube-flannel/net-conf.json
+(until [ -s /run/flannel/subnet.env ]; do sleep 0.2; done; . /run/flannel/subnet.env
+cat >/etc/cni/net.d/10-flannel.conflist <<END
+{{"cniVersion": "1.0.0", "name": "cbr0", "plugins": [{{"type": "bridge", "isDefaultGateway": true, "hairpinMode": true,
+"mtu": $FLANNEL_MTU, "ipam": {{"type": "host-local", "subnet": "${{FLANNEL_SUBNET%.*}}.0/24"}}}}]}}
+END
+) &
+exec flanneld --ip-masq --kube-subnet-mgr
+"""
+
+
+def _flannel(image: str) -> list[dict[str, Any]]:
+    """flannel as a DaemonSet, with the object names of its upstream manifest."""
+    named, rbac = {"name": "flannel", "namespace": "kube-flannel"}, "rbac.authorization.k8s.io"
+    fields = {"POD_NAME": "metadata.name", "POD_NAMESPACE": "metadata.namespace"}
+    container = {
+        "name": "flannel",
+        "image": image,
+        "command": ["sh", "-c", _FLANNELD],
+        "securityContext": {"capabilities": {"add": ["NET_ADMIN", "NET_RAW"]}},
+        "env": [{"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}} for name, path in fields.items()],
+        "volumeMounts": [{"name": "cni", "mountPath": "/etc/cni/net.d"}],
+    }
+    pod = {
+        "hostNetwork": True,
+        "serviceAccountName": "flannel",
+        "terminationGracePeriodSeconds": 1,
+        "tolerations": [{"operator": "Exists"}],
+        "containers": [container],
+        "volumes": [{"name": "cni", "hostPath": {"path": "/etc/cni/net.d", "type": "DirectoryOrCreate"}}],
+    }
+    labels = {"app": "flannel"}
+    rule = {"apiGroups": [""], "resources": ["pods", "nodes", "nodes/status"], "verbs": ["*"]}
+    return [
+        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "kube-flannel"}},
+        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": named},
+        {"apiVersion": f"{rbac}/v1", "kind": "ClusterRole", "metadata": {"name": "flannel"}, "rules": [rule]},
+        {
+            "apiVersion": f"{rbac}/v1",
+            "kind": "ClusterRoleBinding",
+            "metadata": {"name": "flannel"},
+            "roleRef": {"apiGroup": rbac, "kind": "ClusterRole", "name": "flannel"},
+            "subjects": [{"kind": "ServiceAccount", **named}],
+        },
+        {
+            "apiVersion": "apps/v1",
+            "kind": "DaemonSet",
+            "metadata": named,
+            "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}},
+        },
+    ]
+
+
+def conda_binaries(version: str) -> Path:
+    """Return the directory with conda-forge's build of Kubernetes."""
+    prefix = upstream.tools_directory("conda") / version
+    if not (prefix / "bin/kubeadm").exists():
+        packages = (f"kubernetes-{part}={version}" for part in ("server", "node", "client"))
+        command = ["micromamba", "create", "--quiet", "--yes", "--prefix", prefix, "-c", "conda-forge", *packages]
+        subprocess.run(command, check=True, timeout=upstream.BUILD_SECONDS)
+    return prefix / "bin"
+
+
+@dataclass
+class Kubeadm:
+    """A kubeadm cluster with stacked etcd. The lab's host `bare1` is its load balancer."""
+
+    bed: Bed
+    version: str = DEFAULT
+    etcd_version: str | None = None
+    api: str = field(default="kubeadm.k8s.io/v1beta4", init=False)
+
+    def create(self) -> None:
+        """Install the hosts, and run `kubeadm init` and `kubeadm join`."""
+        images = self._images()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda host: self._install(host, images), self.bed.spec.hosts))
+        self.prepare()
+        first, *others = self.bed.control_planes
+        key = secrets.token_hex(32)
+        init = {"kind": "InitConfiguration", "bootstrapTokens": [{"token": TOKEN}], "certificateKey": key}
+        self._kubeadm(first, f"init {'--upload-certs' if others else ''}", init, *self._cluster_documents())
+        discovery = {"apiServerEndpoint": self.endpoint, "token": TOKEN, "unsafeSkipCAVerification": True}
+        join = {"kind": "JoinConfiguration", "discovery": {"bootstrapToken": discovery}}
+        for host in self.bed.nodes[1:]:
+            self._kubeadm(host, "join", join | ({"controlPlane": {"certificateKey": key}} if host in others else {}))
+        self.bed.on_all("mkdir -p ~/.kube; cp /etc/kubernetes/admin.conf ~/.kube/config", self.bed.control_planes)
+        self.bed.ssh(first, "kubectl apply -f -", stdin=yaml.safe_dump_all(_flannel(self._reference("flannel"))))
+        self.bed.ssh(first, "kubectl wait --for=condition=Ready nodes --all --timeout=180s", timeout=200)
+        self.finish()
+        # Both pods of CoreDNS are on the node that was Ready first. Without old pods, their anti-affinity spreads them.
+        self.bed.ssh(first, "kubectl -n kube-system scale deployment/coredns --replicas=0")
+        self.bed.ssh(first, "kubectl -n kube-system delete pods -l k8s-app=kube-dns --grace-period=1")
+        self.bed.ssh(first, "kubectl -n kube-system scale deployment/coredns --replicas=2")
+        self.bed.ssh(first, "kubectl -n kube-system rollout status deployment/coredns --timeout=180s", timeout=200)
+
+    @property
+    def endpoint(self) -> str:
+        return f"{self.address('bare1')}:6443"
+
+    def address(self, host: str) -> IPv4Address:
+        return self.bed.spec.hosts[host].address
+
+    def prepare(self) -> None:
+        """Set up what kubeadm expects to exist."""
+        self.balance("bare1", "6443")
+
+    def finish(self) -> None:
+        """Change what the installer changes after kubeadm."""
+
+    def settings(self) -> dict[str, Any]:
+        """More keys of the ClusterConfiguration."""
+        garbage = {"extraEnvs": [{"name": "GOGC", "value": "400"}]}
+        return {
+            "etcd": {"local": {"imageTag": f"v{self._versions['etcd']}", **garbage}},
+            "apiServer": {
+                "certSANs": ["api.example.com"],
+                "extraArgs": [{"name": "event-ttl", "value": "2h"}],
+                **garbage,
+            },
+        }
+
+    def kubelet_settings(self) -> dict[str, Any]:
+        """The keys of the KubeletConfiguration."""
+        return self._lab["kubelet"]["config"] | {"resolvConf": "/etc/pods-resolv.conf"}
+
+    def balance(self, host: str, listen: str) -> None:
+        """Run an nginx on a host in front of the apiservers."""
+        self._install_packages(host, _NGINX)
+        servers = " ".join(f"server {self.address(name)}:6443;" for name in self.bed.control_planes)
+        config = _NGINX_CONFIG.format(servers=servers, listen=listen)
+        self.bed.ssh(host, "cat >/etc/nginx/nginx.conf; systemctl restart nginx", stdin=config)
+
+    def write_encryption_key(self, path: str) -> None:
+        """Write an EncryptionConfiguration with a new key on the control-plane hosts."""
+        key = {"name": "key", "secret": base64.b64encode(secrets.token_bytes(32)).decode()}
+        resources = [{"resources": ["secrets"], "providers": [{"aescbc": {"keys": [key]}}, {"identity": {}}]}]
+        config = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources}
+        for host in self.bed.control_planes:
+            self.bed.ssh(host, f"install -D --mode=600 /dev/stdin {path}", stdin=yaml.safe_dump(config))
+
+    def send(self, host: str, file: Path, command: str) -> None:
+        """Run a command on a host with a file as its standard input."""
+        with file.open("rb") as content:
+            subprocess.run(
+                ["ssh", "-F", self.bed.lab.ssh_config, host, command], stdin=content, check=True, timeout=300
+            )
+
+    def copy(self, host: str, names: tuple[str, ...], directory: str) -> None:
+        """Install binaries on a host."""
+        for name in names:
+            self.send(host, self.binaries[name], f"install -D /dev/stdin {directory}/{name}")
+
+    @cached_property
+    def _lab(self) -> dict[str, Any]:
+        return yaml.safe_load(inventory(self.bed.spec))
+
+    @cached_property
+    def _release(self) -> Any:
+        etcd = {"etcd": Version.parse(self.etcd_version)} if self.etcd_version else {}
+        return load_catalogue().release(Version.parse(DEFAULT), etcd)
+
+    @cached_property
+    def _versions(self) -> Mapping[str, str]:
+        return {**self._release.versions, "kubernetes": self.version}
+
+    @cached_property
+    def binaries(self) -> dict[str, Path]:
+        """The local files of all binaries, and of the images `pause` and `coredns`, by name."""
+        kubernetes = (*_CONTROL_PLANE, "kube-proxy", "kubelet", "kubectl")
+        names = (*kubernetes, *_RUNTIME, *_PLUGINS, "etcd", "etcdctl", "etcdutl", "flanneld", "pause", "coredns")
+        cached = get_artifacts(self._release.refs(*names), SourceSettings(), default_cache())
+        files = {ref.name: artifact.path for ref, artifact in cached.items()}
+        if self.version != DEFAULT:
+            return files | {name: conda_binaries(self.version) / name for name in (*kubernetes, "kubeadm")}
+        stamp = load_catalogue().projects["kubernetes"].go.stamp
+        command = {"kubeadm": "k8s.io/kubernetes/cmd/kubeadm"}
+        return files | upstream.binaries("k8s.io/kubernetes", self.version, command, stamp=stamp)
+
+    def _reference(self, name: str) -> str:
+        return f"{REPOSITORY}/{name}:v{self._versions.get(name, self.version)}"
+
+    def _images(self) -> dict[str, Path]:
+        """Build the images. Like those of registry.k8s.io before etcd 3.6, the one for etcd lacks etcdutl."""
+        commands = {name: (name,) for name in (*_CONTROL_PLANE, "kube-proxy")}
+        commands |= {"etcd": ("etcd", "etcdctl"), "flannel": ("flanneld",)}
+        is_static = self.version == DEFAULT
+        return {
+            name: upstream.image(
+                self._reference(name).removeprefix(f"{upstream.REGISTRY}/"),
+                lambda names=names: {f"usr/local/bin/{one}": self.binaries[one] for one in names},
+                () if is_static and name not in ("kube-proxy", "flannel") else _IMAGE_PACKAGES,
+            )
+            for name, names in commands.items()
+        }
+
+    def _install_packages(self, host: str, names: tuple[str, ...]) -> None:
+        installed = InstalledPackages().value(self.bed.ssh(host, InstalledPackages().command).encode())
+        release = platform.freedesktop_os_release()["VERSION_CODENAME"]
+        debs = fetch_packages(names, release=release, arch=upstream.ARCH, installed=installed, cache=default_cache())
+        for number, deb in enumerate(debs.debs):
+            self.send(host, deb.path, f"install -D /dev/stdin /tmp/debs/{number:03}.deb")
+        self.bed.ssh(host, "dpkg --force-unsafe-io --install /tmp/debs/* && rm -r /tmp/debs", timeout=300)
+
+    def _install(self, host: str, images: Mapping[str, Path]) -> None:
+        if host not in self.bed.nodes:
+            return
+        is_control_plane = host in self.bed.control_planes
+        self._install_packages(host, _PACKAGES)
+        self.copy(host, (*_RUNTIME, "kubeadm", "kubelet", *(["kubectl"] if is_control_plane else [])), "/usr/bin")
+        self.copy(host, _PLUGINS, "/opt/cni/bin")
+        pause, coredns = (self._release.image_reference(name) for name in ("pause", "coredns"))
+        self.bed.ssh(host, _NODE.replace("PAUSE", pause).replace("ADDRESS", str(self.address(host))))
+        wanted = [file for name, file in images.items() if is_control_plane or name in ("kube-proxy", "flannel")]
+        for file in (*wanted, self.binaries["pause"], self.binaries["coredns"]):
+            self.send(
+                host,
+                file,
+                "CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=1 ctr -n k8s.io images import --local - >/dev/null",
+            )
+        self.bed.ssh(host, f"ctr -n k8s.io images tag {coredns} {self._reference('coredns')}")
+
+    def _cluster_documents(self) -> list[dict[str, Any]]:
+        cluster = {
+            "kind": "ClusterConfiguration",
+            "clusterName": self.bed.spec.name,
+            "kubernetesVersion": f"v{self.version}",
+            "controlPlaneEndpoint": self.endpoint,
+            "imageRepository": REPOSITORY,
+            "networking": {"podSubnet": PODS},
+            "dns": {"imageTag": f"v{self._versions['coredns']}"},
+        }
+        kubelet = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}
+        proxy = {"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"}
+        return [cluster | self.settings(), kubelet | self.kubelet_settings(), proxy | self._lab["kube_proxy"]["config"]]
+
+    def _kubeadm(self, host: str, command: str, *documents: dict[str, Any]) -> None:
+        first = documents[0] | {"nodeRegistration": {"imagePullPolicy": "Never", "ignorePreflightErrors": ["all"]}}
+        text = yaml.safe_dump_all({"apiVersion": self.api} | one for one in (first, *documents[1:]))
+        script = (
+            f"cat >/etc/kubernetes/kubeadm-config.yaml; kubeadm {command} --config=/etc/kubernetes/kubeadm-config.yaml"
+        )
+        self.bed.ssh(host, script, stdin=text, timeout=400)
+
+
+class Encrypted(Kubeadm):
+    """A kubeadm cluster that encrypts its Secrets in the way that Kubernetes' documentation describes."""
+
+    DIRECTORY = "/etc/kubernetes/enc"
+
+    def prepare(self) -> None:
+        super().prepare()
+        self.write_encryption_key(f"{self.DIRECTORY}/enc.yaml")
+
+    def settings(self) -> dict[str, Any]:
+        settings = super().settings()
+        apiserver = settings["apiServer"]
+        apiserver["extraArgs"].append({"name": "encryption-provider-config", "value": f"{self.DIRECTORY}/enc.yaml"})
+        apiserver["extraVolumes"] = [{"name": "enc", "hostPath": self.DIRECTORY, "mountPath": self.DIRECTORY}]
+        return settings
+
+
+@dataclass
+class Kubespray(Kubeadm):
+    """An old cluster in kubespray's layout: etcd as a service on the hosts, and an nginx on each worker."""
+
+    version: str = OLDER
+    etcd_version: str | None = OLDER_ETCD
+    api: str = field(default="kubeadm.k8s.io/v1beta3", init=False)
+
+    SSL = "/etc/ssl/etcd/ssl"
+    ENCRYPTION = "/etc/kubernetes/ssl/secrets_encryption.yaml"
+
+    @property
+    def endpoint(self) -> str:
+        return f"{self.address('cp1')}:6443"
+
+    @property
+    def members(self) -> dict[str, str]:
+        """The names of the etcd members, by host."""
+        hosts = ["cp1", *(name for name in self.bed.spec.hosts if name.startswith("etcd"))]
+        return {host: f"etcd{number}" for number, host in enumerate(hosts, 1)}
+
+    def prepare(self) -> None:
+        now = datetime.now(UTC)
+        ca = create_ca("etcd-ca", "kubespray", now, 36500)
+        files = {"ca.pem": ca.certificate, "ca-key.pem": ca.key}
+        for host in self.members:
+            addresses = (self.address(host), IPv4Address("127.0.0.1"))
+            for kind in ("member", "node"):
+                spec = CertificateSpec(
+                    f"etcd-{kind}-{host}", (), ("localhost", host), addresses, server=True, client=True
+                )
+                files[f"{kind}-{host}.pem"], files[f"{kind}-{host}-key.pem"] = issue_certificate(ca, spec, now, 36500)
+        for host in self.members:
+            self.copy(host, ("etcd", "etcdctl", "etcdutl"), "/usr/local/bin")
+            writes = "".join(f"printf %s {quote(pem.decode())} >{name}\n" for name, pem in files.items())
+            self.bed.ssh(host, f"set -e; umask 077; mkdir -p {self.SSL}; cd {self.SSL}\n{writes}{self._etcd(host)}")
+        self.bed.on_all("mkdir /etc/kubernetes/ssl; ln -s /etc/kubernetes/ssl /etc/kubernetes/pki", self.bed.nodes)
+        self.write_encryption_key(self.ENCRYPTION)
+        self.balance("w1", "127.0.0.1:6443")
+
+    def _etcd(self, host: str) -> str:
+        address, own = self.address(host), f"{self.SSL}/member-{host}"
+        tls = {"TRUSTED_CA_FILE": f"{self.SSL}/ca.pem", "CERT_FILE": f"{own}.pem", "KEY_FILE": f"{own}-key.pem"}
+        variables = {
+            "NAME": self.members[host],
+            "DATA_DIR": "/var/lib/etcd",
+            "ADVERTISE_CLIENT_URLS": f"https://{address}:2379",
+            "LISTEN_CLIENT_URLS": f"https://{address}:2379,https://127.0.0.1:2379",
+            **dict.fromkeys(("INITIAL_ADVERTISE_PEER_URLS", "LISTEN_PEER_URLS"), f"https://{address}:2380"),
+            "INITIAL_CLUSTER": ",".join(
+                f"{name}=https://{self.address(one)}:2380" for one, name in self.members.items()
+            ),
+            **{f"{side}{name}": value for side in ("", "PEER_") for name, value in tls.items()},
+            **dict.fromkeys(("CLIENT_CERT_AUTH", "PEER_CLIENT_CERT_AUTH"), "true"),
+        }
+        environment = " ".join(f"ETCD_{name}={value}" for name, value in variables.items())
+        unit = "Type=notify EnvironmentFile=/etc/etcd.env ExecStart=/usr/local/bin/etcd Restart=always RestartSec=10s"
+        return (
+            f"printf '%s\\n' {environment} >/etc/etcd.env\n"
+            f"printf '%s\\n' [Service] {unit} [Install] WantedBy=multi-user.target >/etc/systemd/system/etcd.service\n"
+            "systemctl enable --quiet etcd; systemctl start --no-block etcd"
+        )
+
+    def settings(self) -> dict[str, Any]:
+        external = {
+            "endpoints": [f"https://{self.address(host)}:2379" for host in self.members],
+            "caFile": f"{self.SSL}/ca.pem",
+            "certFile": f"{self.SSL}/node-cp1.pem",
+            "keyFile": f"{self.SSL}/node-cp1-key.pem",
+        }
+        return {
+            "certificatesDir": "/etc/kubernetes/ssl",
+            "etcd": {"external": external},
+            "networking": {"podSubnet": PODS, "serviceSubnet": "10.233.0.0/18"},
+            "apiServer": {
+                "certSANs": ["localhost", "127.0.0.1"],
+                "extraArgs": {"encryption-provider-config": self.ENCRYPTION},
+            },
+        }
+
+    def kubelet_settings(self) -> dict[str, Any]:
+        config = {name: value for name, value in super().kubelet_settings().items() if name != "failCgroupV1"}
+        return config | {"clusterDNS": ["10.233.0.3"]}
+
+    def finish(self) -> None:
+        local = "sed -i 's|server: .*|server: https://127.0.0.1:6443|' /etc/kubernetes/{admin,kubelet}.conf 2>/dev/null"
+        self.bed.on_all(f"{local}; touch /etc/kubernetes/kubelet.env; systemctl restart kubelet", self.bed.nodes)
+        service = json.loads(self.bed.kubectl("-n kube-system get service kube-dns -o json"))
+        service["metadata"] = {"name": "coredns", "namespace": "kube-system", "labels": service["metadata"]["labels"]}
+        service["spec"] |= {"clusterIP": "10.233.0.3", "clusterIPs": ["10.233.0.3"]}
+        script = "kubectl -n kube-system delete service kube-dns; kubectl create -f -"
+        self.bed.ssh("cp1", script, stdin=json.dumps(service))
+
+
+def older_apiserver(cache: Path) -> None:
+    """Create a cache below `cache` that has conda-forge's apiserver in addition to the files of this machine's."""
+    root = cache / "kbootstrap/artifacts"
+    root.mkdir(parents=True)
+    subprocess.run(["cp", "-al", *(default_cache().root / name for name in ("sha256", "packages")), root], check=True)
+    subprocess.run(["cp", "-a", default_cache().root / "index.json", root], check=True)
+    subprocess.run(["cp", conda_binaries(OLDER) / "kube-apiserver", root / "new"], check=True)
+    key = bundled_key("kube-apiserver", OLDER, upstream.ARCH)
+    Cache(root).add(key, ArtifactRef("kube-apiserver", OLDER), root / "new", made_from="conda-forge")

@@ -1,0 +1,148 @@
+"""A cluster of kubeadm is taken over under probes, handed back, taken over again and upgraded."""
+
+import base64
+import http.client
+import itertools
+import json
+import ssl
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
+from ipaddress import IPv4Network
+from pathlib import Path
+
+import pytest
+import yaml
+
+from kbootstrap.lab.spec import standard
+from tests.e2e import foreign
+from tests.e2e.applications import deploy, everywhere
+from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.drilling import REFUSED
+from tests.e2e.foreign import IDENTITY
+from tests.e2e.kubeadm import MANIFESTS, Encrypted
+from tests.e2e.probe import Probe, Request, probing
+from tests.e2e.versions import NEWER
+
+DNS_PROBE = "while sleep 0.2; do timeout 2 bash -c '</dev/tcp/10.96.0.10/53' && echo ok || echo failed; done"
+
+
+@pytest.fixture(scope="module")
+def bed(beds: BedFactory) -> Bed:
+    made = beds(standard(name=f"{PREFIX}adopt", subnet=IPv4Network("198.18.195.0/24"), bare=1))
+    Encrypted(made).create()
+    made.kubectl("create secret generic precious --from-literal=key=value")
+    foreign.discover(made)
+    foreign.add_lab_settings(made)
+    foreign.enable_backups(made)
+    made.run("adopt", "--yes").expect(REFUSED, "no rehearsed backup")
+    made.run("backup", "run").expect()
+    made.run("backup", "rehearse", *IDENTITY).expect()
+    return made
+
+
+def test_adopt_names_its_obstacles_and_changes_nothing(bed: Bed) -> None:
+    bed.ssh("w1", "mkdir -p /etc/containerd/certs.d/docker.io")
+    corefile = "kubectl -n kube-system get configmap coredns -o yaml | sed '{}' | kubectl replace -f -"
+    bed.ssh("cp1", corefile.format("s/^\\( *\\)errors$/\\1errors\\n\\1log/"))
+    before = foreign.checksums(bed)
+    bed.run("adopt", "--yes").expect(REFUSED, "w1: containerd has settings for the registry docker.io", "has `log`")
+    discards = ("--discard", "containerd:docker.io", "--discard", "coredns:Corefile")
+    bed.run("adopt", "--plan", *discards).expect(CHANGES, "stop the static pods etcd", "event-ttl: 2h")
+    assert foreign.checksums(bed) ^ before == set()
+    bed.ssh("w1", "rm -r /etc/containerd/certs.d")
+    bed.ssh("cp1", corefile.format("/^ *log$/d"))
+
+
+@dataclass(slots=True)
+class Writer(Probe):
+    """A probe that creates ConfigMaps, and remembers those that the API has acknowledged."""
+
+    written: set[str] = field(default_factory=set)
+    numbers: Iterator[int] = field(default_factory=lambda: itertools.count(time.time_ns()))
+
+    def ask(self) -> None:
+        began, name, tls = time.monotonic(), f"written-{next(self.numbers)}", ssl.create_default_context(cadata=self.ca)
+        tls.load_cert_chain(self.credentials)
+        try:
+            with closing(http.client.HTTPSConnection(self.address, self.port, timeout=10, context=tls)) as line:
+                body, headers = json.dumps({"metadata": {"name": name}}), {"Content-Type": "application/json"}
+                line.request("POST", "/api/v1/namespaces/default/configmaps", body, headers)
+                error = "" if (status := line.getresponse().status) == 201 else f"status {status}"
+        except (OSError, http.client.HTTPException) as failure:
+            error = f"{type(failure).__name__}: {failure}"
+        self.written.update(() if error else (name,))
+        self.requests.append(Request(began, time.monotonic(), error))
+
+
+def old_kubeconfig(bed: Bed) -> tuple[str, Path]:
+    """Return the CA and the credentials of the kubeconfig that kubeadm issued."""
+    config = yaml.safe_load(bed.ssh("cp1", "cat /root/.kube/config"))
+    user, file = config["users"][0]["user"], bed.directory / "old.pem"
+    file.write_bytes(b"".join(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
+    return base64.b64decode(config["clusters"][0]["cluster"]["certificate-authority-data"]).decode(), file
+
+
+@contextmanager
+def unnoticed(bed: Bed, what: str) -> Iterator[None]:
+    """Require that no request to the application or to DNS fails, no container restarts and no write is lost."""
+    containers = "get pods -l app=web -o jsonpath='{.items[*].status.containerStatuses[*].containerID}'"
+    ca, credentials = old_kubeconfig(bed)
+    writer = Writer(str(bed.spec.hosts["bare1"].address), 6443, ca, interval=0.5, credentials=credentials)
+    before, began = bed.kubectl(containers), time.monotonic()
+    bed.ssh("w1", f'systemd-run --collect --unit=dns-probe -p StandardOutput=truncate:/run/dns sh -c "{DNS_PROBE}"')
+    try:
+        with probing(everywhere(bed)) as application, probing(writer):
+            yield
+    finally:
+        lookups = bed.ssh("w1", "systemctl stop dns-probe; cat /run/dns").split()
+    bed.note(
+        f"{what}: {time.monotonic() - began:.0f} s\napplication: {application.summary(began)}\n"
+        f"API: {writer.summary(began)}\nDNS: {lookups.count('failed')} of {len(lookups)} connections failed"
+    )
+    assert (application.failures(), set(lookups), bed.kubectl(containers)) == ([], {"ok"}, before)
+    assert writer.written - set(bed.kubectl("get configmaps -o jsonpath='{.items[*].metadata.name}'").split()) == set()
+    assert not writer.requests[-1].error, "kubeadm's kubeconfig no longer works"
+
+
+def test_adopt_is_killed_and_undone(bed: Bed) -> None:
+    deploy(bed)
+    files = (
+        f"cat {MANIFESTS}/* /etc/kubernetes/*.conf /var/lib/kubelet/config.yaml /etc/containerd/config.toml | md5sum"
+    )
+    before = bed.on_all(files, bed.nodes)
+    with unnoticed(bed, "two hosts there and back"):
+        bed.kill_after(("adopt", "--limit", "w1", "--limit", "cp2"), "stop the static pods etcd")
+        wait_until(lambda: bed.run("adopt", "--undo", "--plan").code == CHANGES, seconds=60, what="the lock is free")
+        bed.run("adopt", "--limit", "cp2").expect(0, "kubeadm still has cp1, cp3, w2")
+        assert bed.ssh("cp2", "systemctl is-active etcd kube-apiserver").split() == ["active"] * 2
+        assert "adoption: it has begun on cp2, w1, and is not finished" in foreign.weak_points(bed)
+        bed.run("adopt", "--undo").expect()
+    assert bed.on_all(files, bed.nodes) == before
+    assert set(bed.on_all("readlink /proc/$(systemctl show -P MainPID kubelet)/exe", bed.nodes).values()) == {
+        "/usr/bin/kubelet"
+    }
+    wait_until(lambda: bed.run("status").code == 0, seconds=60, what="status is healthy")
+
+
+def test_adopt_fails_no_request_of_an_application(bed: Bed) -> None:
+    token = bed.kubectl("create token default")
+    with unnoticed(bed, "adopt"):
+        bed.run("adopt", "--yes", timeout=1500).expect(0, "kbootstrap manages")
+    review = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
+    assert bed.ssh("cp1", "kubectl create -f - -o jsonpath={.status.authenticated}", stdin=json.dumps(review)) == "true"
+    assert "ServiceAccount" in bed.kubectl("get clusterrolebinding flannel -o jsonpath={.subjects}")
+    settings = yaml.safe_load(bed.inventory.read_text())["kube_apiserver"]
+    assert (settings["extra_sans"], settings["extra_args"]["event-ttl"]) == (["api.example.com"], "2h")
+    assert bed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
+    bed.require_converged()
+    bed.run("adopt", "--undo").expect(REFUSED, "cannot be undone")
+    bed.run("adopt").expect(0, "Nothing to adopt")
+
+
+def test_adopted_it_is_verified_and_upgraded(bed: Bed) -> None:
+    bed.run("verify").expect()
+    bed.run("upgrade", "--to", NEWER, "--no-probes", timeout=1500).expect(0, f"runs Kubernetes {NEWER}")
+    bed.require_converged()
