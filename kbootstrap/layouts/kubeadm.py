@@ -37,7 +37,8 @@ def _pod(unit: str) -> str:
     return unit.removesuffix(".service")
 
 
-def _processes(name: str) -> str:
+def find_processes(name: str) -> str:
+    """Return the call of FUNCTIONS that prints the /proc directories of a control-plane daemon."""
     return "etcd_process" if name == "etcd" else f"processes {name}"
 
 
@@ -50,7 +51,7 @@ class DaemonProcess(Fact[UnitStatus]):
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
         return FUNCTIONS + "\n".join(
-            f'if [ -n "$({_processes(fact.name)})" ]; then echo active;'
+            f'if [ -n "$({find_processes(fact.name)})" ]; then echo active;'
             f" elif [ -e {MANIFESTS}/{fact.name}.yaml ] || systemctl cat {fact.name}.service >/dev/null;"
             " then echo inactive; else echo absent; fi"
             for fact in facts
@@ -148,7 +149,7 @@ class KubeadmLayout(Layout):
         return f"if [ -e {manifest} ]; then mv {manifest} {parked}; else {super().stop(unit)}; fi"
 
     def kill(self, unit: str) -> str:
-        return f'{FUNCTIONS}for process in $({_processes(_pod(unit))}); do kill -KILL "${{process#/proc/}}"; done'
+        return f'{FUNCTIONS}for process in $({find_processes(_pod(unit))}); do kill -KILL "${{process#/proc/}}"; done'
 
     def start(self, unit: str) -> str:
         manifest, parked = self._manifests(unit)

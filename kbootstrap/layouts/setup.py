@@ -18,6 +18,7 @@ ADOPTION = STATE_DIR / "adoption"
 SAVED_SETUP = ADOPTION / "setup"
 KUBEADM_FLAGS = "/var/lib/kubelet/kubeadm-flags.env"
 
+IN_ADOPTION = Succeeds(f"[ -d {ADOPTION} ]")
 IS_FOREIGN = Succeeds(
     f"[ -d {ADOPTION} ] || {{ ls {KUBEADM_FLAGS} /etc/etcd.env {MANIFESTS}/etcd.yaml | grep -q . &&"
     " ! grep -qs kbootstrap /etc/systemd/system/kubelet.service /etc/systemd/system/etcd.service &&"

@@ -24,7 +24,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
-from kbootstrap.layouts.setup import IS_FOREIGN
+from kbootstrap.layouts.setup import IN_ADOPTION, IS_FOREIGN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.yaml.edit import replace_text
@@ -32,7 +32,7 @@ from kbootstrap.pki.ca import Pki
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.adoption import steps
-from kbootstrap.workflows.adoption.survey import HAS_BEGUN, IS_DONE, Survey, survey
+from kbootstrap.workflows.adoption.survey import IS_DONE, Survey, survey
 from kbootstrap.workflows.backups.overview import list_backups
 from kbootstrap.workflows.converge.apply import Run, execute_plan, journaled_run
 from kbootstrap.workflows.converge.dry_run import start_run
@@ -82,7 +82,7 @@ def adopt(cluster: Cluster, options: AdoptOptions, emit: Sink) -> Adoption:
         start_run(cluster, connections, new_owner("adopt"), emit, dry_run=options.dry_run) as run,
     ):
         found = survey(cluster, options.path, connections, options.discarded, run.emit)
-        done, begun = found.hosts_with(IS_DONE), found.hosts_with(HAS_BEGUN)
+        done, begun = found.hosts_with(IS_DONE), found.hosts_with(IN_ADOPTION)
         order = _order(cluster, options.limit, done, begun)
         _require_healthy(cluster, connections, set(begun) - set(done))
         if not (begun or options.dry_run):
@@ -225,11 +225,11 @@ def undo(cluster: Cluster, options: AdoptOptions, emit: Sink) -> Plan:
         start_run(cluster, connections, new_owner("adopt --undo"), emit, dry_run=options.dry_run) as run,
     ):
         require_all({host.name: failures[host.name] for host in wanted if host.name in failures})
-        seen = on_all(connections, lambda _name, host: read_facts(host, (HAS_BEGUN, IS_DONE, _IS_FINAL)))
+        seen = on_all(connections, lambda _name, host: read_facts(host, (IN_ADOPTION, IS_DONE, _IS_FINAL)))
         if any(facts[_IS_FINAL] for facts in seen.values()):
             hint = "use the inventory that `kbootstrap adopt` wrote; `kbootstrap inventory recover` gets it back"
             raise PreflightFailed("the adoption cannot be undone: its last step has begun", hint=hint)
-        begun = [host.name for host in reversed(wanted) if seen[host.name][HAS_BEGUN]]
+        begun = [host.name for host in reversed(wanted) if seen[host.name][IN_ADOPTION]]
         begun.sort(key=lambda name: (seen[name][IS_DONE], not cluster.host(name).is_control_plane))
         change = Change("restore kubeadm's files and daemons", steps.UNDO, fingerprint("undo"))
         playbook = Playbook(name="adopt", phases=(Phase(phase="undo"),))

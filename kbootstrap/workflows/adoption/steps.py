@@ -19,7 +19,7 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.facts.fact import scaled
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.units import STAMPS
-from kbootstrap.layouts.kubeadm import FUNCTIONS, KUBELET_PKI, MANIFESTS
+from kbootstrap.layouts.kubeadm import FUNCTIONS, KUBELET_PKI, MANIFESTS, find_processes
 from kbootstrap.layouts.setup import ADOPTION, KUBEADM_FLAGS, PRINT_SETUP, SAVED_SETUP
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command, after_change
@@ -130,8 +130,8 @@ def _stop_pods(*units: str) -> Command:
     """Delete the manifests of static pods, and wait until their processes have exited."""
     names = [unit.removesuffix(".service") for unit in units]
     manifests = " ".join(f"{MANIFESTS}/{name}.yaml" for name in names)
-    finders = "; ".join("etcd_process 2>/dev/null" if name == "etcd" else f"processes {name}" for name in names)
-    running = f"{{ {finders}; }} | while read -r process; do cat $process/cgroup; done | grep -q kubepods"
+    finders = "; ".join(map(find_processes, names))
+    running = f"{{ {finders}; }} 2>/dev/null | while read -r process; do cat $process/cgroup; done | grep -q kubepods"
     script = f"""{FUNCTIONS}
 rm -f {manifests}
 deadline=$(($(date +%s) + {scaled(STOP_SECONDS)}))

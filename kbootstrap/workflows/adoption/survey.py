@@ -18,7 +18,7 @@ from kbootstrap.facts.system.paths import PathState
 from kbootstrap.grouping import grouped, named
 from kbootstrap.layouts.kubeadm import KUBEADM, ClusterKey
 from kbootstrap.layouts.objects import KubeadmObjects
-from kbootstrap.layouts.setup import ADOPTION, HostSetup
+from kbootstrap.layouts.setup import ADOPTION, IN_ADOPTION, HostSetup
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.load import load_document
 from kbootstrap.model.versions import Version
@@ -35,7 +35,6 @@ from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_f
 from kbootstrap.workflows.status.foreign import is_unencrypted
 
 HEADER = "# Written by `kbootstrap adopt`, with the settings that kubeadm had; see docs/how-to/kubeadm.md.\n"
-HAS_BEGUN = Succeeds(f"[ -d {ADOPTION} ]")
 DONE = ADOPTION / "done"
 IS_DONE = Succeeds(f"[ -e {DONE} ]")
 
@@ -53,7 +52,7 @@ class Survey:
     looks: Mapping[str, InitialFacts] = field(repr=False)
 
     def hosts_with(self, fact: Succeeds) -> list[str]:
-        """The names of the hosts on which HAS_BEGUN or IS_DONE holds."""
+        """The names of the hosts on which IN_ADOPTION or IS_DONE holds."""
         return [name for name, look in self.looks.items() if look.facts[fact]]
 
 
@@ -90,7 +89,7 @@ def apiserver_health(cluster: Cluster, host: Host) -> Health:
 
 def _facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     of_control_plane = (_OBJECTS, _SERVING, _ENCRYPTION, KUBEADM.etcd_status, apiserver_health(cluster, host))
-    return (HostSetup(), HAS_BEGUN, IS_DONE, *(of_control_plane if host.is_control_plane else ()))
+    return (HostSetup(), IN_ADOPTION, IS_DONE, *(of_control_plane if host.is_control_plane else ()))
 
 
 def _findings(cluster: Cluster, seen: Mapping[str, Facts]) -> Findings:

@@ -10,16 +10,14 @@ from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
 from kbootstrap.facts.installed.certificates import Expiry, by_expiry
 from kbootstrap.facts.kubernetes.api import all_items, request_script
 from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT, Replicas, replicas
-from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import KUBELET_PKI, ClusterKey
-from kbootstrap.layouts.setup import ADOPTION
+from kbootstrap.layouts.setup import IN_ADOPTION
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import IDENTITY, SECRETS, parse_encryption
 
 _ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
-_IN_ADOPTION = Succeeds(f"[ -d {ADOPTION} ]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +69,7 @@ class ForeignChecks:
 
 def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     """The facts to read from a host in addition to the basic facts of `status`."""
-    yield _IN_ADOPTION
+    yield IN_ADOPTION
     if host.is_control_plane:
         yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host))
 
@@ -90,7 +88,7 @@ def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks
         endpoint_host=_endpoint_host(cluster, control_planes),
         unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
         expiries={name: found[0] for name, found in expiries.items() if found},
-        in_adoption=tuple(name for name, facts in seen.items() if facts[_IN_ADOPTION]),
+        in_adoption=tuple(name for name, facts in seen.items() if facts[IN_ADOPTION]),
     )
 
 
