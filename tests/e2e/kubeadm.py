@@ -451,6 +451,11 @@ class Kubespray(Kubeadm):
         service["spec"] |= {"clusterIP": "10.233.0.3", "clusterIPs": ["10.233.0.3"]}
         script = "kubectl -n kube-system delete service kube-dns; kubectl create -f -"
         self.bed.ssh("cp1", script, stdin=json.dumps(service))
+        # With two nodes, the preferred anti-affinity does not keep both pods off the worker.
+        apart = {"labelSelector": {"matchLabels": {"k8s-app": "kube-dns"}}, "topologyKey": "kubernetes.io/hostname"}
+        affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}}
+        patch = json.dumps({"spec": {"template": {"spec": {"affinity": affinity}}}})
+        self.bed.kubectl(f"-n kube-system patch deployment coredns --patch={quote(patch)}")
 
 
 def older_apiserver(cache: Path) -> None:
