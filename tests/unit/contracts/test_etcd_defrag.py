@@ -194,7 +194,7 @@ def test_under_nospace_no_apiserver_is_needed_or_stopped(world: World) -> None:
         world.script(host, "run", curl="false").require()
     assert shell(below_quota).ok
     assert world.calls() == []
-    shell(etcd_maintenance.DISARM_NOSPACE.script.replace(ETCDCTL, f"{world.root}/cp1/etcdctl"), "-eu").require()
+    shell(etcd_maintenance.disarm_nospace(f"{world.root}/cp1/etcdctl").script, "-eu").require()
     world.etcdctl("cp1", "put key value").require()
 
 
