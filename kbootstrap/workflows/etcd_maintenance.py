@@ -216,12 +216,16 @@ def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Chang
     host = cluster.host(name)
     stopped = () if status.has_alarm(AlarmKind.NOSPACE) else defrag.units_to_stop(cluster, host)
     moves = status.member == status.leader and len(cluster.etcd_members) > 1
+    out, err = f"{_RUN_SCRIPT}.out", f"{_RUN_SCRIPT}.err"
     return Change(
         title="defragment the etcd member",
         script=f"printf %s {quote(defrag.script(cluster, host).decode())} >{_RUN_SCRIPT}\n"
-        "result=$(systemd-run --quiet --collect --wait --pipe --unit=etcd-defrag-manual"
-        f" --property='ExecStopPost=/bin/bash {_RUN_SCRIPT} resume' /bin/bash {_RUN_SCRIPT} run)\n"
-        f'tell "$result"\nsystemctl reset-failed {defrag.SERVICE} 2>/dev/null || :',
+        f"rm -f {out} {err}\n"
+        # Not --wait --pipe, which need D-Bus: a dedicated etcd host of another tool may lack it.
+        "systemd-run --quiet --collect --service-type=oneshot --unit=etcd-defrag-manual"
+        f" --property='ExecStopPost=/bin/bash {_RUN_SCRIPT} resume'"
+        f" /bin/sh -c 'exec /bin/bash {_RUN_SCRIPT} run >{out} 2>{err}' || {{ cat {err} >&2; exit 1; }}\n"
+        f'tell "$(cat {out})"\nsystemctl reset-failed {defrag.SERVICE} 2>/dev/null || :',
         fingerprint=fingerprint("defrag"),
         diff=f"{status.db_used_bytes / 2**20:.0f} of {status.db_bytes / 2**20:.0f} MiB are in use"
         + ("; another member becomes the leader" if moves else "")

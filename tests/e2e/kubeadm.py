@@ -303,8 +303,6 @@ class Kubeadm:
 
     def _install(self, host: str, images: Mapping[str, Path]) -> None:
         if host not in self.bed.nodes:
-            self._install_packages(host, ("dbus",))  # `systemd-run --wait` needs it, and lab hosts lack it
-            self.bed.ssh(host, "systemctl start dbus")
             return
         is_control_plane = host in self.bed.control_planes
         self._install_packages(host, _PACKAGES)
