@@ -57,3 +57,14 @@ def back_up_and_restore_a_secret(bed: Bed) -> None:
     bed.kubectl("delete secret precious")
     bed.run("restore", "-n", "default", "--object", "secret/precious", *IDENTITY, "--yes").expect()
     assert bed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
+
+
+def status_finds_dropped_pod_traffic(bed: Bed) -> None:
+    """Drop what the worker's VXLAN device receives, while every pod stays ready."""
+    rule = "INPUT -p udp --dport 8472 -j DROP"
+    bed.ssh("w1", f"iptables -I {rule}")
+    try:
+        bed.run("status").expect(7, "cannot reach the CoreDNS pods", "pod network's agents")
+    finally:
+        bed.ssh("w1", f"iptables -D {rule}")
+    bed.run("status").expect()

@@ -98,6 +98,10 @@ def test_status_finds_a_missing_static_pod(bed: Bed) -> None:
     wait_until(lambda: bed.run("status").code == 0, seconds=60, what="status is healthy")
 
 
+def test_status_finds_dropped_pod_traffic(bed: Bed) -> None:
+    foreign.status_finds_dropped_pod_traffic(bed)
+
+
 @pytest.mark.parametrize("name", DRILLS)
 def test_drills_measure_and_undo(bed: Bed, name: str) -> None:
     """The budgets are those of kbootstrap's own clusters, so a drill may fail; but it must measure."""

@@ -57,6 +57,10 @@ def test_a_backup_of_a_dedicated_member_needs_the_exported_keys(bed: Bed) -> Non
     bed.run("backup", "rehearse", *IDENTITY, "--keys", str(export)).expect()
 
 
+def test_status_finds_dropped_pod_traffic(bed: Bed) -> None:
+    foreign.status_finds_dropped_pod_traffic(bed)
+
+
 def test_verify_defrag_and_a_drill(bed: Bed) -> None:
     bed.run("verify").expect()
     bed.run("etcd", "defrag").expect(0, "defragmented")

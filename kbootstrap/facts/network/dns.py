@@ -2,6 +2,7 @@
 
 import shlex
 import struct
+from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
@@ -17,6 +18,11 @@ _ENDPOINTS = (
     "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices"
     "?labelSelector=kubernetes.io%2Fservice-name%3Dkube-dns"
 )
+_LABELED = (
+    "/api/v1/namespaces/kube-system/services?labelSelector=k8s-app%3Dkube-dns",
+    "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices?labelSelector=k8s-app%3Dkube-dns",
+)
+"""The DNS Service under any name (kubespray's is `coredns`), and its EndpointSlices, which inherit its labels."""
 
 _QUERY = """\
 use Socket;
@@ -49,6 +55,11 @@ Each server has its own socket: Cilium reports a pod's response as the Service's
 """
 
 
+def api_service_name(domain: str) -> str:
+    """Return the one name that every cluster's DNS resolves."""
+    return f"kubernetes.default.svc.{domain}"
+
+
 def dns_query(name: str) -> bytes:
     """Build a query for the IPv4 addresses of a name (RFC 1035)."""
     labels = b"".join(bytes([len(label)]) + label.encode() for label in name.split("."))
@@ -70,6 +81,28 @@ class DnsResponse:
     unroutable: bool = False
 
 
+def _query_script(name: str, service: IPv4Address, pod_port: int) -> str:
+    """Return a script that queries the Service and the addresses in `$pods`, from the host and from its DNS pods."""
+    arguments = f"{dns_query(name).hex()} {scaled(TIMEOUT_SECONDS)} {service} 53 $servers"
+    return f"""\
+servers=$(printf '%s {pod_port} ' $pods)
+query={shlex.quote(_QUERY)}
+perl -e "$query" host {arguments} &
+for pod in $pods; do
+  netns=$(sed -n "\\|\\"address\\":\\"$pod/|s|.*\\"netns\\":\\"\\([^\\"]*\\).*|\\1|p" {CNI_RESULTS}/*)
+  [ ! -e "$netns" ] || nsenter --net="$netns" perl -e "$query" pod {arguments} &
+done
+wait"""
+
+
+def _responses(output: bytes, nodes: Mapping[str, str]) -> tuple[DnsResponse, ...]:
+    rows = (line.split() for line in output.decode(errors="replace").splitlines())
+    return tuple(
+        DnsResponse(source, to, nodes.get(to), int(code) if code.isdigit() else None, code == "unroutable")
+        for source, to, code in (row for row in rows if len(row) == 3)
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class ClusterDns(CommandFact[tuple[DnsResponse, ...]]):
     """What the DNS Service and each DNS pod answer for `name`; empty without an API response or a ready DNS pod.
@@ -86,28 +119,66 @@ class ClusterDns(CommandFact[tuple[DnsResponse, ...]]):
 
     @property
     def command(self) -> str:
-        arguments = f"{dns_query(self.name).hex()} {scaled(TIMEOUT_SECONDS)} {self.service} 53 $servers"
         return f"""\
 slices=$(
 {request_script([_ENDPOINTS], kubeconfig=self.kubeconfig, seconds=TIMEOUT_SECONDS)})
 printf '%s\\n' "$slices"
 pods=$(printf '%s\\n' "$slices" | grep -o '"addresses":."[0-9.]*".,"conditions":{{"ready":true' | cut -d'"' -f4)
 [ -n "$pods" ] || exit 0
-servers=$(printf '%s {self.pod_port} ' $pods)
-query={shlex.quote(_QUERY)}
-perl -e "$query" host {arguments} &
-for pod in $pods; do
-  netns=$(sed -n "\\|\\"address\\":\\"$pod/|s|.*\\"netns\\":\\"\\([^\\"]*\\).*|\\1|p" {CNI_RESULTS}/*)
-  [ ! -e "$netns" ] || nsenter --net="$netns" perl -e "$query" pod {arguments} &
-done
-wait"""
+{_query_script(self.name, self.service, self.pod_port)}"""
 
     def value(self, output: bytes) -> tuple[DnsResponse, ...]:
         first, _, rest = output.partition(b"\n")
         endpoints = (endpoint for item in all_items(first) for endpoint in item.get("endpoints") or ())
-        nodes = {endpoint["addresses"][0]: endpoint.get("nodeName", "") for endpoint in endpoints}
-        rows = (line.split() for line in rest.decode(errors="replace").splitlines())
-        return tuple(
-            DnsResponse(source, to, nodes.get(to), int(code) if code.isdigit() else None, code == "unroutable")
-            for source, to, code in (row for row in rows if len(row) == 3)
-        )
+        return _responses(rest, {endpoint["addresses"][0]: endpoint.get("nodeName", "") for endpoint in endpoints})
+
+
+@dataclass(frozen=True, slots=True)
+class DnsQueries(CommandFact[tuple[DnsResponse, ...]]):
+    """`ClusterDns` for a node that may not list EndpointSlices. `pods` has the address and the node of each DNS pod."""
+
+    name: str
+    service: IPv4Address
+    pod_port: int
+    pods: tuple[tuple[IPv4Address, str], ...]
+
+    @property
+    def command(self) -> str:
+        addresses = " ".join(str(address) for address, _ in self.pods)
+        return f"pods='{addresses}'\n{_query_script(self.name, self.service, self.pod_port)}"
+
+    def value(self, output: bytes) -> tuple[DnsResponse, ...]:
+        return _responses(output, {str(address): node for address, node in self.pods})
+
+
+@dataclass(frozen=True, slots=True)
+class DnsServers(CommandFact[DnsQueries | None]):
+    """The queries for `name` to the Service labeled as the cluster's DNS; None without a ready pod with IPv4.
+
+    Read on a control-plane host.
+    """
+
+    concurrent = True
+
+    name: str
+
+    @property
+    def command(self) -> str:
+        return request_script(_LABELED, seconds=TIMEOUT_SECONDS)
+
+    def value(self, output: bytes) -> DnsQueries | None:
+        found = all_items(output)
+        services = {
+            item["metadata"]["name"]: IPv4Address(address)
+            for item in found
+            for address in item.get("spec", {}).get("clusterIPs", ())
+            if "." in address
+        }
+        for item in (item for item in found if item.get("addressType") == "IPv4"):
+            service = services.get(item["metadata"]["labels"].get("kubernetes.io/service-name"))
+            ports = [port["port"] for port in item.get("ports") or () if port["protocol"] == "UDP"]
+            ready = [endpoint for endpoint in item.get("endpoints") or () if endpoint["conditions"].get("ready")]
+            if service and ports and ready:
+                pods = tuple((IPv4Address(one["addresses"][0]), one.get("nodeName", "")) for one in ready)
+                return DnsQueries(self.name, service, ports[0], pods)
+        return None

@@ -26,6 +26,8 @@ T = TypeVar("T")
 
 FactsOfHost = Callable[[Host], Sequence[Fact[Any]]]
 """A callback that returns the facts to read from a host."""
+FollowUp = Callable[[Mapping[str, Facts]], Mapping[str, Sequence[Fact[Any]]]]
+"""A callback that derives, from the facts of all hosts that were read, more facts to read from some of them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +46,21 @@ class GatheredFacts:
     unread: Mapping[str, ReadFailure]
 
 
-def gather_facts(cluster: Cluster, facts_of: FactsOfHost) -> GatheredFacts:
-    """Read facts in one round trip per reachable host. Never raises because of the cluster's state."""
-    return _answers(query_hosts(cluster, _reader(cluster, facts_of)))
+def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambda _seen: {}) -> GatheredFacts:
+    """Read facts in one round trip per reachable host, and those of `then` in a second one.
+
+    Never raises because of the cluster's state.
+    """
+    with connect_reachable(with_short_timeout(cluster)) as (connections, failures):
+        outcomes = {**failures, **_query_with_timeout(cluster, connections, _reader(cluster, facts_of))}
+        seen = _answers(outcomes).seen
+        more = then(seen)
+        second = _query_with_timeout(
+            cluster,
+            {name: connections[name] for name in more},
+            lambda host: seen[host.name].merged(read_facts(host, more[host.name])),
+        )
+    return _answers({**outcomes, **second})
 
 
 def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
@@ -54,9 +68,8 @@ def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str,
 
     A host that hangs, for example on a dead disk, does not block the results of the others.
     """
-    min_wait = MIN_WAIT_SECONDS * cluster.settings.timeouts.of_daemons
     with connect_reachable(with_short_timeout(cluster)) as (connections, failures):
-        return {**failures, **_query_with_timeout(connections, query, min_wait)}
+        return {**failures, **_query_with_timeout(cluster, connections, query)}
 
 
 def gather_facts_over(
@@ -84,7 +97,7 @@ def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> GatheredFacts:
 
 
 def _query_with_timeout(
-    connections: Mapping[str, Connection], query: Callable[[Connection], T], min_wait: float
+    cluster: Cluster, connections: Mapping[str, Connection], query: Callable[[Connection], T]
 ) -> Mapping[str, T | KbootstrapError]:
     """Query every host, and give up on those that take much longer than most."""
     if not connections:
@@ -94,7 +107,7 @@ def _query_with_timeout(
         futures = {name: pool.submit(_query, host, query) for name, host in connections.items()}
         for _ in islice(as_completed(futures.values()), len(futures) // 2 + 1):
             elapsed = time.monotonic() - began
-        timeout = max(min_wait, SLOW_HOST_FACTOR * elapsed)
+        timeout = max(MIN_WAIT_SECONDS * cluster.settings.timeouts.of_daemons, SLOW_HOST_FACTOR * elapsed)
         late = wait(futures.values(), timeout=timeout - elapsed).not_done
         for name in (name for name, future in futures.items() if future in late):
             connections[name].close()  # aborts the query

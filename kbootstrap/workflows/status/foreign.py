@@ -1,7 +1,7 @@
 """What `status` reads, in place of its runtime checks, from a cluster that another tool manages."""
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -10,6 +10,7 @@ from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
 from kbootstrap.facts.installed.certificates import Expiry, by_expiry
 from kbootstrap.facts.kubernetes.api import all_items, request_script
 from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT, Replicas, replicas
+from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers, api_service_name
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import KUBELET_PKI, ClusterKey
 from kbootstrap.layouts.setup import IN_ADOPTION
@@ -65,13 +66,25 @@ class ForeignChecks:
     """Each host's first certificate to expire among those that nothing renews automatically."""
     in_adoption: tuple[str, ...]
     """The hosts that `adopt` has begun to take over."""
+    dns: Mapping[str, Sequence[DnsResponse]]
+    """The responses to each node's DNS queries."""
 
 
 def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     """The facts to read from a host in addition to the basic facts of `status`."""
     yield IN_ADOPTION
     if host.is_control_plane:
-        yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host))
+        yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host), _dns_servers(cluster))
+
+
+def dns_queries(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, Sequence[DnsQueries]]:
+    """Return the DNS queries for each node that could be read. Only a control-plane host can look up the servers."""
+    queries = next(filter(None, (facts.get(_dns_servers(cluster), None) for facts in seen.values())), None)
+    return {host.name: (queries,) for host in cluster.nodes if host.name in seen} if queries else {}
+
+
+def _dns_servers(cluster: Cluster) -> DnsServers:
+    return DnsServers(api_service_name(cluster.settings.network.domain))
 
 
 def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks:
@@ -89,6 +102,7 @@ def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks
         unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
         expiries={name: found[0] for name, found in expiries.items() if found},
         in_adoption=tuple(name for name, facts in seen.items() if facts[IN_ADOPTION]),
+        dns={name: seen[name].get(queries, ()) for name, (queries,) in dns_queries(cluster, seen).items()},
     )
 
 

@@ -26,6 +26,8 @@ _PODS = f"its manifest belongs in {MANIFESTS}; `crictl ps --all` and `crictl log
 _ADVICE = {
     "^cannot be read": "is it powered on, and does `ssh` to it work by hand?",
     "API endpoint": "see the problems below: etcd first, then the apiservers; then check the load balancer",
+    "DNS Service": "kubectl -n kube-system get pods -o wide; read the log of this node's kube-proxy or its replacement",
+    "cannot resolve": "compare `network.domain` with kubectl -n kube-system get configmap coredns -o yaml",
     "etcd-backup": "`kbootstrap backup run` installs and starts it",
     "alarm:NOSPACE|etcd database uses": "`kbootstrap etcd defrag --compact`",
     "nothing can be written|quorum": "bring the other members back; if they are lost, see docs/how-to/kubeadm.md",

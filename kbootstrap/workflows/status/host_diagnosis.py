@@ -8,7 +8,7 @@ from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node import kube_proxy
-from kbootstrap.facts.network.dns import NOERROR
+from kbootstrap.facts.network.dns import NOERROR, api_service_name
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.settings import Settings
@@ -122,8 +122,8 @@ def drifted_files(status: Status, _: Settings) -> Iterator[HealthProblem]:
 
 def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem]:
     """Report failed DNS queries. They reveal network faults between nodes that no single host can detect."""
-    for host, runtime in status.host_runtimes.items():
-        lost = [response for response in runtime.dns if response.rcode is None]
+    for host, responses in status.dns_responses.items():
+        lost = [response for response in responses if response.rcode is None]
         nodes = sorted({response.node for response in lost if response.node is not None})
         if nodes:
             sender = "its pods" if all(response.source == "pod" for response in lost) else "it"
@@ -140,16 +140,16 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem
             yield HealthProblem(
                 host, what, status.restart_advice(host, kube_proxy.UNIT) if settings.has_kube_proxy else agent
             )
-    if any(
-        response.rcode not in (None, NOERROR) for runtime in status.host_runtimes.values() for response in runtime.dns
-    ):
-        what = f"cannot resolve kubernetes.default.svc.{settings.network.domain}"
+    if any(one.rcode not in (None, NOERROR) for responses in status.dns_responses.values() for one in responses):
+        what = f"cannot resolve {api_service_name(settings.network.domain)}"
         yield HealthProblem(
             "CoreDNS", what, "`kbootstrap up` restores its configuration; its pods reload it within 2 min"
         )
 
 
 def _path_advice(settings: Settings, *, remote: bool) -> str:
+    if remote and settings.network.cni == "none":
+        return "look at the pod network's agents on these nodes, and for a firewall or a NetworkPolicy between them"
     if not remote or not settings.is_tunnelled:
         return "look for a firewall or a NetworkPolicy that drops traffic between pods"
     if settings.network.cni != "flannel":

@@ -24,7 +24,7 @@ from kbootstrap.facts.installed.etcd import diverged_hosts
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.kubernetes.nodes import ApiView
 from kbootstrap.facts.kubernetes.objects import MissingObjects
-from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
+from kbootstrap.facts.network.dns import ClusterDns, DnsResponse, api_service_name
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
@@ -141,7 +141,7 @@ def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
 
 
 def _dns(cluster: Cluster) -> ClusterDns:
-    name = f"kubernetes.default.svc.{cluster.settings.network.domain}"
+    name = api_service_name(cluster.settings.network.domain)
     return ClusterDns(name, cluster.dns_addresses[0], DNS_PORT, kube_proxy.KUBECONFIG)
 
 

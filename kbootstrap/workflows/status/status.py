@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from functools import cached_property
+from functools import cached_property, partial
 from statistics import median
 from typing import Any
 
@@ -26,6 +26,7 @@ from kbootstrap.facts.installed.volume_backups import LastVolumeRun
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
 from kbootstrap.facts.kubernetes.releases import RELEASES, ReleaseKey, known_releases, latest_revisions
 from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadReplicas
+from kbootstrap.facts.network.dns import DnsResponse
 from kbootstrap.facts.system.boot import RebootDue
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
@@ -54,7 +55,7 @@ from kbootstrap.workflows.status.balancing import (
     unused_apiservers,
     unused_by_directors,
 )
-from kbootstrap.workflows.status.foreign import ForeignChecks, foreign_checks, foreign_facts
+from kbootstrap.workflows.status.foreign import ForeignChecks, dns_queries, foreign_checks, foreign_facts
 from kbootstrap.workflows.status.problem import RESTORE_FILES
 from kbootstrap.workflows.status.runtime import HostRuntime, Runtime, runtime, runtime_facts
 
@@ -176,6 +177,11 @@ class Status:
         """The results of the runtime checks by host; empty if they were skipped."""
         return self.runtime.hosts if self.runtime else {}
 
+    @property
+    def dns_responses(self) -> Mapping[str, Sequence[DnsResponse]]:
+        """The responses to each node's DNS queries; empty if they were skipped."""
+        return self.foreign.dns if self.foreign else {name: host.dns for name, host in self.host_runtimes.items()}
+
     @cached_property
     def _stopped_states(self) -> Mapping[tuple[str, str], str]:
         return {(service.host, service.unit): service.state for service in self.stopped}
@@ -202,9 +208,9 @@ class Status:
 
 
 def read_status(cluster: Cluster) -> Status:
-    """Read the status in one round trip per reachable host. Never raises because of the cluster's state."""
+    """Read the status of the reachable hosts. Never raises because of the cluster's state."""
     updates = () if cluster.settings.managed_by else (_UPDATES,)
-    responses = gather_facts(cluster, lambda host: (*all_facts(cluster, host), *updates))
+    responses = gather_facts(cluster, lambda host: (*all_facts(cluster, host), *updates), partial(dns_queries, cluster))
     return build_full_status(cluster, responses.seen, responses.unread, datetime.now(UTC))
 
 

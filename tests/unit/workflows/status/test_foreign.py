@@ -1,6 +1,8 @@
 """The weak points of a cluster that kubeadm manages, and advice that works there."""
 
+import json
 from dataclasses import replace
+from ipaddress import IPv4Address
 
 import pytest
 
@@ -9,11 +11,12 @@ from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
+from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.layouts.kubeadm import ClusterKey, DaemonProcess
 from kbootstrap.model.cluster import Role
-from kbootstrap.model.sections.settings import Endpoint, Settings
+from kbootstrap.model.sections.settings import Endpoint, Network, Settings
 from kbootstrap.pki.encryption import ensure_key
 from kbootstrap.workflows.hosts.gather import ReadFailure
 from kbootstrap.workflows.status.diagnosis import diagnose
@@ -24,24 +27,26 @@ from tests.unit.workflows.looks import cluster
 from tests.unit.workflows.status.test_status import NOW, RUNNING, certificate, good, member, node, view
 
 CLUSTER = cluster(Settings(endpoint=Endpoint(address="api.example.com"), managed_by="kubeadm"))
+QUERIES = DnsQueries("api", IPv4Address("10.233.0.3"), 1053, ((IPv4Address("10.233.64.2"), "cp1"),))
 HEALTHY = {
     DaemonProcess: RUNNING,
     Succeeds: False,
     NetworkDaemonSets: {"kube-system/kube-proxy": Replicas(4, 4)},
     ClusterKey: ensure_key().content,
     Addresses: frozenset({"192.0.2.200"}),
+    DnsServers: QUERIES,
+    DnsQueries: (DnsResponse("host", "10.233.0.3", None, 0),),
 }
 
 
 def status(changed, of=CLUSTER, unreachable=()):
     values = HEALTHY | changed
-    seen = {
-        host.name: Facts(
-            {one: values[type(one)] if type(one) in values else good(host, one) for one in all_facts(of, host)}
-        )
-        for host in of.hosts
-        if host.name not in unreachable
-    }
+
+    def facts(host):
+        wanted = (*all_facts(of, host), QUERIES)
+        return Facts({one: values[type(one)] if type(one) in values else good(host, one) for one in wanted})
+
+    seen = {host.name: facts(host) for host in of.hosts if host.name not in unreachable}
     return build_full_status(of, seen, dict.fromkeys(unreachable, ReadFailure("no route", "look")), NOW)
 
 
@@ -98,3 +103,35 @@ def test_advice_needs_no_command_that_is_refused(changed, what, advice):
     assert any(what in one.what and advice in one.advice for one in found), found
     refused = ("kbootstrap up", "kbootstrap node", "kbootstrap recover", "kbootstrap certs renew", "keepalived")
     assert [one for one in found if any(command in one.advice for command in refused)] == []
+
+
+@pytest.mark.parametrize(
+    ("response", "what", "advice"),
+    [
+        (DnsResponse("host", "10.233.64.2", "cp1", None), "cannot reach the CoreDNS pods on cp1", "pod network's"),
+        (DnsResponse("host", "10.233.0.3", None, None), "10.233.0.3 does not respond", "this node's kube-proxy"),
+        (DnsResponse("host", "10.233.0.3", None, 3), "cannot resolve", "configmap coredns"),
+    ],
+)
+def test_failed_dns_queries(response, what, advice):
+    settings = CLUSTER.settings.model_copy(update={"network": Network(cni="none")})
+    found = diagnose(status({DnsQueries: (response,)}), settings)[-1]
+    assert (what in found.what, advice in found.advice) == (True, True), found
+
+
+def test_dns_servers_are_the_ready_ipv4_pods_of_a_service_with_any_name():
+    def endpoints(family, *pods):
+        return {
+            "metadata": {"name": "coredns-x", "labels": {"kubernetes.io/service-name": "coredns"}},
+            "addressType": family,
+            "ports": [{"protocol": "TCP", "port": 9153}, {"protocol": "UDP", "port": 1053}],
+            "endpoints": [{"addresses": [at], "conditions": {"ready": ready}, "nodeName": "cp1"} for at, ready in pods],
+        }
+
+    def servers(*slices):
+        service = {"metadata": {"name": "coredns"}, "spec": {"clusterIPs": ["fd00::3", "10.233.0.3"]}}
+        return DnsServers("api").value(f"{json.dumps({'items': [service]})}\n{json.dumps({'items': slices})}".encode())
+
+    ipv4 = endpoints("IPv4", ("10.233.64.2", True), ("10.233.64.3", False))
+    assert servers(endpoints("IPv6", ("fd01::2", True)), ipv4) == QUERIES
+    assert servers(endpoints("IPv4", ("10.233.64.3", False))) is servers() is DnsServers("api").value(b"") is None
