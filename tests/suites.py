@@ -186,9 +186,17 @@ SUITES = {
         "A cluster of kubeadm is taken over, handed back, taken over and upgraded",
         20,
         "adopt",
+        select="not single",
         artifacts=("age",),
         versions=(NEWER,),
         stop_at_failure=True,
+    ),
+    "adopt-single": Suite(
+        "The default cluster of `kubeadm init`, with one control-plane host, is taken over",
+        8,
+        "adopt",
+        select="single",
+        artifacts=("age",),
     ),
     "kubespray": Suite(
         "Kubernetes 1.29 in kubespray's layout; needs micromamba",

@@ -342,6 +342,20 @@ class Kubeadm:
         self.bed.ssh(host, script, stdin=text, timeout=400)
 
 
+class Plain(Kubeadm):
+    """What `kubeadm init` makes by default: one control-plane host, without `controlPlaneEndpoint`."""
+
+    @property
+    def endpoint(self) -> str:
+        return f"{self.address('cp1')}:6443"
+
+    def prepare(self) -> None:
+        """It has no load balancer."""
+
+    def settings(self) -> dict[str, Any]:
+        return super().settings() | {"controlPlaneEndpoint": ""}
+
+
 class Encrypted(Kubeadm):
     """A kubeadm cluster that encrypts its Secrets in the way that Kubernetes' documentation describes."""
 

@@ -22,7 +22,7 @@ from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.drilling import REFUSED
 from tests.e2e.foreign import IDENTITY
-from tests.e2e.kubeadm import MANIFESTS, Encrypted
+from tests.e2e.kubeadm import MANIFESTS, Encrypted, Plain
 from tests.e2e.probe import Probe, Request, probing
 from tests.e2e.versions import NEWER
 
@@ -34,13 +34,17 @@ def bed(beds: BedFactory) -> Bed:
     made = beds(standard(name=f"{PREFIX}adopt", subnet=IPv4Network("198.18.195.0/24"), bare=1))
     Encrypted(made).create()
     made.kubectl("create secret generic precious --from-literal=key=value")
-    foreign.discover(made)
-    foreign.add_lab_settings(made)
-    foreign.enable_backups(made)
-    made.run("adopt", "--yes").expect(REFUSED, "no rehearsed backup")
-    made.run("backup", "run").expect()
-    made.run("backup", "rehearse", *IDENTITY).expect()
+    prepare(made)
     return made
+
+
+def prepare(bed: Bed) -> None:
+    foreign.discover(bed)
+    foreign.add_lab_settings(bed)
+    foreign.enable_backups(bed)
+    bed.run("adopt", "--yes").expect(REFUSED, "no rehearsed backup")
+    bed.run("backup", "run").expect()
+    bed.run("backup", "rehearse", *IDENTITY).expect()
 
 
 def test_adopt_names_its_obstacles_and_changes_nothing(bed: Bed) -> None:
@@ -90,7 +94,7 @@ def unnoticed(bed: Bed, what: str) -> Iterator[None]:
     """Require that no request to the application or to DNS fails, no container restarts and no write is lost."""
     containers = "get pods -l app=web -o jsonpath='{.items[*].status.containerStatuses[*].containerID}'"
     ca, credentials = old_kubeconfig(bed)
-    writer = Writer(str(bed.spec.hosts["bare1"].address), 6443, ca, interval=0.5, credentials=credentials)
+    writer = Writer(str(bed.spec.hosts.get("bare1", bed.spec.hosts["cp1"]).address), 6443, ca, interval=0.5, credentials=credentials)
     before, began = bed.kubectl(containers), time.monotonic()
     bed.ssh("w1", f'systemd-run --collect --unit=dns-probe -p StandardOutput=truncate:/run/dns sh -c "{DNS_PROBE}"')
     try:
@@ -146,3 +150,17 @@ def test_adopted_it_is_verified_and_upgraded(bed: Bed) -> None:
     bed.run("verify").expect()
     bed.run("upgrade", "--to", NEWER, "--no-probes", timeout=1500).expect(0, f"runs Kubernetes {NEWER}")
     bed.require_converged()
+
+
+def test_a_single_control_plane_host_is_adopted(beds: BedFactory) -> None:
+    bed = beds(standard(name=f"{PREFIX}single", subnet=IPv4Network("198.18.196.0/24"), control_planes=1))
+    Plain(bed).create()
+    prepare(bed)
+    assert any("without cp1, the API is down" in one for one in foreign.weak_points(bed))
+    deploy(bed)
+    with unnoticed(bed, "one control-plane host there, back and there"):
+        bed.run("adopt", "--limit", "cp1").expect()
+        bed.run("adopt", "--undo").expect()
+        bed.run("adopt", "--yes", timeout=1500).expect(0, "kbootstrap manages")
+    bed.require_converged()
+    bed.run("verify").expect()
