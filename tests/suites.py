@@ -160,7 +160,7 @@ SUITES = {
         artifacts=("helm",),
     ),
     "cilium-migration": Suite(
-        "A dual-stack cluster moves from flannel to Cilium, and leaves kube-proxy",
+        "A dual-stack cluster moves from flannel to Cilium from a bundle, and leaves kube-proxy",
         12,
         "cilium",
         select="from_flannel",

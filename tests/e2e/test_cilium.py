@@ -2,6 +2,7 @@
 
 import json
 import time
+from dataclasses import replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
@@ -79,19 +80,21 @@ def test_reset_leaves_nothing(bed: Bed) -> None:
     assert set(bed.on_all(TRACES).values()) == {""}
 
 
-def test_pods_move_from_flannel_and_then_leave_kube_proxy(beds: BedFactory) -> None:
+def test_pods_move_from_flannel_and_then_leave_kube_proxy(beds: BedFactory, tmp_path: Path) -> None:
     subnet, options = IPv4Network("198.18.192.0/24"), Options(dual_stack=True)
     bed = beds(standard(name=f"{PREFIX}to-cil", subnet=subnet, options=options, control_planes=1))
     bed.run("up").expect()
     deploy(bed)
     bed.write(upstream.cilium())
     bed.run("up").expect(REFUSED, "former_cni: flannel")
+    bed.run("bundle", "create", "--out", "cilium.bundle", timeout=1200).expect()
+    offline = replace(bed, environment={"KBOOTSTRAP_BUNDLE": "cilium.bundle", "XDG_CACHE_HOME": str(tmp_path)})
     stages = ({"network": {"former_cni": "flannel"}}, {"network": {"former_cni": None}})
     with probing(everywhere(bed)) as probe:
         began = time.monotonic()
         for stage in stages:
             bed.change(stage)
-            bed.run("up", timeout=1200).expect(0, "is ready")
+            offline.run("up", timeout=1200).expect(0, "is ready")
             bed.require_converged()
     bed.note(probe.summary(began))
     last = f"{bed.spec.hosts['w2'].address}:"  # its NodePorts time out while its new agent loads the BPF programs
