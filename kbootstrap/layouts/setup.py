@@ -11,7 +11,7 @@ from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.kubernetes.api import KUBELET_CONF
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
-from kbootstrap.layouts.kubeadm import FUNCTIONS, MANIFESTS
+from kbootstrap.layouts.kubeadm import FUNCTIONS, MANIFESTS, STATIC_PODS
 
 ADOPTION = STATE_DIR / "adoption"
 """The host's former files. The directory exists from the host's turn in `adopt` until the last step."""
@@ -59,9 +59,10 @@ class Setup:
         return "kubespray" if self.lines("kubespray") else "kubeadm"
 
     @property
-    def static_pods(self) -> list[str]:
-        """The names of the files in the directory of static pods."""
-        return [name.removeprefix("pod/") for name in self.sections if name.startswith("pod/")]
+    def other_static_pods(self) -> list[str]:
+        """The names of the files in the directory of static pods, without those of kubeadm."""
+        own = {f"pod/{name}.yaml" for name in STATIC_PODS}
+        return [name.removeprefix("pod/") for name in self.sections if name.startswith("pod/") and name not in own]
 
     def lines(self, section: str) -> list[str]:
         """Return the lines of a section; none if the host lacks it."""
@@ -76,13 +77,17 @@ class Setup:
         containers = self.document(f"pod/{daemon}.yaml").get("spec", {}).get("containers") or [{}]
         return dict(containers[0])
 
-    def flags(self, daemon: str) -> Flags:
-        """Return a daemon's flags, from its static pod or else its process. Repeated values are joined by commas."""
+    def arguments(self, daemon: str) -> dict[str, list[str]]:
+        """Return all values of each flag on a daemon's command line, from its static pod or else its process."""
         container = self.container(daemon)
         words = [*container.get("command", ()), *container.get("args", ())]
+        return parse_flags(map(str, words) if words else self.sections.get(daemon, "").split("\0"))
+
+    def flags(self, daemon: str) -> Flags:
+        """Return a daemon's flags, including etcd's environment. A repeated flag has its last value."""
         variables = (one.partition("=") for one in self.sections.get(f"{daemon}-environment", "").split("\0") if one)
         found = {name.removeprefix("ETCD_").lower().replace("_", "-"): value for name, _, value in variables}
-        return found | parse_flags(map(str, words) if words else self.sections.get(daemon, "").split("\0"))
+        return found | {name: values[-1] for name, values in self.arguments(daemon).items()}
 
 
 def yaml_mapping(text: str) -> dict[str, Any]:
@@ -94,7 +99,7 @@ def yaml_mapping(text: str) -> dict[str, Any]:
     return value if isinstance(value, dict) else {}
 
 
-def parse_flags(words: Iterable[str]) -> dict[str, str]:
+def parse_flags(words: Iterable[str]) -> dict[str, list[str]]:
     """Parse `--name=value`, `--name value` and `--name`, which means true."""
     values: dict[str, list[str]] = {}
     pending = None
@@ -105,7 +110,7 @@ def parse_flags(words: Iterable[str]) -> dict[str, str]:
             pending = None if equals else name
         elif word and pending:
             values[pending][-1], pending = word, None
-    return {name: ",".join(given) for name, given in values.items()}
+    return values
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,15 +58,8 @@ printf 'net.ipv4.ip_forward=1\\nnet.bridge.bridge-nf-call-iptables=1\\n' >/etc/s
 sysctl -qp /etc/sysctl.d/k8s.conf
 mkdir -p /etc/containerd /etc/kubernetes/manifests /usr/lib/systemd/system/kubelet.service.d
 echo "nameserver ADDRESS" >/etc/pods-resolv.conf
-cat >/etc/containerd/config.toml <<'END'
-version = 3
-[plugins.'io.containerd.cri.v1.images'.pinned_images]
-sandbox = 'PAUSE'
-[plugins.'io.containerd.cri.v1.runtime']
-restrict_oom_score_adj = true
-[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
-SystemdCgroup = true
-END
+containerd config default | sed -E -e "s|( sandbox = ).*|\\1'PAUSE'|" \\
+  -e 's/(SystemdCgroup|restrict_oom_score_adj) = false/\\1 = true/' >/etc/containerd/config.toml
 cd /usr/lib/systemd/system
 printf '%s\\n' [Service] Type=notify ExecStart=/usr/bin/containerd Delegate=yes KillMode=process Restart=always \\
   [Install] WantedBy=multi-user.target >containerd.service

@@ -94,7 +94,9 @@ def unnoticed(bed: Bed, what: str) -> Iterator[None]:
     """Require that no request to the application or to DNS fails, no container restarts and no write is lost."""
     containers = "get pods -l app=web -o jsonpath='{.items[*].status.containerStatuses[*].containerID}'"
     ca, credentials = old_kubeconfig(bed)
-    writer = Writer(str(bed.spec.hosts.get("bare1", bed.spec.hosts["cp1"]).address), 6443, ca, interval=0.5, credentials=credentials)
+    writer = Writer(
+        str(bed.spec.hosts.get("bare1", bed.spec.hosts["cp1"]).address), 6443, ca, interval=0.5, credentials=credentials
+    )
     before, began = bed.kubectl(containers), time.monotonic()
     bed.ssh("w1", f'systemd-run --collect --unit=dns-probe -p StandardOutput=truncate:/run/dns sh -c "{DNS_PROBE}"')
     try:

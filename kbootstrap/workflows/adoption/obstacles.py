@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.layouts.kubeadm import STATIC_PODS
+from kbootstrap.layouts.kubeadm import MANIFESTS, STATIC_PODS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup
 from kbootstrap.model.cluster import Cluster, Host
@@ -95,12 +95,27 @@ def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Obsta
         if not setup.flags(daemon):
             yield Obstacle(f"the flags of {daemon} cannot be read", "`kbootstrap status` shows why", host=host.name)
         found += unsupported_flags(cluster, host, daemon, setup.flags(daemon))
+        for name in (name for name, values in setup.arguments(daemon).items() if len({*values}) > 1):
+            what = f"{daemon} has --{name} with several values, and an inventory has one for each flag"
+            yield Obstacle(what, "give it once, with a comma-separated list if it takes one", host=host.name)
+    yield from _other_pods(host, setup)
     for setting, what in found:
         remedy = "express it in the inventory, if you need it" if setting else "change it to kubeadm's default first"
         yield Obstacle(what, remedy, setting, host.name)
     for path in setup.lines("drop-ins"):
         if not path.endswith("kubelet.service.d/10-kubeadm.conf"):
             yield Obstacle(f"{path} would replace kbootstrap's command", "remove its ExecStart", host=host.name)
+
+
+def _other_pods(host: Host, setup: Setup) -> Iterator[Obstacle]:
+    """Yield the obstacles in the static pods that keep running. The kubelet also reads files such as etcd.yaml.bak."""
+    for file in setup.other_static_pods:
+        if (name := setup.document(f"pod/{file}").get("metadata", {}).get("name")) in STATIC_PODS:
+            what = f"{MANIFESTS / file} also defines the static pod {name}, which would keep running"
+            yield Obstacle(what, f"move the file out of {MANIFESTS}", host=host.name)
+        elif "super-admin.conf" in setup.sections[f"pod/{file}"]:
+            what = f"{MANIFESTS / file} uses super-admin.conf, which kbootstrap does not keep"
+            yield Obstacle(what, "mount admin.conf, which kube-vip can use after `kubeadm init`", host=host.name)
 
 
 def _pods(setup: Setup) -> Iterator[tuple[str, str]]:
@@ -149,8 +164,8 @@ def _containerd(setup: Setup) -> Iterator[tuple[str, str]]:
 
 
 def _entries(table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    """Yield the keys and values of a TOML table, and of the tables in it."""
+    """Yield the keys and values of a TOML table, and of the tables in it, except the image verifier's `bin_dir`."""
     for key, value in table.items():
         yield key, value
-        if isinstance(value, dict) and key not in ("mirrors", "configs"):
+        if isinstance(value, dict) and key not in ("mirrors", "configs", "io.containerd.image-verifier.v1.bindir"):
             yield from _entries(value)

@@ -7,7 +7,7 @@ from typing import Any
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.objects import deep_merge
-from kbootstrap.layouts.kubeadm import MANIFESTS, STATIC_PODS
+from kbootstrap.layouts.kubeadm import MANIFESTS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup, yaml_mapping
 from kbootstrap.model.cluster import Cluster, Host
@@ -97,7 +97,7 @@ class Translation:
         config = {key: value for key, value in setup.document("kubelet-config").items() if key not in _OWN_KUBELET_KEYS}
         if config.get("clusterDNS") == [str(self.cluster.dns_addresses[0])]:
             del config["clusterDNS"]
-        if set(setup.static_pods) - {f"{name}.yaml" for name in STATIC_PODS}:
+        if setup.other_static_pods:
             config["staticPodPath"] = str(MANIFESTS)
         config = {key: value for key, value in _pruned(config).items() if f"kubelet:{key}" not in self.discarded}
         return {"config": _KUBELET_DEFAULTS | config, "extra_args": self._flags(host, "kubelet")}

@@ -62,7 +62,7 @@ def test_an_external_etcd_and_a_windows_node():
 
 def test_flags_in_every_spelling():
     words = ["etcd", "--a=1=2", "--b", "2", "--c", "--d=x", "--d=y", "-v", "3", ""]
-    assert parse_flags(words) == {"a": "1=2", "b": "2", "c": "true", "d": "x,y", "v": "3"}
+    assert parse_flags(words) == {"a": ["1=2"], "b": ["2"], "c": ["true"], "d": ["x", "y"], "v": ["3"]}
     setup = Setup({"etcd": "etcd\0--name=flag\0", "etcd-environment": "ETCD_NAME=variable\0ETCD_DATA_DIR=/d\0"})
     assert setup.flags("etcd") == {"name": "flag", "data-dir": "/d"}
 

@@ -45,7 +45,7 @@ def test_settings_of_one_node_stay_on_it():
 
 def test_the_inventory_wins_and_flags_can_be_discarded():
     recorded = Recorded()
-    recorded.add_flags("kube-apiserver", "--oidc-client-id=x", "--etcd-prefix=/other")
+    recorded.add_flags("kube-apiserver", "--oidc-client-id=x", "--etcd-prefix=/other", "--etcd-prefix=/other")
     written = {"kube_apiserver": {"extra_args": {"event-ttl": "3h"}}}
     settings = translated(recorded, ["kube-apiserver:oidc-client-id"], written, etcd="3.6.5").settings
     assert settings.kube_apiserver.extra_args == {"bind-address": "0.0.0.0", "event-ttl": "3h", "etcd-prefix": "/other"}
@@ -54,6 +54,10 @@ def test_the_inventory_wins_and_flags_can_be_discarded():
 
 def _toml(text):
     return lambda one: one.edit("w1", "containerd-config", "SystemdCgroup = true\n", f"SystemdCgroup = true\n{text}\n")
+
+
+def _pod(file, text):
+    return lambda one: one.sections["cp1"].update({f"pod/{file}": text})
 
 
 def _node_info(**more):
@@ -71,6 +75,9 @@ def _node_info(**more):
         (lambda one: one.edit("cp1", "pod/etcd.yaml", "dir=/var/lib/etcd", "dir=/data"), "--data-dir=/data", ""),
         (lambda one: one.edit("cp1", "pod/etcd.yaml", "path: /var/lib/etcd", "path: /restored"), "is /restored", ""),
         (lambda one: one.edit("w1", "kubelet-config", "cgroupDriver: systemd", "cgroupDriver: cgroupfs"), "cgroup", ""),
+        (lambda one: one.add_flags("kube-apiserver", "--service-account-issuer=https://b"), "several values", ""),
+        (_pod("etcd.yaml.bak", "metadata: {name: etcd}"), "etcd.yaml.bak also defines the static pod etcd", ""),
+        (_pod("kube-vip.yaml", "path: /etc/kubernetes/super-admin.conf"), "uses super-admin.conf", ""),
         (lambda one: one.sections["w1"].pop("kubelet"), "flags of kubelet cannot be read", ""),
         (lambda one: one.sections["w1"].update({"drop-ins": "/etc/o.conf"}), "/etc/o.conf would replace", ""),
         (_toml("[plugins.x.runtimes.nvidia]"), "the runtime nvidia", "containerd:nvidia"),
@@ -97,6 +104,14 @@ def test_an_obstacle_is_named(edit, what, setting):
     edit(recorded)
     [found] = obstacles(recorded)
     assert (what in found.what, "hunter2" in found.what, found.setting) == (True, False, setting), found
+
+
+def test_the_output_of_containerd_config_default_is_no_obstacle():
+    recorded = Recorded()
+    _toml("[plugins.'io.containerd.image-verifier.v1.bindir']\nbin_dir = '/opt/containerd/image-verifier/bin'")(
+        recorded
+    )
+    assert obstacles(recorded) == []
 
 
 def test_a_vip_cannot_be_added_while_the_apiservers_listen_everywhere():
