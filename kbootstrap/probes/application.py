@@ -70,6 +70,8 @@ class Application:
     port: int = 8080
     drain_seconds: int = 5
     """The preStop delay between a pod's removal from the Service and its exit, for every kube-proxy to catch up."""
+    can_sleep: bool = True
+    """Whether the API accepts the `sleep` action of that delay, as it does from Kubernetes 1.30."""
     control_plane_taint: str = "node-role.kubernetes.io/control-plane"
     ingress_classes: tuple[str, ...] = ()
     host: str = HOST

@@ -14,6 +14,7 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import cluster_wide_controllers
 from kbootstrap.model.sections.applications import HTTP_PORT
+from kbootstrap.model.versions import Version
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes import kinds
 from kbootstrap.probes.api import Api
@@ -185,7 +186,8 @@ def _application(cluster: Cluster, connections: Mapping[str, Connection], emit: 
         )
     others = tuple(node.name for node in cluster.nodes if node.name not in connections)
     classes = tuple(cluster_wide_controllers(cluster.settings.addons))
-    return Application(image.reference, ingress_classes=classes, avoided_nodes=others)
+    can_sleep = cluster.kubernetes >= Version(1, 30, 0)
+    return Application(image.reference, can_sleep=can_sleep, ingress_classes=classes, avoided_nodes=others)
 
 
 def _request_probes(origin: Origin, stage: ProbeNamespace, rate: float) -> Iterator[Probe]:

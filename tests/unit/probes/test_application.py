@@ -78,6 +78,7 @@ def test_the_manifests_describe_a_typical_application() -> None:
     assert container["image"] == APPLICATION.image
     assert container["readinessProbe"]["httpGet"]["port"] == found["Service"]["spec"]["ports"][0]["targetPort"] == 8080
     assert pod["terminationGracePeriodSeconds"] > container["lifecycle"]["preStop"]["sleep"]["seconds"] >= 3
+    assert "lifecycle" not in str(by_kind(Application("x", can_sleep=False)))
     assert "tolerations" not in pod
     tolerant = by_kind(Application("x", on_control_plane=True))["Deployment"]["spec"]["template"]["spec"]
     assert tolerant["tolerations"] == [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}]
