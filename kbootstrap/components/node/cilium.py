@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from kbootstrap.checks.endpoints import CILIUM_CONFLIST, CILIUM_HEALTHY
 from kbootstrap.components.binaries import CRICTL
 from kbootstrap.components.node.containerd import CNI_BIN
-from kbootstrap.components.node.pods import KUBELET_UNIT
+from kbootstrap.components.node.pods import CRICTL_TIMEOUT, KUBELET_UNIT
 from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Facts, scaled
 from kbootstrap.facts.kubernetes.api import KUBELET_CONF, REQUEST_TIMEOUT, TRIES, with_credentials
@@ -46,8 +46,8 @@ done"""
 _RESTART_AGENT = Repair(
     "restart Cilium's agent",
     # A new sandbox also runs the init container that installs the plugin.
-    f"{CRICTL.path()} pods --quiet --state=ready --label=k8s-app=cilium |"
-    f" xargs --no-run-if-empty {CRICTL.path()} stopp >/dev/null\n"
+    f"{CRICTL.path()} {CRICTL_TIMEOUT} pods --quiet --state=ready --label=k8s-app=cilium |"
+    f" xargs --no-run-if-empty {CRICTL.path()} {CRICTL_TIMEOUT} stopp >/dev/null\n"
     f"! systemctl is-active --quiet {KUBELET_UNIT} || {{\n{AWAIT_AGENT}\n}}",
     KUBELET_UNIT,
 )

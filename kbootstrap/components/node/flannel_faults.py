@@ -7,8 +7,8 @@ from kbootstrap.components.binaries import CRICTL
 from kbootstrap.components.node import flannel
 from kbootstrap.components.node.other_networks import BRIDGE
 from kbootstrap.components.node.pod_network import NODE_MISSING, NodeView
-from kbootstrap.components.node.pods import KUBELET_UNIT, STOP_SECONDS, stop_pods
-from kbootstrap.facts.fact import Fact, Facts, scaled
+from kbootstrap.components.node.pods import CRICTL_TIMEOUT, KUBELET_UNIT, STOP_SECONDS, stop_pods
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
@@ -52,7 +52,7 @@ def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
 
 def _recreate_sandboxes(problem: str, pods: Sequence[DetachedPod]) -> RuntimeFault:
     """Return a fault whose repair stops the pods' sandboxes. The kubelet recreates them, and volumes are kept."""
-    crictl = f"{CRICTL.path()} --timeout={scaled(2 * STOP_SECONDS)}s"
+    crictl = f"{CRICTL.path()} {CRICTL_TIMEOUT}"
     script = f"""\
 for sandbox in {" ".join(quote(pod.sandbox) for pod in pods)}; do
   {crictl} ps --quiet --pod="$sandbox" | xargs --no-run-if-empty {crictl} stop --timeout={STOP_SECONDS} >/dev/null &

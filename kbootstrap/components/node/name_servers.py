@@ -7,6 +7,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.node.pods import CRICTL_TIMEOUT
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.resolver import MAX_NAMESERVERS, RESOLV_CONF, RESOLVED, Resolver, ResolverLists
 from kbootstrap.facts.system.paths import PathState
@@ -38,7 +39,7 @@ def name_servers(ctx: HostContext) -> list[Step]:
         PodNameServers(POD_RESOLV_CONF, ctx.host.address),
         Command(
             "restart CoreDNS with reachable name servers",
-            f"{_WITHOUT_SERVERS}crictl stopp $without",
+            f"{_WITHOUT_SERVERS}crictl {CRICTL_TIMEOUT} stopp $without",
             unless=f'{_WITHOUT_SERVERS}[ -z "$without" ]',
         ),
     ]

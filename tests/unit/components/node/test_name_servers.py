@@ -164,4 +164,4 @@ def test_coredns_restarts_if_it_has_no_upstream_server(given: str | None, restar
     assert here(restart.unless).ok is not restarts
     if restarts:
         assert here(f"set -eu\n{restart.script}").ok
-        assert (tmp_path / "asked").read_text() == "stopp pod1\n"
+        assert (tmp_path / "asked").read_text() == "--timeout=60s stopp pod1\n"
