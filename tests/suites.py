@@ -193,7 +193,7 @@ SUITES = {
     ),
     "adopt-single": Suite(
         "The default cluster of `kubeadm init`, with one control-plane host, is taken over",
-        8,
+        10,
         "adopt",
         select="single",
         artifacts=("age",),
