@@ -153,7 +153,7 @@ SUITES = {
     ),
     "cilium": Suite(
         "Cilium without kube-proxy: tenants, repairs, a power cut, an upgrade, reset",
-        25,
+        15,
         "cilium",
         select="not from_flannel",
         versions=(NEWER,),
@@ -166,10 +166,11 @@ SUITES = {
         select="from_flannel",
         artifacts=("helm",),
     ),
-    "dual-stack": Suite(
-        "Both IP families, an IPv6 VIP, and Services of type LoadBalancer over layer 2 and BGP",
-        15,
-        "dual_stack",
+    "dual-stack": Suite("Both IP families, and the failover of an IPv6 VIP", 7, "dual_stack"),
+    "metallb": Suite(
+        "Services of type LoadBalancer in both IP families, over layer 2 and BGP",
+        9,
+        "metallb",
         artifacts=("helm", "kube-router"),
     ),
     "conformance": Suite(
