@@ -66,7 +66,7 @@ class ForeignChecks:
     """Each host's first certificate to expire among those that nothing renews automatically."""
     in_adoption: tuple[str, ...]
     """The hosts that `adopt` has begun to take over."""
-    dns: Mapping[str, Sequence[DnsResponse]]
+    dns: Mapping[str, tuple[DnsResponse, ...]]
     """The responses to each node's DNS queries."""
 
 
