@@ -110,7 +110,8 @@ def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Obsta
 def _other_pods(host: Host, setup: Setup) -> Iterator[Obstacle]:
     """Yield the obstacles in the static pods that keep running. The kubelet also reads files such as etcd.yaml.bak."""
     for file in setup.other_static_pods:
-        if (name := setup.document(f"pod/{file}").get("metadata", {}).get("name")) in STATIC_PODS:
+        metadata = setup.document(f"pod/{file}").get("metadata")
+        if isinstance(metadata, dict) and (name := metadata.get("name")) in STATIC_PODS:
             what = f"{MANIFESTS / file} also defines the static pod {name}, which would keep running"
             yield Obstacle(what, f"move the file out of {MANIFESTS}", host=host.name)
         elif "super-admin.conf" in setup.sections[f"pod/{file}"]:

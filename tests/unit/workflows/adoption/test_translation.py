@@ -114,6 +114,13 @@ def test_the_output_of_containerd_config_default_is_no_obstacle():
     assert obstacles(recorded) == []
 
 
+@pytest.mark.parametrize("text", ["", "metadata:", "metadata: etcd"])
+def test_a_malformed_file_among_the_manifests_is_no_obstacle(text):
+    recorded = Recorded()
+    _pod("notes.yaml", text)(recorded)
+    assert obstacles(recorded) == []
+
+
 def test_a_vip_cannot_be_added_while_the_apiservers_listen_everywhere():
     cluster = Recorded().inventory()["cluster"] | {"endpoint": {"vip": "198.18.193.100"}, "managed_by": None}
     written = {"cluster": cluster, "kube_apiserver": {"extra_args": {"bind-address": "0.0.0.0"}}}
