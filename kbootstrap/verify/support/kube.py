@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 import websocket
 
 from kbootstrap.errors import CommandFailed, Unreachable
+from kbootstrap.facts.kubernetes.api import AS_TABLE
 from kbootstrap.probes.api import REQUEST_SECONDS, ApiError, Object
 from kbootstrap.probes.http.tls import tls_context
 from kbootstrap.verify.support.api import USER, ApiAccess
@@ -52,6 +53,11 @@ class Kube:
     def items(self, path: str, **query: str) -> list[Object]:
         """Return the items of the API list at `path`."""
         return list(self.get(path, **query)["items"])
+
+    def rows(self, path: str) -> list[list[str]]:
+        """Return the rows that `kubectl get` prints for the API list at `path`: far smaller than its items."""
+        table = replace(self, headers={**self.headers, "Accept": AS_TABLE}).get(path, includeObject="None")
+        return [row["cells"] for row in table["rows"] or ()]
 
     def create(self, path: str, body: Object) -> Object:
         return cast(Object, json.loads(self._request("POST", path, json.dumps(body))))

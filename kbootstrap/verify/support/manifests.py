@@ -3,6 +3,8 @@
 import os
 import secrets
 import socket
+from collections.abc import Collection
+from copy import deepcopy
 from datetime import datetime, timedelta
 
 from kbootstrap.facts.kubernetes.api import list_path
@@ -125,6 +127,19 @@ def _daemon_set(name: str, containers: Object) -> Object:
     labels = {"app": name}
     spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
     return {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": name}, "spec": spec}
+
+
+def avoiding(nodes: Collection[str], body: Object) -> Object:
+    """Return a DaemonSet that has no pods on `nodes`. Any other object is returned unchanged."""
+    if not nodes or body["kind"] != "DaemonSet":
+        return body
+    # A requirement on a field takes exactly one value.
+    term = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in nodes]}
+    restricted = deepcopy(body)
+    restricted["spec"]["template"]["spec"]["affinity"] = {
+        "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+    }
+    return restricted
 
 
 def service(name: str, kind: str, **more: object) -> Object:

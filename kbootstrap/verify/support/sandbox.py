@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from http import HTTPStatus
 
@@ -69,6 +69,8 @@ class Sandbox:
     """None where an admission policy of the cluster forbids hostPorts."""
     service: str = manifests.CLUSTER_SERVICE
     """The name of the Service that has `cluster_ip`."""
+    avoided: Collection[str] = ()
+    """The nodes that get no test pods."""
 
     def in_ipv6(self) -> "Sandbox":
         """Create Services that have only IPv6, and return the sandbox with their name, address and ports."""
@@ -76,7 +78,7 @@ class Sandbox:
 
     def create(self, body: Object) -> None:
         """Create an object in the namespace."""
-        self.api.create(manifests.collection_path(self.namespace, body), body)
+        _create(self.api, self.namespace, manifests.avoiding(self.avoided, body))
 
 
 def scale_for_nodes(value: float, nodes: int) -> float:
@@ -85,18 +87,20 @@ def scale_for_nodes(value: float, nodes: int) -> float:
 
 
 @contextmanager
-def temporary_namespace(api: Kube, image: str, scale: float) -> Iterator[Sandbox]:
+def temporary_namespace(api: Kube, image: str, nodes: Collection[str], scale: float) -> Iterator[Sandbox]:
     """Create the objects of the live checks, and delete them on exit. The pods may not be ready yet.
 
+    Only `nodes` get pods: a pod on any other node would be an endpoint of the Services that no test waits for.
     First delete the namespaces left by killed verifications. Raises CheckFailed if deleting the namespace times out.
     """
+    avoided = sorted(_node_readiness(api).keys() - {*nodes})
     for stale in _stale(api):
         api.delete(f"{NAMESPACES}/{stale}")
     body = manifests.namespace()
     name: str = body["metadata"]["name"]
     try:
         api.create(NAMESPACES, body)
-        yield _create_objects(api, name, image)
+        yield _create_objects(api, name, image, avoided)
     finally:
         _remove(api, name, DELETE_SECONDS * scale)
 
@@ -116,9 +120,18 @@ def _stale(api: Kube) -> list[str]:
     ]
 
 
-def _create_objects(api: Kube, namespace: str, image: str) -> Sandbox:
+def _node_readiness(api: Kube) -> dict[str, bool]:
+    """Return whether each node is Ready, by name."""
+    return {name: "Ready" in status.split(",") for name, status, *_ in api.rows(NODES)}
+
+
+def _create(api: Kube, namespace: str, body: Object) -> Object:
+    return api.create(manifests.collection_path(namespace, body), body)
+
+
+def _create_objects(api: Kube, namespace: str, image: str, avoided: Collection[str]) -> Sandbox:
     def create(body: Object) -> Object:
-        return api.create(manifests.collection_path(namespace, body), body)
+        return _create(api, namespace, manifests.avoiding(avoided, body))
 
     host_port: int | None = secrets.choice(manifests.HOST_PORTS)
     try:
@@ -128,13 +141,12 @@ def _create_objects(api: Kube, namespace: str, image: str) -> Sandbox:
         create(manifests.web(image))
     sandbox = _create_services(api, namespace, host_port)
     create(manifests.secret())
-    return sandbox
+    return replace(sandbox, avoided=avoided)
 
 
 def _create_services(api: Kube, namespace: str, host_port: int | None, suffix: str = "", **more: object) -> Sandbox:
     def create(name: str, kind: str, **spec: str) -> Object:
-        body = manifests.service(name + suffix, kind, **spec, **more)
-        return api.create(manifests.collection_path(namespace, body), body)
+        return _create(api, namespace, manifests.service(name + suffix, kind, **spec, **more))
 
     inner = create(manifests.CLUSTER_SERVICE, "ClusterIP")
     outer = create(manifests.NODE_PORT_SERVICE, "NodePort")
@@ -178,7 +190,7 @@ def query_pods(pods: Pods, query: Callable[[Pod], str]) -> dict[str, str]:
 def wait_for_pods(api: Kube, namespace: str, nodes: Collection[str], scale: float, app: str = manifests.APP) -> Pods:
     """Wait until each ready node's test pod is ready or the timeout expires; return the pods and any problems."""
     deadline = time.monotonic() + PODS_SECONDS * scale_for_nodes(scale, len(nodes))
-    unready_nodes = {node["metadata"]["name"] for node in api.items(NODES) if not is_ready(node)}
+    unready_nodes = {name for name, is_up in _node_readiness(api).items() if not is_up}
     while True:
         found = api.items(f"{NAMESPACES}/{namespace}/pods", labelSelector=f"app={app}")
         pods = {_node_of(pod): pod for pod in found}

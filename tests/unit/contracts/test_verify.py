@@ -5,6 +5,7 @@ from http import HTTPStatus
 
 import pytest
 
+from kbootstrap.facts.kubernetes.api import NODES
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.probes.api import ApiError
 from kbootstrap.probes.spec import Credentials
@@ -29,11 +30,15 @@ def kube(loopback: Loopback) -> Kube:
 
 def test_the_live_objects_are_created_and_deleted(kube: Kube) -> None:
     suite.test_services(kube)
-    with temporary_namespace(kube, "agnhost:1", SCALE) as stage:
+    kube.create(NODES, {"metadata": {"name": "other"}})
+    assert ["other", "Unknown"] in [row[:2] for row in kube.rows(NODES)]
+    with temporary_namespace(kube, "agnhost:1", (), SCALE) as stage:
+        assert "other" in stage.avoided
         [namespace] = kube.items(NAMESPACES, labelSelector=f"{manifests.LABEL}=true")
         assert namespace["metadata"]["name"] == stage.namespace
         assert stage.host_port and stage.node_port != stage.egress_port
     assert kube.items(NAMESPACES, labelSelector=manifests.LABEL) == []
+    kube.delete(f"{NODES}/other")
 
 
 def test_a_dry_run_stores_nothing_and_impersonation_limits_it(kube: Kube) -> None:

@@ -31,6 +31,8 @@ class FakeCluster:
     namespaces: dict[str, Object] = field(default_factory=dict)
     created: list[Object] = field(default_factory=list)
     unready: tuple[str, ...] = ()
+    other_nodes: tuple[str, ...] = ()
+    """The nodes that are not in the inventory."""
     full: tuple[str, ...] = ()
     """The nodes where pods get no new volumes."""
     warnings: tuple[str, ...] = ()
@@ -74,11 +76,12 @@ class FakeCluster:
         if path.endswith("/pods"):
             unready = self.full if query.get("labelSelector") == "app=local-path" else self.unready
             return [self._pod(node, unready) for node in NODES]
-        if path.endswith("/nodes"):
-            return [self._pod(node, ()) | {"metadata": {"name": node}} for node in NODES if node not in self.unready]
         if path.endswith("/events"):
             return [{"message": warning} for warning in self.warnings]
         return list(self.namespaces.values())
+
+    def rows(self, path: str) -> list[list[str]]:
+        return [[node, "Ready"] for node in (*NODES, *self.other_nodes) if node not in self.unready]
 
     def text(self, path: str) -> str:
         return self.log
@@ -227,6 +230,15 @@ def test_a_policy_against_host_ports_skips_only_their_test(monkeypatch) -> None:
     assert others == {"test_host_port[cp1]": OutcomeStatus.SKIPPED, "test_host_port[w1]": OutcomeStatus.SKIPPED}
 
 
+@pytest.mark.parametrize("others", [(), ("virtual-1", "windows-1")])
+def test_nodes_outside_of_the_inventory_get_no_pods(others: tuple[str, ...]) -> None:
+    api: Any = FakeCluster(other_nodes=others)
+    with sandbox.temporary_namespace(api, "agnhost:1", NODES, 1.0) as stage:
+        stage.create(manifests.writers("agnhost:1", "local-path"))
+    pods = [body["spec"]["template"]["spec"] for body in api.created if body["kind"] == "DaemonSet"]
+    assert [tuple(re.findall(r'"NotIn", "values": \["([^"]*)"\]', json.dumps(pod))) for pod in pods] == [others] * 2
+
+
 def test_a_namespace_that_is_not_deleted_is_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     failed = failed_tests(run_suites(monkeypatch, FakeCluster(stuck=True)))
     assert {test.rpartition(":")[2] for test in failed} == {"teardown"}
@@ -234,7 +246,7 @@ def test_a_namespace_that_is_not_deleted_is_a_failure(monkeypatch: pytest.Monkey
 
 def test_an_interrupted_check_deletes_its_namespace() -> None:
     api: Any = FakeCluster()
-    with pytest.raises(KeyboardInterrupt), sandbox.temporary_namespace(api, "agnhost:1", 1.0):
+    with pytest.raises(KeyboardInterrupt), sandbox.temporary_namespace(api, "agnhost:1", NODES, 1.0):
         assert len(api.namespaces) == 1
         raise KeyboardInterrupt
     assert api.namespaces == {}
@@ -257,7 +269,7 @@ def test_only_stale_namespaces_are_deleted() -> None:
         namespace("precious", dead, old),
     ]
     api: Any = FakeCluster(namespaces={item["metadata"]["name"]: item for item in left})
-    with sandbox.temporary_namespace(api, "agnhost:1", 1.0):
+    with sandbox.temporary_namespace(api, "agnhost:1", NODES, 1.0):
         pass
     assert set(api.namespaces) == {"kbootstrap-verify-mine", "kbootstrap-verify-theirs", "precious"}
 
@@ -265,7 +277,7 @@ def test_only_stale_namespaces_are_deleted() -> None:
 def test_a_stuck_namespace_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sandbox, "DELETE_SECONDS", 0.0)
     api: Any = FakeCluster(stuck=True)
-    with pytest.raises(CheckFailed, match="still exists"), sandbox.temporary_namespace(api, "agnhost:1", 1.0):
+    with pytest.raises(CheckFailed, match="still exists"), sandbox.temporary_namespace(api, "agnhost:1", NODES, 1.0):
         pass
 
 

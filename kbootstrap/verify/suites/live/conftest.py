@@ -31,7 +31,7 @@ PORT = manifests.PORT
 def stage(api: Kube, cluster: Cluster, spec: SessionSpec) -> Iterator[Sandbox]:
     """The temporary namespace of the live checks, with its pods and Services; always deleted when they end."""
     scale = scale_for_nodes(cluster.settings.timeouts.scale, len(cluster.nodes))
-    with temporary_namespace(api, spec.image, scale) as stage:
+    with temporary_namespace(api, spec.image, [node.name for node in cluster.nodes], scale) as stage:
         yield stage
 
 
