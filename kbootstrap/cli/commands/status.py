@@ -69,7 +69,7 @@ def status(
         show_problems(
             problems
             if wide or not status_summary.is_large(found)
-            else status_summary.merge_problems(problems, found.hosts),
+            else status_summary.merge_problems(problems, status_summary.all_hosts(found)),
             console,
         )
         _show_list("[bold yellow]weak points:[/]", "[yellow]![/]", weak, console)

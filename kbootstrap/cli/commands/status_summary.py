@@ -19,7 +19,12 @@ if TYPE_CHECKING:
 
 def is_large(found: "Status") -> bool:
     """Whether the cluster has too many hosts for `status` to show a line for each."""
-    return len(found.hosts) > MOST_LINES
+    return len(all_hosts(found)) > MOST_LINES
+
+
+def all_hosts(found: "Status") -> set[str]:
+    """Return the hosts of the inventory, and the nodes that are not in it."""
+    return {*found.hosts, *found.foreign_nodes}
 
 
 def node_state(found: "Status", node: "NodeState") -> tuple[str, str]:
