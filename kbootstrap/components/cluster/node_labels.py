@@ -18,7 +18,8 @@ from kbootstrap.components.cluster.runtime_classes import runtime_labels
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT, taints
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
@@ -79,7 +80,7 @@ class ClusterNodes(CommandFact[Mapping[str, NodeMetadata]]):
 
     @property
     def command(self) -> str:
-        return request_script(["/api/v1/nodes"], retry=True)
+        return request_script([NODES], retry=True, seconds=LIST_TIMEOUT)
 
     def value(self, output: bytes) -> Mapping[str, NodeMetadata]:
         return {
