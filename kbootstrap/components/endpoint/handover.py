@@ -33,28 +33,32 @@ def drain_vips(vips: Iterable[IpAddress]) -> str:
     """
     leaving = sorted(vips, key=lambda vip: (vip.version, vip))
     families = grouped(leaving, lambda vip: vip.version)
-    tables, silence = zip(*(_rules(version, addresses) for version, addresses in families.items()), strict=True)
+    tables = (_table(version, addresses) for version, addresses in families.items())
     device = f"device=$(ip -oneline address | awk '/ ({'|'.join(map(str, leaving))})[/]/ {{ print $2; exit }}')"
     connections = f"state connected '( {' or '.join(f'src {url_host(vip)}' for vip in leaving)} )'"
     return (
-        f'{device} && nft "{"; ".join(tables)}" && sleep {DRAIN_SECONDS}'
-        f" && nft '{'; '.join(silence)}' && sleep {LAST_REQUEST_SECONDS}"
+        f'{device} && nft "{"; ".join(tables)}" && sleep {DRAIN_SECONDS + LAST_REQUEST_SECONDS:g}'
         f" && {{ ss --kill --no-header --tcp {connections} >/dev/null 2>&1 || :; }}"
     )
 
 
-def _rules(version: int, vips: Iterable[IpAddress]) -> tuple[str, str]:
-    """Return the nft commands for one IP family: those that drop new connections, and those that drop requests."""
+def _table(version: int, vips: Iterable[IpAddress]) -> str:
+    """Return the nft commands for one IP family. They drop new connections, and after DRAIN_SECONDS also requests.
+
+    The kernel times that second stage: on a busy host, starting nft again would add up to 0.1 s to the outage.
+    """
     ip, addresses = "ip6" if version == 6 else "ip", ", ".join(map(str, vips))
-    expiring = f"type ipv{version}_addr; flags timeout; timeout {RULE_TTL_SECONDS}s;"
-    table = (
+
+    def expiring(name: str, seconds: float) -> str:
+        timeout = f"flags timeout; timeout {seconds * 1000:.0f}ms"
+        return f"set {name} {{ type ipv{version}_addr; {timeout}; elements = {{ {addresses} }}; }};"
+
+    return (
         f"table {ip} {TABLE}; delete table {ip} {TABLE}; table {ip} {TABLE} {{"
-        f" set leaving {{ {expiring} }}; set silent {{ {expiring} }};"
+        f" {expiring('leaving', RULE_TTL_SECONDS)} {expiring('draining', DRAIN_SECONDS)}"
         " chain prerouting { type filter hook prerouting priority -300;"
         f" {ip} daddr @leaving fib daddr type local tcp flags & (syn | ack) == syn drop;"
-        f" {ip} daddr @silent fib daddr type local tcp flags & psh == psh drop; }};"
+        f" {ip} daddr @leaving {ip} daddr != @draining fib daddr type local tcp flags & psh == psh drop; }};"
         " chain forward { type filter hook forward priority -10;"
-        f" iifname $device oifname $device {ip} daddr @leaving drop; }};"
-        f" }}; add element {ip} {TABLE} leaving {{ {addresses} }}"
+        f" iifname $device oifname $device {ip} daddr @leaving drop; }}; }}"
     )
-    return table, f"add element {ip} {TABLE} silent {{ {addresses} }}"

@@ -24,6 +24,7 @@ CAN_TAKE_VIP = f"{ACTIVE} && {ALIVE_SCRIPT} && {USEFUL_SCRIPT}"
 """A command that succeeds if the host is able to take over a virtual IP."""
 
 LIST_ADDRESSES = "ip -4 -oneline address"
+NOT_DRAINED = "not-drained"
 
 
 def any_can_take_vip(others: Mapping[str, Connection]) -> bool:
@@ -50,9 +51,11 @@ def vips_moved(ctx: GuardContext) -> Iterator[None]:
             hint="`kbootstrap status` shows what is wrong with the others; this host keeps serving its virtual IPs",
         )
     held = _held_vips(ctx.cluster.vips, ctx.connection)
-    if held and not ctx.connection.run(drain_vips(ctx.cluster.with_vips6(held))).ok:
-        ctx.note("nft is not available: requests in flight when the virtual IP moves will fail")
-    ctx.connection.run(f"systemctl stop {KEEPALIVED}").require("could not stop keepalived")
+    # One command: the drained VIPs serve nobody until keepalived stops, so another round trip would add to the outage.
+    drain = f"{drain_vips(ctx.cluster.with_vips6(held))} || echo {NOT_DRAINED}; " if held else ""
+    stopped = ctx.connection.run(f"{drain}systemctl stop {KEEPALIVED}").require("could not stop keepalived")
+    if NOT_DRAINED in stopped.text:
+        ctx.note("nft is not available: requests in flight when the virtual IP moved have failed")
     if not _wait_for_takeover(ctx, others):
         ctx.connection.run(f"systemctl start {KEEPALIVED}").require("could not start keepalived again")
         raise CheckFailed(

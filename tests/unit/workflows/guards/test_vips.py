@@ -38,16 +38,17 @@ def test_requests_in_flight_finish_first() -> None:
     with vips_moved(stage.ctx("lb1")):
         pass
     ran = stage.ran["lb1"]
-    assert [line.split()[0] for line in ran] == ["systemctl", "ip", "device=$(ip", "systemctl", "systemctl"]
+    assert [line.split()[0] for line in ran] == ["systemctl", "ip", "device=$(ip", "systemctl"]
+    assert ran[2].endswith(STOP)
     assert "198.18.0.100, 198.18.0.101" in ran[2]
     assert not stage.notes
 
 
 def test_without_nft_the_handover_continues_with_a_note() -> None:
     stage = serving(own=BOTH)
-    stage.expect("device=.* nft .*", exit_code=127, on="lb1")
+    stage.expect("device=.* nft .*", f"{vips.NOT_DRAINED}\n", on="lb1")
     with vips_moved(stage.ctx("lb1")):
-        assert stage.ran["lb1"][-1] == STOP
+        assert stage.ran["lb1"][-1].endswith(f"|| echo {vips.NOT_DRAINED}; {STOP}")
     assert "requests in flight" in stage.notes[0]
 
 
