@@ -161,7 +161,7 @@ SUITES = {
     ),
     "cilium-migration": Suite(
         "A dual-stack cluster moves from flannel to Cilium from a bundle, and leaves kube-proxy",
-        12,
+        21,
         "cilium",
         select="from_flannel",
         artifacts=("helm",),
@@ -169,9 +169,9 @@ SUITES = {
     "dual-stack": Suite("Both IP families, and the failover of an IPv6 VIP", 7, "dual_stack"),
     "metallb": Suite(
         "Services of type LoadBalancer in both IP families, over layer 2 and BGP",
-        9,
+        12,
         "metallb",
-        artifacts=("helm", "kube-router"),
+        artifacts=("helm", "kube-router", "traefik"),
     ),
     "conformance": Suite(
         "Upstream's dual-stack tests, and some of its conformance tests", 15, "conformance", artifacts=("hydrophone",)

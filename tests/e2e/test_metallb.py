@@ -75,6 +75,21 @@ def test_a_load_balancer_service_responds_from_outside(bed: Bed) -> None:
         wait_until(lambda address=address: responds(f"http://{address}/health"), seconds=60, what=f"{address} responds")
 
 
+def test_the_ingress_controller_serves_port_80_at_its_own_address(bed: Bed) -> None:
+    addresses = ["198.18.190.209", f"{PREFIX6}209"]
+    bed.change({"addons": {"traefik": {"address": addresses}}})
+    bed.run("up").expect(0, "is ready")
+    bed.kubectl("expose deployment web --name=site --port=80 --target-port=8080")
+    bed.kubectl("create ingress site --rule='/*=site:80'")
+    for url in (f"http://{addresses[0]}/health", f"http://[{addresses[1]}]/health"):
+        wait_until(lambda url=url: responds(url), seconds=60, what=f"{url} responds")
+    bed.require_converged()
+    bed.kubectl("delete ingress/site service/site")
+    bed.write({})
+    bed.run("up").expect(0, "is ready")
+    assert not responds(f"http://{addresses[0]}/health")
+
+
 def test_a_router_learns_an_address_by_bgp(bed: Bed) -> None:
     with tarfile.open(bed.directory / "bird.tar", "w") as archive:
         archive.add(unpacked("bird2", "libssh-gcrypt-4") / "usr", "bird")
