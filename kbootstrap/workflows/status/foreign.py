@@ -67,7 +67,7 @@ class ForeignChecks:
     in_adoption: tuple[str, ...]
     """The hosts that `adopt` has begun to take over."""
     dns: Mapping[str, tuple[DnsResponse, ...]]
-    """The responses to each node's DNS queries."""
+    """The responses to each node's DNS queries; none from any node if the DNS servers are unknown."""
 
 
 def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -102,8 +102,14 @@ def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks
         unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
         expiries={name: found[0] for name, found in expiries.items() if found},
         in_adoption=tuple(name for name, facts in seen.items() if facts[IN_ADOPTION]),
-        dns={name: seen[name].get(queries, ()) for name, (queries,) in dns_queries(cluster, seen).items()},
+        dns=_dns_responses(cluster, seen),
     )
+
+
+def _dns_responses(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, tuple[DnsResponse, ...]]:
+    if not (by_node := dns_queries(cluster, seen)):
+        return dict.fromkeys(seen, ())
+    return {name: responses for name, (queries,) in by_node.items() if (responses := seen[name].get(queries, ()))}
 
 
 def is_unencrypted(config: bytes) -> bool:

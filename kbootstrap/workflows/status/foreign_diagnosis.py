@@ -11,7 +11,7 @@ from kbootstrap.layouts.kubeadm import MANIFESTS
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.foreign import ForeignChecks
-from kbootstrap.workflows.status.problem import HealthProblem
+from kbootstrap.workflows.status.problem import SHOW_DNS_ENDPOINTS, HealthProblem
 from kbootstrap.workflows.status.status import Status
 
 EXPIRY_WARNING = timedelta(days=90)
@@ -27,6 +27,7 @@ _ADVICE = {
     "^cannot be read": "is it powered on, and does `ssh` to it work by hand?",
     "API endpoint": "see the problems below: etcd first, then the apiservers; then check the load balancer",
     "DNS Service": "kubectl -n kube-system get pods -o wide; read the log of this node's kube-proxy or its replacement",
+    "no endpoint": SHOW_DNS_ENDPOINTS,
     "cannot resolve": "compare `network.domain` with kubectl -n kube-system get configmap coredns -o yaml",
     "etcd-backup": "`kbootstrap backup run` installs and starts it",
     "alarm:NOSPACE|etcd database uses": "`kbootstrap etcd defrag --compact`",

@@ -13,7 +13,7 @@ from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.etcd_diagnosis import replacement_advice
-from kbootstrap.workflows.status.problem import RESTORE_FILES, HealthProblem
+from kbootstrap.workflows.status.problem import RESTORE_FILES, SHOW_DNS_ENDPOINTS, HealthProblem
 from kbootstrap.workflows.status.status import Status, describe_response
 
 _DAMAGED_DATA = re.compile(
@@ -122,6 +122,12 @@ def drifted_files(status: Status, _: Settings) -> Iterator[HealthProblem]:
 
 def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem]:
     """Report failed DNS queries. They reveal network faults between nodes that no single host can detect."""
+    if status.api and status.api.dns and status.dns_responses and not any(status.dns_responses.values()):
+        yield HealthProblem(
+            "CoreDNS",
+            "its pods are ready, but the API listed no endpoint of its Service, so no query was sent",
+            "`kbootstrap up` reverts changes to the Service; otherwise: " + SHOW_DNS_ENDPOINTS,
+        )
     for host, responses in status.dns_responses.items():
         lost = [response for response in responses if response.rcode is None]
         nodes = sorted({response.node for response in lost if response.node is not None})

@@ -119,6 +119,13 @@ def test_failed_dns_queries(response, what, advice):
     assert (what in found.what, advice in found.advice) == (True, True), found
 
 
+def test_a_dns_service_without_endpoints_is_not_healthy():
+    api = replace(status({}).api, dns=Replicas(2, 2))
+    [found] = diagnose(status({DnsServers: None, ApiState: api}), CLUSTER.settings)
+    assert ("no endpoint" in found.what, found.advice.startswith("kubectl")) == (True, True), found
+    assert diagnose(status({DnsQueries: (), ApiState: api}), CLUSTER.settings) == []
+
+
 def test_dns_servers_are_the_ready_ipv4_pods_of_a_service_with_any_name():
     def endpoints(family, *pods):
         return {

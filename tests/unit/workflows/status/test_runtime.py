@@ -94,6 +94,14 @@ def test_a_healthy_cluster():
     assert reported() == []
 
 
+def test_a_dns_service_without_endpoints_is_not_healthy():
+    ready = api(dns=Replicas(2, 2))
+    unsent = {name: ready.get(name, {}) | {fact(name, ClusterDns): ()} for name in NODES}
+    [(where, what, _)] = reported(**unsent)
+    assert (where, "no endpoint" in what) == ("CoreDNS", True)
+    assert reported(**unsent | {"w1": {}}) == []
+
+
 DATA_PATH = {
     "Services do not work here": ({fact("w1", Succeeds, "kube-proxy"): False}, ["restart kube-proxy.service"]),
     "pods have no egress": ({fact("w1", Succeeds, "masquerade"): False}, ["restart flanneld.service"]),
