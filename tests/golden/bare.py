@@ -37,7 +37,7 @@ _NOTHING: dict[type[Fact[Any]], object] = {
     AppliedObjects: {},
     LastAppliedRecords: {},
     Request: Response(),
-    ClusterNodes: {},
+    ClusterNodes: None,
     RegistryFiles: (),
     DirectoryEntries: (),
 }

@@ -40,7 +40,7 @@ class Uncordon:
         return (ClusterNodes(),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        node = seen[ClusterNodes()].get(self.node)
+        node = (seen[ClusterNodes()] or {}).get(self.node)
         run = node.annotations.get(CORDONED) if node else None
         if not run:
             return None

@@ -73,8 +73,8 @@ def _names(taints: Iterable[Taint]) -> set[str]:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterNodes(CommandFact[Mapping[str, NodeMetadata]]):
-    """All nodes by name; empty if no apiserver responds."""
+class ClusterNodes(CommandFact[Mapping[str, NodeMetadata] | None]):
+    """All nodes by name; None if the API did not list them."""
 
     concurrent = True
 
@@ -82,12 +82,9 @@ class ClusterNodes(CommandFact[Mapping[str, NodeMetadata]]):
     def command(self) -> str:
         return request_script([NODES], retry=True, seconds=LIST_TIMEOUT)
 
-    def value(self, output: bytes) -> Mapping[str, NodeMetadata]:
-        return {
-            node["metadata"]["name"]: node_metadata(node)
-            for response in parse_responses(output)
-            for node in items(response)
-        }
+    def value(self, output: bytes) -> Mapping[str, NodeMetadata] | None:
+        response = next(parse_responses(output), None)
+        return None if response is None else {node["metadata"]["name"]: node_metadata(node) for node in items(response)}
 
 
 def node_metadata(node: Mapping[str, Any]) -> NodeMetadata:
@@ -115,7 +112,7 @@ class NodeLabels:
         return (ClusterNodes(),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[ClusterNodes()].get(self.node, NodeMetadata({}, frozenset()))
+        now = (seen[ClusterNodes()] or {}).get(self.node, NodeMetadata({}, frozenset()))
         labels = {name: value for name, value in self.labels.items() if now.labels.get(name) != value}
         taints = [taint for taint in self.taints if taint not in now.taints]
         stale_labels, stale_taints = now.obsolete_labels(self.labels), now.obsolete_taints(self.taints)

@@ -134,9 +134,18 @@ class RecreateNode:
         return Change(title, _register_again(self.node), fingerprint(title), diff="a run was interrupted")
 
 
+_LIST_POD_CIDRS = "get nodes --output='jsonpath={.items[*].spec.podCIDR}'"
+_PLANNED_WITHOUT_NODES = (
+    "has no pod CIDR yet: the API did not list the subnets in use when this run was planned; run `kbootstrap up` again"
+)
+
+
 @dataclass(frozen=True, slots=True)
 class AssignPodCidrs:
-    """Assigns a pod CIDR to each of `nodes` that has none. Waits up to `seconds` for a new node to register."""
+    """Assigns a pod CIDR to each of `nodes` that has none. Waits up to `seconds` for a new node to register.
+
+    Planned without a list of nodes, it assigns subnets only if no node turns out to have one, as in a new cluster.
+    """
 
     nodes: tuple[str, ...]
     cluster_cidr: IPv4Network
@@ -147,14 +156,16 @@ class AssignPodCidrs:
         return (ClusterNodes(),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        subnets = {name: node.pod_cidr for name, node in seen[ClusterNodes()].items() if node.pod_cidr}
+        known = seen[ClusterNodes()]
+        subnets = {name: node.pod_cidr for name, node in (known or {}).items() if node.pod_cidr}
         free = free_subnets(self.cluster_cidr, self.prefix, subnets.values())
         due = dict(zip((name for name in self.nodes if name not in subnets), free, strict=False))
         if not due:
             return None
+        unseen = f"$({kubectl(_LIST_POD_CIDRS)})" if known is None else ""
         return Change(
             title=f"assign {', '.join(due)} a subnet of {self.cluster_cidr}",
-            script="\n".join(self._script(name, subnet) for name, subnet in due.items()),
+            script="\n".join((f"unseen={unseen}", *(self._script(name, subnet) for name, subnet in due.items()))),
             fingerprint=fingerprint("parts", *due.items()),
             diff="\n".join(f"{name}: {subnet}" for name, subnet in due.items()),
         )
@@ -164,6 +175,7 @@ class AssignPodCidrs:
         return f"""\
 {wait_for_registration(name, self.seconds)}
 part=$({kubectl(f"get node {node} --output=jsonpath={{.spec.podCIDR}}")})
+[ -n "$part" ] || [ -z "$unseen" ] || {{ echo {node} {quote(_PLANNED_WITHOUT_NODES)} >&2; exit 1; }}
 [ -n "$part" ] || {kubectl(f"patch node {node} --type=merge --patch={patch} >/dev/null")}"""
 
 

@@ -37,8 +37,14 @@ def reregistered(ctx: GuardContext) -> Iterator[None]:
 
 
 def _free_subnet(ctx: GuardContext) -> IPv4Network:
-    network, nodes = ctx.cluster.settings.network, ClusterNodes()
-    taken = [node.pod_cidr for node in read_facts(ctx.api, (nodes,))[nodes].values() if node.pod_cidr]
+    network, nodes = ctx.cluster.settings.network, read_facts(ctx.api, (ClusterNodes(),))[ClusterNodes()]
+    if nodes is None:
+        raise CheckFailed(
+            f"cannot choose a free subnet of the pod CIDR {network.pods}: the API did not list the nodes",
+            host=ctx.host.name,
+            hint="run `kbootstrap up` again once `kubectl get nodes` works; the node keeps its old subnet",
+        )
+    taken = [node.pod_cidr for node in nodes.values() if node.pod_cidr]
     subnet = next(free_subnets(network.pods, network.node_prefix, taken), None)
     if subnet is None:
         raise CheckFailed(

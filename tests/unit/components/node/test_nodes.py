@@ -207,7 +207,7 @@ def test_labels_and_taints_are_read() -> None:
         "w1": NodeMetadata({"a": "b", "r": ""}, frozenset({Taint("k", "", "NoSchedule")})),
         "w2": NodeMetadata({}, frozenset(), {"x": "y"}),
     }
-    assert ClusterNodes().value(b"") == {}
+    assert ClusterNodes().value(b'{"kind":"NodeList","items":null}\n') == {}
 
 
 def test_a_node_cordoned_by_kbootstrap_is_uncordoned(tmp_path: Path) -> None:

@@ -57,6 +57,16 @@ def test_a_full_cidr_is_reported_before_any_change() -> None:
     assert "w1" not in found.ran
 
 
+@pytest.mark.parametrize("output", [b"", b'{"kind":"Status","code":429}\n', b'{"kind":"NodeList","items":[{"meta'])
+def test_no_subnet_is_free_while_the_nodes_are_unknown(output: bytes) -> None:
+    found = Stage(contexts.cluster(HOSTS, {"network": MOVING}))
+    expect_facts(found.hosts["cp1"], {ClusterNodes(): output})
+    found.expect(".*kubectl .* get node w1 --output=json", json.dumps(node("w1", "10.244.3.0/24")), on="cp1")
+    with pytest.raises(CheckFailed, match="did not list the nodes"), reregistered(found.ctx("w1")):
+        raise AssertionError("the work was begun")
+    assert "w1" not in found.ran
+
+
 def test_a_node_whose_pods_do_not_stop_stays_registered() -> None:
     found = stage(ends=1)
     with pytest.raises(CommandFailed, match="did not stop"), reregistered(found.ctx("w1")):
