@@ -1,14 +1,18 @@
 """Graceful handover of a virtual IP: new clients must reach the next holder."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Sequence
 
 from kbootstrap.grouping import grouped
 from kbootstrap.model.values.families import IpAddress, url_host
+from kbootstrap.steps.step import quote
 
 TABLE = "kbootstrap-handover"
 
+TRACKING_SECONDS = 1
+"""For this time before the drain, new connections are served and tracked. Older ones count as persistent."""
+
 DRAIN_SECONDS = 0.2
-"""Time for in-flight requests to complete; 99% do on a busy cluster. It counts toward the 0.5 s that a handover may
+"""Timeout for tracked connections to close; 99% do on a busy cluster. It counts toward the 0.5 s that a handover may
 cost new connections. An unanswered SYN is retransmitted after 1 s (RFC 6298, 2.1), when both this time and the VRRP
 handover (0.1 to 0.65 s, measured) are over."""
 
@@ -17,11 +21,13 @@ LAST_REQUEST_SECONDS = 0.05
 would wait for a response that can no longer be sent."""
 
 RULE_TTL_SECONDS = 3
-"""The drop rules expire after this time, even if nothing removes them."""
+"""The drop rules expire this long after the drain begins, even if nothing removes them."""
 
 
 def drain_vips(vips: Iterable[IpAddress]) -> str:
     """Shell that drains `vips`: it drops new connections, to be retried at the next holder, and lets requests finish.
+
+    The drain ends as soon as the recent connections have closed, because no new client is served until then.
 
     Packets are dropped before NodePorts are translated. Once the address is gone, packets that still arrive for it are
     not forwarded back to the network: clients would get "no route", or a refusal from the next holder.
@@ -32,31 +38,46 @@ def drain_vips(vips: Iterable[IpAddress]) -> str:
     Fails if nft is not available, or if the host has none of the addresses.
     """
     leaving = sorted(vips, key=lambda vip: (vip.version, vip))
-    families = grouped(leaving, lambda vip: vip.version)
-    tables = (_table(version, addresses) for version, addresses in families.items())
+    families = grouped(leaving, lambda vip: "ip6" if vip.version == 6 else "ip")
+    tables = (_table(ip, addresses) for ip, addresses in families.items())
     device = f"device=$(ip -oneline address | awk '/ ({'|'.join(map(str, leaving))})[/]/ {{ print $2; exit }}')"
     connections = f"state connected '( {' or '.join(f'src {url_host(vip)}' for vip in leaving)} )'"
     return (
-        f'{device} && nft "{"; ".join(tables)}" && sleep {DRAIN_SECONDS + LAST_REQUEST_SECONDS:g}'
-        f" && {{ ss --kill --no-header --tcp {connections} >/dev/null 2>&1 || :; }}"
+        f'{device} && nft "{"; ".join(tables)}" && sleep {TRACKING_SECONDS}'
+        f" && {{ timeout {DRAIN_SECONDS + LAST_REQUEST_SECONDS:g} sh -c {quote(_wait_until_drained(families))} || :;"
+        f" ss --kill --no-header --tcp {connections} >/dev/null 2>&1 || :; }}"
     )
 
 
-def _table(version: int, vips: Iterable[IpAddress]) -> str:
-    """Return the nft commands for one IP family. They drop new connections, and after DRAIN_SECONDS also requests.
+def _wait_until_drained(families: Collection[str]) -> str:
+    """Shell that waits until no tracked connection is open, then drops further requests and lets the last finish."""
+    listed = " && ".join(f"nft list set {ip} {TABLE} recent" for ip in families)
+    flush = "; ".join(f"flush set {ip} {TABLE} draining" for ip in families)
+    return (
+        f'until open=$({listed}) && [ "${{open#*elements}}" = "$open" ] && nft "{flush}"; do sleep 0.01; done;'
+        f" sleep {LAST_REQUEST_SECONDS}"
+    )
 
-    The kernel times that second stage: on a busy host, starting nft again would add up to 0.1 s to the outage.
+
+def _table(ip: str, vips: Sequence[IpAddress]) -> str:
+    """Return the nft commands for one IP family. They track new connections, then drop them, then also drop requests.
+
+    Expiring sets start each stage on time, however long nft takes to start on a busy host.
     """
-    ip, addresses = "ip6" if version == 6 else "ip", ", ".join(map(str, vips))
+    kind, addresses, client = f"ipv{vips[0].version}_addr", ", ".join(map(str, vips)), f"{ip} saddr . tcp sport"
 
     def expiring(name: str, seconds: float) -> str:
-        timeout = f"flags timeout; timeout {seconds * 1000:.0f}ms"
-        return f"set {name} {{ type ipv{version}_addr; {timeout}; elements = {{ {addresses} }}; }};"
+        timeout = f"flags timeout; timeout {(TRACKING_SECONDS + seconds) * 1000:.0f}ms"
+        return f"set {name} {{ type {kind}; {timeout}; elements = {{ {addresses} }}; }};"
 
     return (
         f"table {ip} {TABLE}; delete table {ip} {TABLE}; table {ip} {TABLE} {{"
-        f" {expiring('leaving', RULE_TTL_SECONDS)} {expiring('draining', DRAIN_SECONDS)}"
+        f" {expiring('accepting', 0)} {expiring('draining', DRAIN_SECONDS)} {expiring('leaving', RULE_TTL_SECONDS)}"
+        f" set recent {{ type {kind} . inet_service; flags dynamic; }};"
         " chain prerouting { type filter hook prerouting priority -300;"
+        f" {ip} daddr @draining tcp flags & (fin | rst) != 0 delete @recent {{ {client} }};"
+        f" {ip} daddr @accepting fib daddr type local tcp flags & (syn | ack) == syn add @recent {{ {client} }};"
+        f" {ip} daddr @accepting accept;"
         f" {ip} daddr @leaving fib daddr type local tcp flags & (syn | ack) == syn drop;"
         f" {ip} daddr @leaving {ip} daddr != @draining fib daddr type local tcp flags & psh == psh drop; }};"
         " chain forward { type filter hook forward priority -10;"
