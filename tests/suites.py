@@ -166,7 +166,7 @@ SUITES = {
         select="from_flannel",
         artifacts=("helm",),
     ),
-    "dual-stack": Suite("Both IP families, and the failover of an IPv6 VIP", 7, "dual_stack"),
+    "dual-stack": Suite("Both IP families, damage to IPv6 alone, and the failover of an IPv6 VIP", 8, "dual_stack"),
     "metallb": Suite(
         "Services of type LoadBalancer in both IP families, over layer 2 and BGP",
         12,

@@ -248,7 +248,7 @@ _SINGLES: Mapping[str, Callable[[Machine], str]] = MappingProxyType(
         ETCD_VERSION.command: _versions(ETCD_VERSION),
         kube_apiserver.FLAGS.command: _flags(kube_apiserver.FLAGS),
         kube_controller_manager.FLAGS.command: _flags(kube_controller_manager.FLAGS),
-        Flannel(flannel.SUBNET_FILE, flannel.LINK).command: _flannel,
+        Flannel(flannel.SUBNET_FILE, flannel.LINK, flannel.LINK6).command: _flannel,
         RECORDED_ORDER.command: _known_order,
         STATUS.command: _member,
         MEMBER_LIST.command: _members,

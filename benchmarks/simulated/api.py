@@ -43,6 +43,8 @@ class Api:
 
     def answer(self, question: str) -> bytes:
         """List all objects of the requested kinds, one line per list."""
+        if "/endpointslices" in question:  # the script goes on to query the cluster DNS
+            return b"{}\nhost 10.96.0.10 0\n"
         lists = []
         if _OURS in question:
             lists += [

@@ -34,11 +34,11 @@ class Case:
             damage.require_data(bed)
 
 
-def blocked(hosts: str, hook: str, match: str, *words: str) -> Case:
+def blocked(hosts: str, hook: str, match: str, *words: str, ip: str = "ip") -> Case:
     """Damage by a firewall rule that drops the packets that `match`."""
-    table = f"table ip block {{ chain firewall {{ type filter hook {hook} priority -9; {match} drop; }}; }}"
+    table = f"table {ip} block {{ chain firewall {{ type filter hook {hook} priority -9; {match} drop; }}; }}"
     block = Damage(hosts, f"echo '{table}' | nft --file -")
-    return Case(block, words, by_hand=Damage(hosts, "nft delete table ip block"))
+    return Case(block, words, by_hand=Damage(hosts, f"nft delete table {ip} block"))
 
 
 def require_reported(bed: Bed, *words: str) -> str:

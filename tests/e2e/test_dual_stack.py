@@ -1,4 +1,4 @@
-"""A dual-stack cluster of three hosts: both IP families, and the failover of its IPv6 VIP."""
+"""A dual-stack cluster of three hosts: both IP families, damage to IPv6 alone, and the failover of its IPv6 VIP."""
 
 from ipaddress import IPv4Network
 
@@ -7,7 +7,20 @@ import pytest
 from kbootstrap.lab.spec import Options, standard
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.damage import Damage, write_data
 from tests.e2e.drilling import DEFAULT_TIMEOUTS, REFUSED, drilled
+from tests.e2e.repairs import UP, Case, blocked
+
+CASES = {
+    "deleted tables": Case(  # kube-proxy restores its table at the next change of any Service
+        Damage("cp2", "sleep 10; nft delete table ip6 kube-proxy; nft delete table ip6 flannel-ipv6"),
+        ("IPv6 Services do not work", "no IPv6 egress"),
+        UP,
+    ),
+    "deleted interface": Case(Damage("cp3", "ip link delete flannel-v6.1"), ("no IPv6 route to the pods",), UP),
+    "blocked VXLAN": blocked("cp3", "input", "udp dport 8472", "cannot reach the CoreDNS pods", "over IPv6", ip="ip6"),
+    "blocked VIP": blocked("cp1 cp2 cp3", "input", "tcp dport 6443", "at its IPv6 VIP", ip="ip6"),
+}
 
 
 @pytest.fixture(scope="module")
@@ -16,6 +29,7 @@ def bed(beds: BedFactory) -> Bed:
     spec = standard(name=f"{PREFIX}dual", subnet=subnet, options=options, workers=0)
     made = beds(spec, {"groups": {"all": {"roles": ["worker"]}}})
     made.run("up").expect(0, "is ready")
+    write_data(made)
     return made
 
 
@@ -30,6 +44,11 @@ def test_the_ipv6_vip_fails_over(bed: Bed) -> None:
     outcome.expect()
     for result in results:
         assert "api-new.ipv6" in str(result)
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_damage_to_ipv6_alone_is_reported(bed: Bed, name: str) -> None:
+    CASES[name].run(bed)
 
 
 def test_a_family_is_not_removed(bed: Bed) -> None:

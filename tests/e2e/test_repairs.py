@@ -99,6 +99,9 @@ CASES = {
         ("deployments/coredns", "services/kube-dns"),
         UP,
     ),
+    "DNS Service without endpoints": Case(
+        Damage("cp1", f"{DNS} set selector service kube-dns k8s-app=other"), ("no endpoint of its Service",), UP
+    ),
     "CoreDNS scaled down": Case(Damage("cp1", f"{DNS} scale deployment coredns --replicas=0"), ("scaled to 0",), UP),
     "CoreDNS without an image": Case(
         Damage("cp1", f"{DNS} set image deployment/coredns coredns=registry.invalid/none"), ("of 2 pods are ready",), UP

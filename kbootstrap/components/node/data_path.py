@@ -16,19 +16,24 @@ from kbootstrap.steps.fault import RuntimeFault
 _FORWARDING = (SysctlValue("net.ipv4.ip_forward"), SysctlValue("net.bridge.bridge-nf-call-iptables"))
 _FORWARDING6 = SysctlValue("net.ipv6.conf.all.forwarding")
 
-_HAS_PROXY_RULES = Succeeds(
-    "nft list chain ip kube-proxy nat-prerouting | grep -q 'jump services' ||"
-    " iptables -w -t nat -S PREROUTING | grep -q KUBE-SERVICES"
+_PROXY_RULES = tuple(
+    (
+        Succeeds(
+            f"nft list chain {ip} kube-proxy nat-prerouting | grep -q 'jump services' ||"
+            f" {ip}tables -w -t nat -S PREROUTING | grep -q KUBE-SERVICES"
+        ),
+        RuntimeFault(f"kube-proxy's rules are missing: {services} do not work here", (kube_proxy.UNIT,)),
+    )
+    for ip, services in (("ip", "Services"), ("ip6", "IPv6 Services"))
 )
-"""Holds on a working node in every mode of kube-proxy."""
+"""For each IP family: a condition that holds on a working node in every mode of kube-proxy, and its fault."""
 
 
 def data_path_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts to gather from a host so that `data_path_faults` can check its pod networking."""
     if not host.is_node:
         return ()
-    proxy = (_HAS_PROXY_RULES,) if cluster.settings.has_kube_proxy else ()
-    return (*_forwarding(cluster), *proxy, *pod_network_of(cluster).facts)
+    return (*_forwarding(cluster), *_proxy_rules(cluster), *pod_network_of(cluster).facts)
 
 
 def data_path_faults(
@@ -36,7 +41,8 @@ def data_path_faults(
 ) -> dict[str, tuple[RuntimeFault, ...]]:
     """The pod networking faults of each node in `seen`. `nodes` are the API's Nodes; None if it did not respond."""
     by_name = {node.name: node for node in nodes or ()}
-    routable = {str(node.pod_cidr): node.name for node in nodes or () if node.pod_cidr and node.has_flannel_lease}
+    leased = (node for node in nodes or () if node.has_flannel_lease)
+    routable = {str(cidr): node.name for node in leased for cidr in (node.pod_cidr, node.pod_cidr6) if cidr}
     return {
         host.name: (
             *_host_faults(cluster, host, facts),
@@ -51,12 +57,16 @@ def _forwarding(cluster: Cluster) -> tuple[SysctlValue, ...]:
     return (*_FORWARDING, _FORWARDING6) if cluster.settings.network.is_dual_stack else _FORWARDING
 
 
+def _proxy_rules(cluster: Cluster) -> Mapping[Succeeds, RuntimeFault]:
+    families = len(cluster.settings.network.pod_cidrs)
+    return dict(_PROXY_RULES[:families]) if cluster.settings.has_kube_proxy else {}
+
+
 def _host_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[RuntimeFault]:
     for sysctl in _forwarding(cluster):  # the step that sets the host's sysctls repairs these
         if facts[sysctl] == "0" and sysctl.key not in cluster.settings_for(host).host.sysctls:
             yield RuntimeFault(f"{sysctl.key} is 0: pod traffic is not forwarded")
-    if cluster.settings.has_kube_proxy and not facts[_HAS_PROXY_RULES]:
-        yield RuntimeFault("kube-proxy's rules are missing: Services do not work here", (kube_proxy.UNIT,))
+    yield from (fault for has_rules, fault in _proxy_rules(cluster).items() if not facts[has_rules])
     yield from pod_network_of(cluster).host_faults(facts)
 
 

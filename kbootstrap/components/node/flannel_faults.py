@@ -9,14 +9,14 @@ from kbootstrap.components.node.other_networks import BRIDGE
 from kbootstrap.components.node.pod_network import NODE_MISSING, NodeView
 from kbootstrap.components.node.pods import CRICTL_TIMEOUT, KUBELET_UNIT, STOP_SECONDS, stop_pods
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
+from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, has_ipv6
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
 from kbootstrap.steps.fault import Repair, RuntimeFault
 from kbootstrap.steps.step import quote
 
 _HAS_CNI_CONFIG = Succeeds(f"""grep -q '"subnet": ' {flannel.CONFLIST_PATH}""")
-_FLANNEL = Flannel(flannel.SUBNET_FILE, flannel.LINK)
+_FLANNEL = Flannel(flannel.SUBNET_FILE, flannel.LINK, flannel.LINK6)
 _DETACHED = DetachedPods(flannel.NETWORK, BRIDGE, flannel.SUBNET_FILE)
 
 # Conditions that hold on a working node, each with the fault that its failure means.
@@ -25,6 +25,10 @@ _INVARIANTS = {
         "nft list chain ip flannel-ipv4 postrtg | grep -q masquerade ||"
         " iptables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
     ): RuntimeFault("flannel's masquerade rules are missing: pods have no egress", (flannel.UNIT,)),
+    Succeeds(
+        f"! {has_ipv6(flannel.SUBNET_FILE)} || nft list chain ip6 flannel-ipv6 postrtg | grep -q masquerade ||"
+        " ip6tables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
+    ): RuntimeFault("flannel's IPv6 masquerade rules are missing: pods have no IPv6 egress", (flannel.UNIT,)),
     _HAS_CNI_CONFIG: RuntimeFault(f"{flannel.CONFLIST_PATH} is missing or damaged: no pod can start", (flannel.UNIT,)),
     Succeeds(f"flags=/sys/class/net/{BRIDGE}/flags; [ ! -e $flags ] || [ $(($(cat $flags) & 1)) = 1 ]"): RuntimeFault(
         f"the bridge {BRIDGE} is down: pods have no network",
@@ -80,8 +84,9 @@ def node_faults(view: NodeView) -> Iterator[RuntimeFault]:
         yield RuntimeFault(
             "the node lacks flannel's annotations: other nodes have no route to its pods", (flannel.UNIT,)
         )
-    elif lost := [name for cidr, name in view.routable.items() if cidr not in state.routes and name != node.name]:
-        yield RuntimeFault(f"no route to the pods of {named(lost)}", (flannel.UNIT,))
+    elif lost := {cidr: name for cidr, name in view.routable.items() if cidr not in state.routes and name != node.name}:
+        route = "IPv6 route" if all(":" in cidr for cidr in lost) else "route"
+        yield RuntimeFault(f"no {route} to the pods of {named(dict.fromkeys(lost.values()))}", (flannel.UNIT,))
 
 
 def _rejoin_network(problem: str) -> RuntimeFault:

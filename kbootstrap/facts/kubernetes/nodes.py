@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from ipaddress import IPv4Network
+from ipaddress import IPv4Network, IPv6Network
 from typing import Any
 
 from kbootstrap.facts.fact import CommandFact
@@ -45,6 +45,7 @@ class NodeState:
     """Whether flanneld has announced the node's pod CIDR to the other nodes."""
     pressures: tuple[str, ...] = ()
     """The conditions in PRESSURES that the node reports."""
+    pod_cidr6: IPv6Network | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +136,7 @@ def _parse_node(node: Mapping[str, Any]) -> NodeState:
         pod_cidr=pod_cidr_of(node),
         has_flannel_lease=FLANNEL_LEASE in node["metadata"].get("annotations", {}),
         pressures=tuple(name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"),
+        pod_cidr6=next((IPv6Network(cidr) for cidr in node["spec"].get("podCIDRs", ()) if ":" in cidr), None),
     )
 
 

@@ -10,6 +10,7 @@ from pathlib import PurePosixPath
 from kbootstrap.facts.fact import CommandFact, scaled
 from kbootstrap.facts.kubernetes.api import all_items, request_script
 from kbootstrap.facts.network.pod_network import CNI_RESULTS
+from kbootstrap.model.values.families import IpAddress
 
 TIMEOUT_SECONDS = 2
 NOERROR = 0
@@ -25,12 +26,14 @@ _LABELED = (
 """The DNS Service under any name (kubespray's is `coredns`), and its EndpointSlices, which inherit its labels."""
 
 _QUERY = """\
-use Socket;
+use Socket qw(:DEFAULT inet_pton);
 my ($source, $query, $seconds, %port) = @ARGV;
-my %udp = map { socket(my $udp, PF_INET, SOCK_DGRAM, 0) or exit 1; ($_, $udp) } keys %port;
+my ($family, $pack, $unpack) = grep(/:/, keys %port)
+  ? (AF_INET6, \\&pack_sockaddr_in6, \\&unpack_sockaddr_in6) : (AF_INET, \\&pack_sockaddr_in, \\&unpack_sockaddr_in);
+my %udp = map { socket(my $udp, $family, SOCK_DGRAM, 0) or exit 1; ($_, $udp) } keys %port;
 for (1 .. 4 * $seconds) {
   for my $to (keys %port) {
-    my $address = pack_sockaddr_in($port{$to}, inet_aton($to));
+    my $address = $pack->($port{$to}, inet_pton($family, $to));
     next if send($udp{$to}, pack("H*", $query), 0, $address) or !$!{ENETUNREACH};
     print "$source $to unroutable\\n";
     delete $port{$to};
@@ -41,7 +44,7 @@ for (1 .. 4 * $seconds) {
     last unless select($readable, undef, undef, 0.25) > 0;
     for my $to (grep { vec($readable, fileno($udp{$_}), 1) } keys %port) {
       my $peer = recv($udp{$to}, my $response, 512, 0) or next;
-      next if inet_ntoa((unpack_sockaddr_in($peer))[1]) ne $to;
+      next if ($unpack->($peer))[1] ne inet_pton($family, $to);
       print "$source $to ", ord(substr($response, 3, 1)) % 16, "\\n" if delete $port{$to};
     }
   }
@@ -81,7 +84,7 @@ class DnsResponse:
     unroutable: bool = False
 
 
-def _query_script(name: str, service: IPv4Address, pod_port: int) -> str:
+def _query_script(name: str, service: IpAddress, pod_port: int) -> str:
     """Return a script that queries the Service and the addresses in `$pods`, from the host and from its DNS pods."""
     arguments = f"{dns_query(name).hex()} {scaled(TIMEOUT_SECONDS)} {service} 53 $servers"
     return f"""\
@@ -107,23 +110,24 @@ def _responses(output: bytes, nodes: Mapping[str, str]) -> tuple[DnsResponse, ..
 class ClusterDns(CommandFact[tuple[DnsResponse, ...]]):
     """What the DNS Service and each DNS pod answer for `name`; empty without an API response or a ready DNS pod.
 
-    `kubeconfig` must be allowed to list EndpointSlices.
+    Pods are queried in the IP family of `service`. `kubeconfig` must be allowed to list EndpointSlices.
     """
 
     concurrent = True
 
     name: str
-    service: IPv4Address
+    service: IpAddress
     pod_port: int
     kubeconfig: PurePosixPath
 
     @property
     def command(self) -> str:
+        address = "[0-9a-f:]*" if self.service.version == 6 else "[0-9.]*"
         return f"""\
 slices=$(
 {request_script([_ENDPOINTS], kubeconfig=self.kubeconfig, seconds=TIMEOUT_SECONDS)})
 printf '%s\\n' "$slices"
-pods=$(printf '%s\\n' "$slices" | grep -o '"addresses":."[0-9.]*".,"conditions":{{"ready":true' | cut -d'"' -f4)
+pods=$(printf '%s\\n' "$slices" | grep -o '"addresses":."{address}".,"conditions":{{"ready":true' | cut -d'"' -f4)
 [ -n "$pods" ] || exit 0
 {_query_script(self.name, self.service, self.pod_port)}"""
 

@@ -14,9 +14,14 @@ CNI_RESULTS = PurePosixPath("/var/lib/cni/results")
 _WORKING_ROUTES = """\
 $2 == "dst" { forwarded[$1] }
 $2 == "lladdr" && ($3 in forwarded) { resolved[$1] }
-$2 == "via" && ($5 != vxlan || ($3 in resolved)) { print "route", $1 }
+$2 == "via" && (($5 != vxlan && $5 != vxlan6) || ($3 in resolved)) { print "route", $1 }
 """
 """awk: a route over VXLAN works only with a neighbor entry for its gateway, and an FDB entry for that neighbor."""
+
+
+def has_ipv6(subnet_file: PurePosixPath) -> str:
+    """Return a command that succeeds if flanneld has an IPv6 subnet for the node."""
+    return f"grep -q ^FLANNEL_IPV6_SUBNET= {subnet_file}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,13 +38,15 @@ class Flannel(CommandFact[FlannelState]):
 
     subnet_file: PurePosixPath
     vxlan_link: str
+    vxlan_link6: str
 
     @property
     def command(self) -> str:
         return f"""\
 sed -n 's|^FLANNEL_SUBNET=|subnet |p' {self.subnet_file}
-{{ bridge fdb show dev {self.vxlan_link}; ip -4 neigh show dev {self.vxlan_link}; ip -4 route show; }} |
-  awk -v vxlan={self.vxlan_link} {shlex.quote(_WORKING_ROUTES)}"""
+tables() {{ bridge fdb show dev $2; ip $1 neigh show dev $2; ip $1 route show; }}
+{{ tables -4 {self.vxlan_link}; ! {has_ipv6(self.subnet_file)} || tables -6 {self.vxlan_link6}; }} |
+  awk -v vxlan={self.vxlan_link} -v vxlan6={self.vxlan_link6} {shlex.quote(_WORKING_ROUTES)}"""
 
     def value(self, output: bytes) -> FlannelState:
         rows = [line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines()]

@@ -30,7 +30,7 @@ from kbootstrap.workflows.status.host_diagnosis import (
 )
 from kbootstrap.workflows.status.issuer_diagnosis import diagnose_issuers
 from kbootstrap.workflows.status.problem import RESTORE_FILES, HealthProblem
-from kbootstrap.workflows.status.status import Status
+from kbootstrap.workflows.status.status import Status, describe_response
 from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
 
 _Source = Callable[[Status, Settings], Iterable[HealthProblem]]
@@ -44,10 +44,10 @@ def diagnose(status: Status, settings: Settings) -> list[HealthProblem]:
 
 
 def failures(status: Status, settings: Settings) -> list[HealthProblem]:
-    """Return the problems that break something now. Failed DNS queries are included only if no cause is known."""
+    """Return the problems that break something now. Failed test requests are included only if no cause is known."""
     causes = _collect((*_DEGRADING, broken_hosts, _dns), status, settings)
     others = _collect((_api_services, _addons, _charts, unready_daemon_sets), status, settings)
-    return [*(causes or _collect((failed_queries,), status, settings)), *others, *_in_maintenance(status)]
+    return [*(causes or _collect((_endpoint6, failed_queries), status, settings)), *others, *_in_maintenance(status)]
 
 
 def degraded(status: Status, settings: Settings) -> list[HealthProblem]:
@@ -110,6 +110,17 @@ def _endpoint(status: Status, _: Settings) -> Iterator[HealthProblem]:
     for host, why in endpoint.failed.items():
         advice = RESTORE_FILES if status.has_damaged_files(host) else "check its network, and its proxy if any"
         yield HealthProblem(host, f"cannot reach the API endpoint: {why}", advice)
+
+
+def _endpoint6(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+    for host, found in status.host_runtimes.items():
+        if found.endpoint6 and not found.endpoint6.ok:
+            yield HealthProblem(
+                host,
+                f"cannot reach the API at its IPv6 VIP: {describe_response(found.endpoint6)}",
+                f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {', '.join(status.vip_holders)};"
+                " `kbootstrap preflight` checks the hosts' IPv6 addresses",
+            )
 
 
 def _vip(status: Status, _: Settings) -> Iterator[HealthProblem]:

@@ -8,7 +8,7 @@ from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node import kube_proxy
-from kbootstrap.facts.network.dns import NOERROR, api_service_name
+from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.settings import Settings
@@ -129,12 +129,15 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem
             "`kbootstrap up` reverts changes to the Service; otherwise: " + SHOW_DNS_ENDPOINTS,
         )
     for host, responses in status.dns_responses.items():
-        lost = [response for response in responses if response.rcode is None]
+        lost = [response for response in responses if _is_lost(response)]
         nodes = sorted({response.node for response in lost if response.node is not None})
         if nodes:
             sender = "its pods" if all(response.source == "pod" for response in lost) else "it"
             what = f"{sender} cannot reach the CoreDNS pods on {named(nodes)}"
-            yield HealthProblem(host, what, _path_advice(settings, remote=nodes != [host]))
+            if all(":" in response.address for response in lost):
+                yield HealthProblem(host, f"{what} over IPv6", _IPV6_ADVICE)
+            else:
+                yield HealthProblem(host, what, _path_advice(settings, remote=nodes != [host]))
         elif any(response.unroutable for response in lost):
             what = f"it has no route to the Service CIDR {settings.network.services}"
             yield HealthProblem(
@@ -151,6 +154,18 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem
         yield HealthProblem(
             "CoreDNS", what, "`kbootstrap up` restores its configuration; its pods reload it within 2 min"
         )
+
+
+def _is_lost(response: DnsResponse) -> bool:
+    """Whether a query failed. A host may lack a route to IPv6 Services: `preflight` only warns of that."""
+    is_optional = response.unroutable and response.node is None and ":" in response.address
+    return response.rcode is None and not is_optional
+
+
+_IPV6_ADVICE = (
+    "allow ICMPv6, forwarding and the pod network's ports in the IPv6 firewalls of these nodes;"
+    " `kbootstrap preflight` checks their IPv6 addresses"
+)
 
 
 def _path_advice(settings: Settings, *, remote: bool) -> str:

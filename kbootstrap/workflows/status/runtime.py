@@ -61,6 +61,8 @@ class HostRuntime:
     """Whether the last scheduled defragmentation of its etcd member failed."""
     issuers: Mapping[str, str] = field(default_factory=dict)
     """Why its apiserver cannot use an OIDC issuer, by the issuer's name."""
+    endpoint6: HealthResult | None = None
+    """The API's response at its IPv6 VIP, on a host that may hold that VIP."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,13 +84,14 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     yield from _node_health_checks(cluster, host).values()
     yield from data_path_facts(cluster, host)
     if host.is_node:
-        yield _dns(cluster)
+        yield from _dns(cluster)
     if host.is_control_plane:
         yield MissingObjects(core_objects(cluster))
         yield from issuer_checks(cluster).values()
         yield _ROTATION
     if host in cluster.vip_hosts:
         yield VRRP_STATES
+        yield from _endpoint6(cluster)
     if host.is_etcd:
         yield HASH
         yield _DEFRAG
@@ -114,12 +117,13 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             unhealthy={unit: response for unit, response in health.items() if not response.ok},
             disabled=tuple(u for u, state in states.items() if u in running and state.enabled not in STARTS_AT_BOOT),
             faults=tuple(fault.description for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
-            dns=facts.get(_dns(cluster), ()),
+            dns=tuple(response for fact in _dns(cluster) for response in facts.get(fact, ())),
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
             drifted=facts[_DRIFTED],
             defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",
             issuers={issuer: why for issuer, fact in issuer_checks(cluster).items() if (why := facts.get(fact, ""))},
+            endpoint6=next((facts[fact] for fact in _endpoint6(cluster) if fact in facts), None),
         )
     objects = MissingObjects(core_objects(cluster))
     missing = dict.fromkeys(name for facts in seen.values() for name in facts.get(objects, ()))
@@ -140,9 +144,15 @@ def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
     }
 
 
-def _dns(cluster: Cluster) -> ClusterDns:
+def _dns(cluster: Cluster) -> list[ClusterDns]:
     name = api_service_name(cluster.settings.network.domain)
-    return ClusterDns(name, cluster.dns_addresses[0], DNS_PORT, kube_proxy.KUBECONFIG)
+    services = (cluster.dns_addresses[0], cluster.dns_address6)
+    return [ClusterDns(name, service, DNS_PORT, kube_proxy.KUBECONFIG) for service in services if service]
+
+
+def _endpoint6(cluster: Cluster) -> list[Health]:
+    endpoint = cluster.settings.endpoint
+    return [Health(f"https://[{endpoint.vip6}]:{endpoint.port}/readyz", paths.CA_CERTIFICATE)] if endpoint.vip6 else []
 
 
 def _diverged(members: Sequence[Host], seen: Mapping[str, Facts]) -> tuple[str, ...] | None:

@@ -39,9 +39,22 @@ ip() { case $2 in
 esac; }
 """
     (tmp_path / "subnet.env").write_text("FLANNEL_SUBNET=10.244.0.1/24\n")
-    fact = Flannel(tmp_path / "subnet.env", "flannel.1")
+    fact = Flannel(tmp_path / "subnet.env", "flannel.1", "flannel-v6.1")
     state = fact.value(shell(tools + fact.command).stdout)
     assert (str(state.subnet), state.routes) == ("10.244.0.0/24", {"10.244.1.0/24", "10.244.4.0/24"})
+
+
+def test_ipv6_routes_have_their_own_vxlan_interface(tmp_path):
+    tools = """\
+bridge() { [ $4 = flannel.1 ] || echo 'aa:01 dst 2001:db8::12 self permanent'; }
+ip() { case $1$2 in
+  -6neigh) printf 'fd00:%s:: lladdr aa:0%s PERMANENT\\n' 1 1 2 2 ;;
+  -6route) printf 'fd00:%s::/64 via fd00:%s:: dev flannel-v6.1 metric 1024 onlink\\n' 1 1 2 2 3 3 ;;
+esac; }
+"""
+    (tmp_path / "subnet.env").write_text("FLANNEL_SUBNET=10.244.0.1/24\nFLANNEL_IPV6_SUBNET=fd00::1/64\n")
+    fact = Flannel(tmp_path / "subnet.env", "flannel.1", "flannel-v6.1")
+    assert fact.value(shell(tools + fact.command).stdout).routes == {"fd00:1::/64"}
 
 
 @pytest.mark.parametrize(
