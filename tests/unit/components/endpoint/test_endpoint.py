@@ -347,14 +347,14 @@ def test_a_drained_apiserver_stays_drained_while_unready(world: World) -> None:
 def test_in_requires_three_successful_checks(world: World) -> None:
     world.run("out", B, "60")
     world.answers(B, "500")
+    world.answers_first(B, "200", "200", "500", "200", "200")
+    world.write("asked", "")
     with world.start("in", B, "10") as process:
-        time.sleep(0.3)
+        rounds(world, 5)
         assert process.poll() is None
         assert world.listed() == "11 13 | 12"
-        (world.directory / "asked").unlink()
-        world.answers(B)
+        world.answers_first(B, "200", "200", "200")
         assert process.wait(timeout=10) == 0
-    assert len((world.directory / "asked").read_text().splitlines()) >= 3
 
 
 def test_a_drained_ready_apiserver_is_preferred_to_an_unready_one(world: World) -> None:
