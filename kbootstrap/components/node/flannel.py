@@ -5,6 +5,7 @@ configuration from that file. The pod network therefore depends on no pod and no
 """
 
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import PurePosixPath
@@ -95,13 +96,14 @@ def flannel(ctx: HostContext) -> list[Step]:
         oom_score=NODE_OOM_SCORE,
         options={"ReadWritePaths": str(CNI_CONFIG), **NETWORK_SANDBOX},
     )
+    links = (LINK, LINK6) if network.is_dual_stack else (LINK,)
     return [
         FLANNEL.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         Directory(NETWORK_CONFIG.parent),
         File(NETWORK_CONFIG, _network_config(ctx)),
         File(CNI_SCRIPT, render("flannel/write-cni-config.sh.j2", CniScript(dual_stack=network.is_dual_stack)), 0o755),
-        *([disable_checksum_offload()] if ctx.cluster.settings.flannel.backend == "vxlan" else []),
+        *([disable_checksum_offload(links)] if ctx.cluster.settings.flannel.backend == "vxlan" else []),
         service.file(UNIT),
         Unit(UNIT, (unit_path(UNIT), *FLANNEL.inputs(ctx), KUBECONFIG, NETWORK_CONFIG, CNI_SCRIPT), wait=False),
         *_remove_former_cidr(ctx),
@@ -110,20 +112,25 @@ def flannel(ctx: HostContext) -> list[Step]:
     ]
 
 
-def disable_checksum_offload() -> Command:
+def disable_checksum_offload(links: Sequence[str]) -> Command:
     """Compute the checksums of VXLAN traffic in software on a host with VMware's vmxnet3, whose offload corrupts them.
 
     A udev rule does it, because flanneld recreates a deleted interface without restarting.
     """
-    feature, no_link = "tx-checksum-ip-generic", f"[ ! -e /sys/class/net/{LINK} ]"
-    disable = f"/usr/sbin/ethtool -K {LINK} {feature} off"
-    rule = f'ACTION=="add", SUBSYSTEM=="net", KERNEL=="{LINK}", RUN+="{disable}"'
-    is_off = f"ethtool -k {LINK} | grep -q '{feature}: off'"
+    feature, rules, commands, tests = "tx-checksum-ip-generic", [], [], []
+    for link in links:
+        disable, no_link = f"/usr/sbin/ethtool -K {link} {feature} off", f"[ ! -e /sys/class/net/{link} ]"
+        rule = f'ACTION=="add", SUBSYSTEM=="net", KERNEL=="{link}", RUN+="{disable}"'
+        is_off = f"ethtool -k {link} | grep -q '{feature}: off'"
+        rules.append(rule)
+        commands.append(f"{no_link} || {disable} >/dev/null")
+        tests.append(f"grep -qsxF '{rule}' {OFFLOAD_RULE} && {{ {no_link} || {is_off}; }}")
+    text = "\n".join(rules)
     return Command(
-        f"turn off checksum offload on {LINK}, for vmxnet3",
-        f"mkdir -p {OFFLOAD_RULE.parent}\necho '{rule}' >{OFFLOAD_RULE}\n"
-        f"udevadm control --reload 2>/dev/null || true\n{no_link} || {disable} >/dev/null",
-        unless=f"! {HAS_VMXNET3} || {{ grep -qsxF '{rule}' {OFFLOAD_RULE} && {{ {no_link} || {is_off}; }}; }}",
+        f"turn off checksum offload on {' and '.join(links)}, for vmxnet3",
+        f"mkdir -p {OFFLOAD_RULE.parent}\necho '{text}' >{OFFLOAD_RULE}\n"
+        "udevadm control --reload 2>/dev/null || true\n" + "\n".join(commands),
+        unless=f"! {HAS_VMXNET3} || {{ {' && '.join(tests)}; }}",
     )
 
 
