@@ -4,7 +4,7 @@ import logging
 import re
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Generic, Self, TypeVar, cast
 
 from tenacity import retry, retry_if_exception_type, stop_after_attempt
@@ -87,6 +87,9 @@ class Facts:
 
     def __contains__(self, fact: Fact[Any]) -> bool:
         return fact in self._values
+
+    def __iter__(self) -> Iterator[Fact[Any]]:
+        return iter(self._values)
 
     def merged(self, other: "Facts") -> "Facts":
         """Return the union of both sets of facts; values in `other` take precedence."""

@@ -38,8 +38,9 @@ from kbootstrap.components.cluster.manifests import (
 from kbootstrap.components.cluster.namespaces import namespace_object
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.cluster.webhooks import CONFIGURATIONS, WEBHOOK_SECONDS, apply_with_webhooks
-from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
-from kbootstrap.facts.kubernetes.api import is_builtin, items, parse_responses, request_script
+from kbootstrap.facts.fact import Fact, Facts, scaled
+from kbootstrap.facts.kubernetes.api import is_builtin, request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
 from kbootstrap.facts.kubernetes.packed import pack, unpack
 from kbootstrap.grouping import grouped
 from kbootstrap.model.objects.manifests import Object, ObjectKey
@@ -96,10 +97,10 @@ class LastApplied:
 
 
 @dataclass(frozen=True, slots=True)
-class LastAppliedRecords(CommandFact[Mapping[str, LastApplied]]):
-    """The records of the objects that kbootstrap last applied, by Secret name; empty if no apiserver responds."""
+class LastAppliedRecords(ApiList[Mapping[str, LastApplied]]):
+    """The records of the objects that kbootstrap last applied, by Secret name."""
 
-    concurrent = True
+    subject = "the records of applied objects"
 
     @property
     def command(self) -> str:
@@ -107,12 +108,13 @@ class LastAppliedRecords(CommandFact[Mapping[str, LastApplied]]):
             [f"/api/v1/namespaces/{RECORD_NAMESPACE}/secrets?labelSelector={RECORD_LABEL}"], retry=True
         )
 
-    def value(self, output: bytes) -> Mapping[str, LastApplied]:
-        return {
-            item["metadata"]["name"]: _parse_record(item)
-            for response in parse_responses(output)
-            for item in items(response)
-        }
+    def from_items(self, listed: Items) -> Mapping[str, LastApplied]:
+        return {item["metadata"]["name"]: _parse_record(item) for item in listed}
+
+
+def _stored_records(seen: Facts) -> Mapping[str, LastApplied]:
+    """The last-applied records by Secret name. If they are unknown, pruning is left to a later run."""
+    return seen[LastAppliedRecords()] or {}
 
 
 def _parse_record(secret: Object) -> LastApplied:
@@ -218,7 +220,7 @@ class InventoryObjects(FollowUpStep):
             repair = find_drift(lookup, item, live, FIELD_MANAGER)
             return _Update(key, entry, repair.body, repair.diff, repair.loss, is_drift=True) if repair else None
         record = LastApplied(STARTED_JOBS, (original,)) if is_expiring_job(original) else None
-        if record and record.name in lookup.seen[LastAppliedRecords()]:
+        if record and record.name in _stored_records(lookup.seen):
             if live is None and not self._has_lost_namespace(lookup, key):
                 return None
             record = None
@@ -264,7 +266,7 @@ class InventoryObjects(FollowUpStep):
         jobs = {
             key: LastApplied(STARTED_JOBS, (item,)) for key, (_, item) in self._wanted.items() if is_expiring_job(item)
         }
-        existing, stored = seen[self._live_objects], seen[LastAppliedRecords()]
+        existing, stored = seen[self._live_objects], _stored_records(seen)
         live = {key: existing[key] for key in jobs if key in existing}
         started = (jobs[key] for key, job in live.items() if digest_of(job) == digest_of(self._labeled[key]))
         records = {
@@ -297,7 +299,7 @@ class InventoryObjects(FollowUpStep):
 
 def _recorded(seen: Facts) -> dict[ObjectKey, tuple[str, Object]]:
     """Each object in the last-applied records, with the name of its inventory entry."""
-    records = (one for one in seen[LastAppliedRecords()].values() if one.entry != STARTED_JOBS)
+    records = (one for one in _stored_records(seen).values() if one.entry != STARTED_JOBS)
     return {ObjectKey.of(item): (one.entry, item) for one in records for item in one.objects}
 
 

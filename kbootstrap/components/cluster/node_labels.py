@@ -17,8 +17,9 @@ from kbootstrap.components.cluster.manifests import with_retries
 from kbootstrap.components.cluster.runtime_classes import runtime_labels
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT, taints
-from kbootstrap.facts.fact import CommandFact, Fact, Facts
-from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api import NODES, request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
 from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
@@ -73,18 +74,17 @@ def _names(taints: Iterable[Taint]) -> set[str]:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterNodes(CommandFact[Mapping[str, NodeMetadata] | None]):
-    """All nodes by name; None if the API did not list them."""
+class ClusterNodes(ApiList[Mapping[str, NodeMetadata]]):
+    """All nodes by name."""
 
-    concurrent = True
+    subject = "nodes"
 
     @property
     def command(self) -> str:
         return request_script([NODES], retry=True, seconds=LIST_TIMEOUT)
 
-    def value(self, output: bytes) -> Mapping[str, NodeMetadata] | None:
-        response = next(parse_responses(output), None)
-        return None if response is None else {node["metadata"]["name"]: node_metadata(node) for node in items(response)}
+    def from_items(self, listed: Items) -> Mapping[str, NodeMetadata]:
+        return {node["metadata"]["name"]: node_metadata(node) for node in listed}
 
 
 def node_metadata(node: Mapping[str, Any]) -> NodeMetadata:
@@ -112,7 +112,8 @@ class NodeLabels:
         return (ClusterNodes(),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = (seen[ClusterNodes()] or {}).get(self.node, NodeMetadata({}, frozenset()))
+        nodes = seen[ClusterNodes()]
+        now = (nodes or {}).get(self.node, NodeMetadata({}, frozenset()))
         labels = {name: value for name, value in self.labels.items() if now.labels.get(name) != value}
         taints = [taint for taint in self.taints if taint not in now.taints]
         stale_labels, stale_taints = now.obsolete_labels(self.labels), now.obsolete_taints(self.taints)
@@ -121,7 +122,9 @@ class NodeLabels:
             return None
         return Change(
             title=f"label node {self.node}",
-            script=self._script({**labels, **dict.fromkeys(stale_labels)}, taints, stale_taints),
+            script=self._script(
+                {**labels, **dict.fromkeys(stale_labels)}, taints, stale_taints, is_known=nodes is not None
+            ),
             fingerprint=fingerprint("node-labels", self.node, sorted(self.labels.items()), self.taints),
             diff="\n".join(
                 [
@@ -134,20 +137,30 @@ class NodeLabels:
             extra_seconds=LABELLING_SECONDS,
         )
 
-    def _script(self, labels: Mapping[str, str | None], taints: Sequence[Taint], left: Sequence[str]) -> str:
+    def _script(
+        self, labels: Mapping[str, str | None], taints: Sequence[Taint], left: Sequence[str], *, is_known: bool
+    ) -> str:
         """Shell that patches a node's labels, adds `taints` and removes the taints in `left`.
 
-        A node annotation records each taint from before it is set until it is removed.
+        A node annotation records each taint from before it is set until it is removed. Unless the node's state
+        `is_known`, existing annotations stay: the next run needs them to find what has left the inventory.
         """
-        node = quote(self.node)
-        patch = json.dumps({"metadata": {"labels": labels, "annotations": self._annotations()}})
+        node, record = quote(self.node), {"annotations": self._annotations()}
+
+        def patch(metadata: Mapping[str, object], options: str = "") -> str:
+            text = quote(json.dumps({"metadata": metadata}))
+            return kubectl(f"patch node {node} --type=merge --patch={text}{options}")
+
         lines = []
         for taint in left:
             # kubectl fails to remove a missing taint, and an interrupted script may have removed it already.
             there = kubectl(f"get node {node} --output=jsonpath={quote(_TAINT_LINES)}")
             gone = kubectl(f"taint node {node} {quote(f'{taint}-')} >/dev/null")
             lines.append(f"there=$({there})\n! printf '%s\\n' \"$there\" | grep -qxF {quote(taint)} || {gone}")
-        marked = kubectl(f"patch node {node} --type=merge --patch={quote(patch)}")
+        marked = patch({"labels": labels, **record})
+        if not is_known:
+            labeled = patch({"labels": labels}, f" --output=jsonpath={quote(_RECORDED_LABELS)}")
+            marked = f'{{ recorded=$({labeled}) && {{ [ -n "$recorded" ] || {patch(record)}; }}; }}'
         # Patch first: most nodes exist by now, and each kubectl call costs 0.1 s, one node after another.
         lines.append(
             f"if ! {marked} >/dev/null 2>&1; then\n"
@@ -172,6 +185,7 @@ def wait_for_registration(node: str, seconds: int) -> str:
 
 
 _TAINT_LINES = '{range .spec.taints[*]}{.key}:{.effect}{"\\n"}{end}'
+_RECORDED_LABELS = "{.metadata.annotations." + LABELS_ANNOTATION.replace(".", "\\.") + "}"
 
 
 def node_labels(ctx: HostContext) -> list[Step]:

@@ -13,8 +13,9 @@ from kbootstrap.components.cluster.core_addons import managed_nodes
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.node_labels import REGISTRATION_SECONDS, ClusterNodes, wait_for_registration
 from kbootstrap.components.context import HostContext
-from kbootstrap.facts.fact import CommandFact, Fact, Facts
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api import request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
 from kbootstrap.model.values.cidrs import free_subnets
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
@@ -99,10 +100,10 @@ fi
 
 
 @dataclass(frozen=True, slots=True)
-class SavedNodes(CommandFact[frozenset[str]]):
+class SavedNodes(ApiList[frozenset[str]]):
     """The names of the Node objects that a pod CIDR migration has saved in ConfigMaps and not yet recreated."""
 
-    concurrent = True
+    subject = "saved Node objects"
 
     @property
     def command(self) -> str:
@@ -110,12 +111,8 @@ class SavedNodes(CommandFact[frozenset[str]]):
             [f"/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={SAVED_NODE_LABEL.replace('/', '%2F')}"]
         )
 
-    def value(self, output: bytes) -> frozenset[str]:
-        return frozenset(
-            item["metadata"]["labels"][SAVED_NODE_LABEL]
-            for response in parse_responses(output)
-            for item in items(response)
-        )
+    def from_items(self, listed: Items) -> frozenset[str]:
+        return frozenset(item["metadata"]["labels"][SAVED_NODE_LABEL] for item in listed)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +125,7 @@ class RecreateNode:
         return (SavedNodes(),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if self.node not in seen[SavedNodes()]:
+        if self.node not in (seen[SavedNodes()] or ()):
             return None
         title = f"register {self.node} again"
         return Change(title, _register_again(self.node), fingerprint(title), diff="a run was interrupted")

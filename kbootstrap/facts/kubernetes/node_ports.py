@@ -3,20 +3,20 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import all_items, request_script
+from kbootstrap.facts.kubernetes.api import request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
 
 
 @dataclass(frozen=True, slots=True)
-class NodePorts(CommandFact[Mapping[int, str]]):
-    """The Service (namespace/name) of each node port; empty if no apiserver responds. Read on a control-plane host."""
+class NodePorts(ApiList[Mapping[int, str]]):
+    """The Service (namespace/name) of each node port. Read on a control-plane host."""
 
-    concurrent = True
+    subject = "Services"
     command = request_script(["/api/v1/services"])
 
-    def value(self, output: bytes) -> Mapping[int, str]:
+    def from_items(self, listed: Items) -> Mapping[int, str]:
         owners: dict[int, str] = {}
-        for service in all_items(output):
+        for service in listed:
             metadata, spec = service["metadata"], service["spec"]
             # The health check port comes from the same range.
             ports = (*(port.get("nodePort") for port in spec.get("ports", ())), spec.get("healthCheckNodePort"))

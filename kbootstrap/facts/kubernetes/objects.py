@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import all_items, list_path, request_script
+from kbootstrap.facts.kubernetes.api import list_path, request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
 from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT
 
 
@@ -42,11 +43,11 @@ class MissingObjects(CommandFact[tuple[str, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class Ingresses(CommandFact[tuple[Mapping[str, Any], ...]]):
-    """All Ingress objects; empty if no apiserver responds. Read on a control-plane host."""
+class Ingresses(ApiList[Items]):
+    """All Ingress objects. Read on a control-plane host."""
 
-    concurrent = True
+    subject = "Ingresses"
     command = request_script(["/apis/networking.k8s.io/v1/ingresses"])
 
-    def value(self, output: bytes) -> tuple[Mapping[str, Any], ...]:
-        return tuple(all_items(output))
+    def from_items(self, listed: Items) -> Items:
+        return listed

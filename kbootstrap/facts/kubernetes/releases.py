@@ -7,7 +7,8 @@ from typing import Any, NamedTuple
 from urllib.parse import quote_plus
 
 from kbootstrap.facts.fact import CommandFact, Facts
-from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, all_items, is_builtin, items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, is_builtin, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
 from kbootstrap.facts.kubernetes.packed import pack, unpack
 
 CHART_LABEL = "kbootstrap.io/chart"
@@ -59,19 +60,14 @@ class Revision:
 
 
 @dataclass(frozen=True, slots=True)
-class HelmReleases(CommandFact[tuple[Revision, ...] | None]):
-    """The revisions of all Helm releases, except superseded ones; None if no apiserver responds."""
+class HelmReleases(ApiList[tuple[Revision, ...]]):
+    """The revisions of all Helm releases, except superseded ones."""
 
-    concurrent = True
+    subject = "Helm releases"
     command = request_script([_CURRENT], accept=_METADATA, retry=True)
 
-    def value(self, output: bytes) -> tuple[Revision, ...] | None:
-        response = next(parse_responses(output), None)
-        if response is None:
-            return None
-        return tuple(
-            _parse_revision(item["metadata"]) for item in items(response) if "name" in item["metadata"]["labels"]
-        )
+    def from_items(self, listed: Items) -> tuple[Revision, ...]:
+        return tuple(_parse_revision(item["metadata"]) for item in listed if "name" in item["metadata"]["labels"])
 
 
 RELEASES = HelmReleases()
@@ -135,15 +131,15 @@ def as_failed(secret: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 @dataclass(frozen=True, slots=True)
-class ApiVersions(CommandFact[Sequence[str]]):
+class ApiVersions(ApiList[Sequence[str]]):
     """The cluster's API versions and kinds that are not built in, as Helm's `.Capabilities.APIVersions` lists them."""
 
-    concurrent = True
+    subject = "API versions"
     command = request_script(["/apis"], accept=AS_DISCOVERY, retry=True)
 
-    def value(self, output: bytes) -> Sequence[str]:
+    def from_items(self, listed: Items) -> Sequence[str]:
         found: dict[str, None] = {}
-        for group in all_items(output):
+        for group in listed:
             for version in group.get("versions", ()):
                 name = f"{group['metadata']['name']}/{version['version']}"
                 if not is_builtin(name):

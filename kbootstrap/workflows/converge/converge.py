@@ -33,6 +33,7 @@ from kbootstrap.workflows.converge.away import (
 )
 from kbootstrap.workflows.converge.etcd_join import JOIN_FACTS, joining_hosts
 from kbootstrap.workflows.converge.etcd_move import leaving_members, require_no_move, require_same_cluster
+from kbootstrap.workflows.converge.failed_lists import warn_of_failed_lists
 from kbootstrap.workflows.converge.firewall_peers import connect_firewall_peers, with_admissions
 from kbootstrap.workflows.converge.former_settings import report_former_settings
 from kbootstrap.workflows.converge.immutable import immutable_facts, require_immutable_unchanged
@@ -262,6 +263,7 @@ def check_and_plan(
     require_quorum_without_away(cluster, plan_ctx.plan)
     warn_of_node_ports(cluster, connections, seen, emit)
     warn_of_ingresses(cluster, seen, emit)
+    warn_of_failed_lists(plan_ctx.seen, emit)
     require_updated_controllers(cluster, seen, plan_ctx.plan)
     return plan_ctx
 

@@ -39,7 +39,7 @@ def ingress_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 
 def warn_of_ingresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
     """Warn about Ingresses without a class, and about Exact paths that a Prefix path shadows."""
-    ingresses = [item for facts in seen.values() for item in facts.get(Ingresses(), ())]
+    ingresses = [item for facts in seen.values() for item in facts.get(Ingresses(), None) or ()]
     addons = cluster.settings.addons
     classless = [_name(item) for item in ingresses if not _class(item)]
     if classless and getattr(settings_of(addons, ADDON), "default_class", False):

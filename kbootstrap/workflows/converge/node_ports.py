@@ -25,6 +25,10 @@ def warn_of_node_ports(
         return
     first, last = map(int, wanted.split("-"))
     ports = read_facts(connections[former[0]], (NodePorts(),))[NodePorts()]
+    if ports is None:
+        text = f"the API did not list Services, so some may have ports outside of network.node_ports {wanted}"
+        emit(Note(f"{text}: check with `kubectl get services --all-namespaces`", level="warning"))
+        return
     outside = [f"{service} {port}" for port, service in sorted(ports.items()) if not first <= port <= last]
     if outside:
         text = f"Services have ports outside of network.node_ports {wanted}: {', '.join(outside)}"

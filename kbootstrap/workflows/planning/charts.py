@@ -157,7 +157,12 @@ class ChartPlanner:
             options = [*([] if hooks else ["--no-hooks"]), f"--kube-version={self.cluster.kubernetes}"]
             if is_upgrade:
                 options.append("--is-upgrade")
-            if versions := self._api_facts.get(ApiVersions(), ()):
+            if (versions := self._api_facts.get(ApiVersions(), ())) is None:
+                raise CommandFailed(
+                    "the API did not list its versions, so it is unknown which objects the chart would have",
+                    hint="run the command again when `kubectl api-versions` works",
+                )
+            if versions:
                 options.append(f"--api-versions={','.join(versions)}")
             if crds:  # Helm installs CRDs only on the first install
                 options.append("--include-crds")

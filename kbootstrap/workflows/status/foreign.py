@@ -8,7 +8,8 @@ from typing import Any
 
 from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
 from kbootstrap.facts.installed.certificates import Expiry, by_expiry
-from kbootstrap.facts.kubernetes.api import all_items, request_script
+from kbootstrap.facts.kubernetes.api import request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
 from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT, Replicas, replicas
 from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers, api_service_name
 from kbootstrap.layouts.catalogue import layout_of
@@ -22,16 +23,16 @@ _ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
 
 
 @dataclass(frozen=True, slots=True)
-class NetworkDaemonSets(CommandFact[Mapping[str, Replicas]]):
+class NetworkDaemonSets(ApiList[Mapping[str, Replicas]]):
     """The DaemonSets in the hosts' network, such as kube-proxy and the pod network, by `namespace/name`."""
 
-    concurrent = True
+    subject = "DaemonSets"
     command = request_script(["/apis/apps/v1/daemonsets"], seconds=STATUS_TIMEOUT)
 
-    def value(self, output: bytes) -> Mapping[str, Replicas]:
+    def from_items(self, listed: Items) -> Mapping[str, Replicas]:
         return {
             "{namespace}/{name}".format(**item["metadata"]): replicas({**item, "kind": "DaemonSet"})
-            for item in all_items(output)
+            for item in listed
             if item["spec"]["template"]["spec"].get("hostNetwork")
         }
 
@@ -57,7 +58,8 @@ class ForeignChecks:
     """The results of the checks of a cluster that `tool` manages."""
 
     tool: str
-    daemon_sets: Mapping[str, Replicas]
+    daemon_sets: Mapping[str, Replicas] | None
+    """None if the API did not list them."""
     endpoint_host: str | None
     """The one control-plane host that the endpoint is an address of, if it is."""
     unencrypted: tuple[str, ...]
@@ -95,9 +97,10 @@ def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks
         name: [one for one in by_expiry(facts[layout.certificates]) if not one.path.is_relative_to(KUBELET_PKI)]
         for name, facts in seen.items()
     }
+    daemon_sets = (facts[NetworkDaemonSets()] for facts in control_planes.values())
     return ForeignChecks(
         tool=layout.tool,
-        daemon_sets=next(filter(None, (facts[NetworkDaemonSets()] for facts in control_planes.values())), {}),
+        daemon_sets=next((found for found in daemon_sets if found is not None), None),
         endpoint_host=_endpoint_host(cluster, control_planes),
         unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
         expiries={name: found[0] for name, found in expiries.items() if found},

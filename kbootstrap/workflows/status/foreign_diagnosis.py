@@ -51,7 +51,12 @@ def with_working_advice(problem: HealthProblem, settings: Settings) -> HealthPro
 
 def unready_daemon_sets(status: Status, _: Settings) -> Iterator[HealthProblem]:
     """Report DaemonSets in the hosts' network, such as kube-proxy, that lack pods."""
-    for name, pods in status.foreign.daemon_sets.items() if status.foreign else ():
+    if status.foreign is None:
+        return
+    if status.api and status.foreign.daemon_sets is None:
+        what = "the API did not list them, so the state of the pod network is unknown"
+        yield HealthProblem("DaemonSets", what, "kubectl get daemonsets --all-namespaces")
+    for name, pods in (status.foreign.daemon_sets or {}).items():
         if pods.ready < pods.wanted:
             advice = f"kubectl -n {name.partition('/')[0]} get pods -o wide"
             yield HealthProblem(f"DaemonSet {name}", f"{pods.ready} of {pods.wanted} pods are ready", advice)

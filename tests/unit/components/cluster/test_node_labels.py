@@ -40,6 +40,8 @@ elif command[0] == "patch":
     for part, values in json.loads(options["patch"])["metadata"].items():
         merged = {**node["metadata"].get(part, {}), **values}
         node["metadata"][part] = {name: value for name, value in merged.items() if value is not None}
+    if "output" in options:
+        print(node["metadata"].get("annotations", {}).get(options["output"][32:-1].replace("\\.", "."), ""), end="")
 elif command[0] == "taint":
     for text in command[3:]:
         pair, effect = text.rstrip("-").split(":")
@@ -72,13 +74,13 @@ class Node:
     def now(self) -> NodeMetadata:
         return node_metadata(json.loads(self.file.read_text()))
 
-    def due(self, wanted: Host) -> Change | None:
+    def due(self, wanted: Host, *, is_listed: bool = True) -> Change | None:
         step = NodeLabels("n1", labels_of(TOPOLOGIES["vip"], wanted), taints(wanted), 10)
-        return step.diff(Facts({ClusterNodes(): {"n1": self.now}}), frozenset())
+        return step.diff(Facts({ClusterNodes(): {"n1": self.now} if is_listed else None}), frozenset())
 
-    def up(self, wanted: Host, steps: int = 99) -> str:
+    def up(self, wanted: Host, steps: int = 99, *, is_listed: bool = True) -> str:
         """Run `up` and return the plan's diff. It is killed after the given number of changes."""
-        due = self.due(wanted)
+        due = self.due(wanted, is_listed=is_listed)
         if due is None:
             return ""
         self.file.with_name("node.json.steps").write_text(str(steps))
@@ -112,6 +114,17 @@ def test_labels_and_taints_follow_the_inventory_and_others_stay(node: Node) -> N
     assert node.up(PLAIN) == "remove gpu\nremove gpu:NoSchedule"
     assert node.now == before
     assert node.due(PLAIN) is None
+
+
+def test_a_run_planned_without_the_api_labels_a_new_node(node: Node) -> None:
+    node.up(GPU, is_listed=False)
+    assert node.due(GPU) is None
+
+
+def test_a_run_planned_without_the_api_leaves_removals_to_the_next(node: Node) -> None:
+    node.up(GPU)
+    node.up(PLAIN, is_listed=False)
+    assert node.up(PLAIN) == "remove gpu\nremove gpu:NoSchedule"
 
 
 def test_role_labels_are_added_and_removed(node: Node) -> None:

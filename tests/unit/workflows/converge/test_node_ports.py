@@ -1,6 +1,7 @@
 """Changing the NodePort range: Services outside it are reported until the apiservers are updated."""
 
 import json
+from typing import ClassVar
 
 import pytest
 
@@ -27,8 +28,10 @@ SERVICES = [
 class Host(LocalConnection):
     """Build a host whose apiserver lists these Services."""
 
+    response: ClassVar = {"kind": "ServiceList", "items": SERVICES}
+
     def run_script(self, script: str, **more: object) -> object:
-        return super().run_script(api_says(json.dumps({"kind": "ServiceList", "items": SERVICES})) + script, **more)
+        return super().run_script(api_says(json.dumps(self.response)) + script, **more)
 
 
 def warnings_for(wanted: str, was: str | None = "30000-32767", **settings: object) -> list[str]:
@@ -53,6 +56,12 @@ def test_services_outside_a_new_range_are_reported() -> None:
 )
 def test_no_warning_when_no_port_is_outside_or_nothing_changes(wanted: str, was: str | None) -> None:
     assert warnings_for(wanted, was) == []
+
+
+def test_a_failed_list_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Host, "response", {"kind": "Status", "code": 429})
+    [text] = warnings_for("30000-31000")
+    assert "did not list Services" in text
 
 
 def test_a_range_in_extra_args_suppresses_the_warning() -> None:

@@ -95,6 +95,7 @@ def test_too_few_members(count, expected):
         ({Health: HealthResult(0, 0)}, "API endpoint", "load balancer"),
         ({CertificateFiles: certificate("admin.conf", days=-1)}, "has expired", "kubeadm certs renew all"),
         ({NetworkDaemonSets: {"kube-flannel/flannel": Replicas(4, 3)}}, "3 of 4 pods", "-n kube-flannel"),
+        ({NetworkDaemonSets: None}, "state of the pod network is unknown", "kubectl get daemonsets"),
         ({ApiState: replace(view(node("w9")), dns=Replicas(2, 0))}, "not in the inventory", "update `hosts`"),
     ],
 )
