@@ -88,7 +88,8 @@ def install_script(names: Iterable[str], files: str = "", options: Iterable[str]
     """
     wanted = " ".join(map(quote, names))
     configuration = " ".join(_CONFIGURATION)
-    settings = " ".join((*_KEEP_CONFIGURATION, *options))
+    # Not for files: they include installed dependencies, and reinstalling a library such as OpenSSL requires a reboot.
+    settings = " ".join((*_KEEP_CONFIGURATION, *options, *(() if files else ("--reinstall",))))
     if files:  # apt refuses to work while any other package has unmet dependencies
         fallback = f"patiently dpkg --install {configuration} {files}"
     else:
@@ -96,7 +97,7 @@ def install_script(names: Iterable[str], files: str = "", options: Iterable[str]
     return f"""\
 {_WAIT_FOR_LOCK}
 install_packages() {{
-  patiently apt-get install -qq -y --no-install-recommends --fix-broken --no-remove --reinstall \\
+  patiently apt-get install -qq -y --no-install-recommends --fix-broken --no-remove \\
     -o DPkg::Use-Pty=0 {settings} {files or wanted} && are_installed  # apt may be content with one that dpkg is not
 }}
 are_installed() {{

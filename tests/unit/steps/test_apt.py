@@ -81,6 +81,14 @@ def test_missing_dependencies_are_installed(world: PackageWorld) -> None:
     assert (result.returncode, world.installed()) == (0, {"some": "installed", "needed": "installed"}), result.stderr
 
 
+def test_an_installed_dependency_is_not_reinstalled(world: PackageWorld) -> None:
+    needed = world.package("needed", script='echo configured >>"$DPKG_ROOT/log"')
+    world.run(f"dpkg --install {needed}")
+    result = world.run(installation("some", files=(world.package("some", depends="needed"), needed)))
+    assert (result.returncode, world.installed()) == (0, {"some": "installed", "needed": "installed"}), result.stderr
+    assert (world.root / "log").read_text() == "configured\n"
+
+
 def test_a_package_that_requires_reinstallation_is_reinstalled(world: PackageWorld) -> None:
     """The state after a noexec /var. Without repositories, apt then does nothing."""
     world.run(f"dpkg --install {world.package('some', unpacking='false')}")
