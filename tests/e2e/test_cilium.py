@@ -106,4 +106,7 @@ def test_pods_move_from_flannel_and_then_leave_kube_proxy(beds: BedFactory, tmp_
     bed.run("up").expect(0, "is ready")
     assert set(bed.on_all("nft list tables | grep kube-proxy || true").values()) == {""}
     bed.require_converged()
+    bed.ssh("w1", "ip6tables --table nat --flush POSTROUTING")
+    bed.run("status").expect(7, "pods have no IPv6 egress")
+    bed.run("up").expect(0, "is ready")
     bed.run("verify").expect()

@@ -31,7 +31,6 @@ IS_INSTALLED = Succeeds(f"[ -e {CILIUM_CONFLIST} ]")
 _PLUGIN = CNI_BIN / "cilium-cni"
 _RUNTIME = PurePosixPath("/run/cilium")
 _SYSCTLS = PurePosixPath("/etc/sysctl.d/99-zzz-override_cilium.conf")
-_TUNNELS = f"""grep -qs '"RoutingMode": "tunnel"' {_RUNTIME}/state/agent-runtime-config.json"""
 _PINNED = "/sys/fs/bpf/cilium /sys/fs/bpf/tc/globals/cilium_*"
 
 AWAIT_AGENT = f"""\
@@ -58,6 +57,14 @@ def _while_healthy(test: str) -> Succeeds:
     return Succeeds(f"{{ {test}; }} || ! {CILIUM_HEALTHY}")
 
 
+def _is_set(option: str, value: str | bool) -> str:
+    return f"grep -qs {quote(f'{json.dumps(option)}: {json.dumps(value)}')} {_RUNTIME}/state/agent-runtime-config.json"
+
+
+def _masquerades(tool: str) -> str:
+    return f"{{ {tool}-nft-save; {tool}-legacy-save; }} | grep -q 'A POSTROUTING.*{CHAINS}POST_nat'"
+
+
 def _is_up(link: str) -> str:
     return f"ip link show up dev {link} | grep -q ."
 
@@ -66,11 +73,13 @@ def _is_up(link: str) -> str:
 _INVARIANTS = {
     _while_healthy(f"[ -x {_PLUGIN} ] && [ -s {CILIUM_CONFLIST} ]"): "Cilium's CNI plugin is missing: no pod can start",
     _while_healthy(
-        f"{_is_up('cilium_host')} && {{ ! {_TUNNELS} || {_is_up('cilium_vxlan')} || {_is_up('cilium_geneve')}; }}"
+        f"{_is_up('cilium_host')} && {{ ! {_is_set('RoutingMode', 'tunnel')}"
+        f" || {_is_up('cilium_vxlan')} || {_is_up('cilium_geneve')}; }}"
     ): "an interface of Cilium is missing or down: pods have no network",
+    _while_healthy(_masquerades("iptables")): "Cilium's iptables rules are missing: pods have no egress",
     _while_healthy(
-        f"{{ iptables-nft-save; iptables-legacy-save; }} | grep -q 'A POSTROUTING.*{CHAINS}POST_nat'"
-    ): "Cilium's iptables rules are missing: pods have no egress",
+        f"! {_is_set('EnableIPv6', value=True)} || {_masquerades('ip6tables')}"
+    ): "Cilium's ip6tables rules are missing: pods have no IPv6 egress",
 }
 
 FACTS = tuple(_INVARIANTS)
