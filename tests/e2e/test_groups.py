@@ -65,6 +65,8 @@ def test_groups_have_their_own_reservations(bed: Bed) -> None:
     assert bed.ready_nodes() == [CP1, W1]
     assert reserved(bed, W1) == (500, 2048)
     assert min(reserved(bed, CP1)) >= 250
+    weights = bed.on_all("systemctl show --property=CPUWeight --value system.slice")
+    assert list(weights.values()) == ["1000", "[not set]"]
     assert bed.plan() == {}
 
 

@@ -12,7 +12,7 @@ from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
 from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_servers
 from kbootstrap.components.node.pod_networks import pod_network_of
 from kbootstrap.components.node.pods import KUBELET_UNIT
-from kbootstrap.components.node.reservations import reservations
+from kbootstrap.components.node.reservations import cpu_weight, reservations
 from kbootstrap.components.node.tokens import refreshing_tokens
 from kbootstrap.components.objects import deep_merge, yaml_file
 from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, PRIVATE, Service, flags, unit_path
@@ -58,6 +58,7 @@ def kubelet(ctx: HostContext) -> list[Step]:
         serving_certificate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), f"system:node:{host.name}", ("system:nodes",)),
         *name_servers(ctx),
+        *cpu_weight(ctx),
         File(CONFIG, yaml_file(deep_merge(_config(ctx), ctx.settings.kubelet.config)), 0o600),
         *pod_network_of(ctx.cluster).before_kubelet(ctx),
         *_service(ctx),

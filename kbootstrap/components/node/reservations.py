@@ -7,15 +7,30 @@ allocatable could evict their pods. All others have a marker file, which is part
 from collections.abc import Mapping
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.settings import Kubelet
-from kbootstrap.steps.file import File
+from kbootstrap.steps.command import Command, after_change
+from kbootstrap.steps.file import Directory, File
+from kbootstrap.steps.step import Step
 
 MARKER = File(STATE_DIR / "reservations", b"The nodes of this cluster reserve resources for the system by default.\n")
 MARKER_STATE = PathState(MARKER.path)
+
+_WEIGHT = File(UNIT_DIRECTORY / "system.slice.d/10-kbootstrap.conf", b"[Slice]\nCPUWeight=1000\n")
+"""Ten times systemd's default, and about the weight that the kubelet gives all pods on a host with 25 CPUs. The low
+number in the name lets other drop-ins, and `systemctl set-property`, override it."""
+_WEIGHT_STAMP = STATE_DIR / "stamps/system.slice"
+
+RESET_CPU_WEIGHT = Command(
+    "restore the default CPU weight of system.slice",
+    f"rm -f {_WEIGHT.path}\nrmdir {_WEIGHT.path.parent} 2>/dev/null || true\n"
+    f"systemctl daemon-reload\nrm -f {_WEIGHT_STAMP}",
+    unless=f"[ ! -e {_WEIGHT.path} ] && [ ! -e {_WEIGHT_STAMP} ]",
+)
 
 _MIB = 2**20
 _FIRST_CORES = (60, 10, 5, 5)
@@ -38,14 +53,32 @@ def has_marker(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
 def reservations(ctx: HostContext) -> dict[str, str]:
     """Return a node's default `systemReserved`, without the resources that the inventory reserves itself."""
     kubelet, identity = ctx.settings.kubelet, ctx.facts[Identity()]
-    if not (ctx.reserves if kubelet.reserve is None else kubelet.reserve):
+    if not _reserves(ctx):
         return {}
-    has_control_plane = ctx.host.is_control_plane or ctx.host.is_etcd
+    has_control_plane = _has_control_plane(ctx.host)
     amounts = {
         "cpu": f"{_millicores(identity.cpus, has_control_plane=has_control_plane)}m",
         "memory": f"{_mebibytes(identity.memory_bytes, has_control_plane=has_control_plane)}Mi",
     }
     return {resource: amount for resource, amount in amounts.items() if not _is_explicit(kubelet, resource)}
+
+
+def cpu_weight(ctx: HostContext) -> list[Step]:
+    """Give etcd and the control plane precedence over busy pods. `systemReserved` only limits what pods may request."""
+    if not (_reserves(ctx) and _has_control_plane(ctx.host)):
+        return [RESET_CPU_WEIGHT]
+    reload = after_change(
+        "raise the CPU weight of system.slice", "systemctl daemon-reload", _WEIGHT.path, _WEIGHT_STAMP
+    )
+    return [Directory(_WEIGHT.path.parent), _WEIGHT, reload]
+
+
+def _reserves(ctx: HostContext) -> bool:
+    return ctx.reserves if ctx.settings.kubelet.reserve is None else ctx.settings.kubelet.reserve
+
+
+def _has_control_plane(host: Host) -> bool:
+    return host.is_control_plane or host.is_etcd
 
 
 def _millicores(cpus: int, *, has_control_plane: bool) -> int:

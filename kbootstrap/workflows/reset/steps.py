@@ -34,6 +34,7 @@ from kbootstrap.components.node.other_networks import (
     list_tables,
 )
 from kbootstrap.components.node.registries import CERTS
+from kbootstrap.components.node.reservations import RESET_CPU_WEIGHT
 from kbootstrap.components.registry import replication
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.distros.catalogue import for_own_distro
@@ -320,6 +321,7 @@ def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
             f"rm {NETWORK_MANAGER_FILE}\n{RELOAD_NETWORK_MANAGER}",
             f"ls {NETWORK_MANAGER_FILE}",
         ),
+        RESET_CPU_WEIGHT,
         RESTORE_SELINUX,
         *(_remove_user(name, home) for name, home in users),
     ]

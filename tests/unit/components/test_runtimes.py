@@ -14,7 +14,7 @@ from kbootstrap.components.cluster.runtime_classes import runtime_classes
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.containerd import CONFIG, containerd
 from kbootstrap.components.node.drop_ins import DropIns, TomlFile
-from kbootstrap.components.node.reservations import MARKER_STATE, has_marker, reservations
+from kbootstrap.components.node.reservations import MARKER_STATE, RESET_CPU_WEIGHT, cpu_weight, has_marker, reservations
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
@@ -146,6 +146,22 @@ def test_the_inventory_overrides_default_reservations() -> None:
     assert reserved("w1", 2, 4, config={"reservedMemory": [{"numaNode": 0}]}) == {"cpu": "70m"}
     assert reserved("w1", 2, 4, extra_args={"system_reserved": "cpu=1"}) == {}
     assert reserved("w1", 2, 4, reserve=False) == {}
+
+
+@pytest.mark.parametrize(
+    ("name", "is_new", "reserve", "is_raised"),
+    [
+        ("cp1", True, None, True),
+        ("cp1", True, False, False),
+        ("cp1", False, None, False),
+        ("cp1", False, True, True),
+        ("w1", True, None, False),
+    ],
+)
+def test_the_cpu_weight_is_raised_where_the_control_plane_has_reservations(name, is_new, reserve, is_raised) -> None:
+    settings = Settings.model_validate({"kubelet": {} if reserve is None else {"reserve": reserve}})
+    steps = cpu_weight(replace(ctx(replace(TOPOLOGIES["vip"], settings=settings), name), reserves=is_new))
+    assert (steps != [RESET_CPU_WEIGHT]) == is_raised
 
 
 def test_an_older_cluster_reserves_only_on_request() -> None:
