@@ -204,6 +204,27 @@ def test_connections_to_an_apiserver_that_stays_unready_are_closed_once(strict: 
     until(lambda: strict.ended() == 2 * ENDED)
 
 
+def test_an_apiserver_that_was_put_back_in_is_no_longer_long_unready(tmp_path: Path) -> None:
+    """As in a rolling restart, `in` finds the apiserver ready before the watcher does."""
+    with World(tmp_path, times={"sick": 10, "revive": 100}) as world:
+        world.start_nginx()
+        assert watched(world).run("out", B, "60").returncode == 0
+        world.answers(B, "500")
+        until(lambda: world.shown()[B][1].endswith("/readyz says 500"))
+        world.answers(B)
+        assert world.run("in", B, "10").returncode == 0
+        world.answers_first(B, SILENT)
+        rounds(world, 2)
+        assert "exclude=shutdown" not in (world.directory / "asked").read_text()
+
+
+def test_a_dead_host_does_not_delay_the_checks_of_others(strict: World) -> None:
+    strict.answers(B, GONE)
+    is_listed(strict, "11 13 | 12")
+    rounds(strict, 3)
+    assert "exclude=shutdown" not in (strict.directory / "asked").read_text()
+
+
 def test_a_terminating_apiserver_keeps_its_connections(strict: World) -> None:
     strict.write(f"answers/{B}.ends", "")
     strict.answers(B, "500")
