@@ -13,6 +13,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.minor import minor_release
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.baseline import drop_from_baseline
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
@@ -63,11 +64,12 @@ def joining_member(
     """
     voters = (other for other in cluster.hosts if other.is_etcd or other.name in leaving)
     others = (other for other in voters if other != host and other.name not in together)
+    restore = write_file(etcd.INITIAL_CLUSTER, etcd.initial_cluster(cluster), 0o644, "root", "root")
     return JoiningMember(
         host.name,
         etcd.peer_url(host),
         tuple(map(etcd.client_url, others)),
-        write_file(etcd.INITIAL_CLUSTER, etcd.initial_cluster(cluster), 0o644, "root", "root"),
+        f"({drop_from_baseline([etcd.INITIAL_CLUSTER])})\n{restore}",
         cluster.settings.timeouts.scaled(ADD_MEMBER_SECONDS),
         cluster.settings.timeouts.scaled(CATCH_UP_SECONDS),
     )
