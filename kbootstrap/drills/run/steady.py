@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.drills.model.measure import failed_since
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.probes.recording import Recording
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL, on_all
@@ -64,18 +65,22 @@ def _misplaced_vip(cluster: Cluster, status: Status) -> list[str]:
 
 
 def _run_cluster_checks(cluster: Cluster, connections: Mapping[str, Connection], at_once: int) -> tuple[str, ...]:
-    """Run each cluster-wide check once and return the failures."""
+    """Run each cluster-wide check once, and with Cilium the check of each node's agent. Return the failures."""
     first = next(host for host in cluster.control_planes if host.name in connections)
-    scope = CheckContext(cluster, first, cluster.hosts)
+    checks = {name: (name, first) for name in CHECKED}
+    if cluster.settings.network.cni == CILIUM:
+        nodes = (node for node in cluster.nodes if node.name in connections)
+        checks |= {f"Cilium's agent on {node.name}": ("kubelet-healthy", node) for node in nodes}
 
-    def run_check(name: str, _: str) -> str:
-        check = CHECKS[name](scope)
-        runner = next((host for host in check.run_on if host in connections), first.name)
+    def run_check(name: str, subject: tuple[str, Host]) -> str:
+        kind, host = subject
+        check = CHECKS[kind](CheckContext(cluster, host, cluster.hosts))
+        runner = next((other for other in check.run_on if other in connections), host.name)
         probe = f"remaining() {{ echo 1; }}\n( {check.probe}\n) 2>&1"
         result = connections[runner].run_script(probe, timeout=30)
         return "" if result.ok else f"{name}: {result.text[-300:] or 'no'}"
 
-    return tuple(result for result in on_all({name: name for name in CHECKED}, run_check, at_once).values() if result)
+    return tuple(result for result in on_all(checks, run_check, at_once).values() if result)
 
 
 def wait_until_steady(check: Callable[[], ClusterHealth], deadline: float) -> ClusterHealth:
