@@ -46,6 +46,7 @@ class Recording:
 
     world: World
     port: int
+    peer_port: int
     etcd: subprocess.Popen | None = None
     recorder: subprocess.Popen | None = None
 
@@ -54,7 +55,7 @@ class Recording:
         return self.world.root / "target/demo"
 
     def start_etcd(self):
-        client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.port + 1}"
+        client, peer = f"http://127.0.0.1:{self.port}", f"http://127.0.0.1:{self.peer_port}"
         flags = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}", f"--listen-peer-urls={peer}"]
         flags += [f"--data-dir={self.world.root}/data", "--unsafe-no-fsync", "--log-level=fatal"]
         self.etcd = subprocess.Popen([program("etcd"), *flags, "--heartbeat-interval=20", "--election-timeout=200"])
@@ -137,7 +138,7 @@ def recording(tmp_path):
     (tmp_path / "key").write_text(f"{key}\n")
     (tmp_path / "recipients").write_text(f"{key.to_public()}\n")
     (tmp_path / "rclone.conf").write_text("[offsite]\ntype = local\n")
-    (port,) = free_ports(1)
+    port, peer_port = free_ports(2)
     script = replace(
         world.program,
         keys=tuple(str(path)[1:] for path in keys),
@@ -147,7 +148,7 @@ def recording(tmp_path):
         record_spare=1,
     )
     environment = {**world.environment, "ETCDCTL_ENDPOINTS": f"127.0.0.1:{port}"}
-    found = Recording(World(tmp_path, script, environment).write(), port)
+    found = Recording(World(tmp_path, script, environment).write(), port, peer_port)
     found.start_etcd()
     found.start()
     try:
