@@ -99,13 +99,15 @@ def test_a_drop_in_is_loaded(bed: Bed) -> None:
 
 def test_everything_is_removed_again(bed: Bed) -> None:
     bed.ssh("w1", f"rm {DROP_IN}")
-    bed.change({"groups": {"big": None}})
+    bed.change({"groups": {"big": {"containerd": None}}})
     bed.run("up").expect()
     assert handlers(bed, "w1") == {"runc"}
     assert bed.kubectl("get runtimeclass --output=name") == ""
     assert "crun" not in bed.kubectl("get nodes --show-labels")
     assert "Running" in bed.kubectl("get pod in-crun")
     bed.kubectl("delete pod in-crun --timeout=40s")
+    bed.change({"groups": {"big": None}})  # only now: a restarted kubelet would reject the pod for its node selector
+    bed.run("up").expect()
     wait_until(lambda: 0 < reserved(bed, W1)[0] < 250, seconds=30, what="the worker has the default reservation")
     bed.note(f"reserved by default on {W1}: {reserved(bed, W1)}")
 
