@@ -114,7 +114,7 @@ JSON_FIELDS = {
         "cluster version seen_at hosts unreachable endpoint vip vip_holders passed_over=unused_apiservers forwarding "
         "members astray=stale_member_lists disks parts=daemons stopped api missing_nodes certificates backups drills "
         "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates renewal non_members "
-        "foreign_nodes runtime maintenance updates reboot_reasons"
+        "foreign_nodes runtime maintenance updates reboot_reasons other_vips"
     ),
     "workflows.status.problem.HealthProblem": "where what next=advice",
 }

@@ -88,7 +88,16 @@ def test_a_second_run_is_empty(bed: Bed) -> None:
     wait_until(
         lambda: (holder(bed, VIP), holder(bed, SECOND)) == preferred, seconds=60, what="each VIP is where it belongs"
     )
-    bed.run("status").expect(0, "healthy", "VIP")
+    bed.run("status").expect(0, "healthy", f"VIP {VIP} on lb1", f"VIP {SECOND} on lb2")
+
+
+def test_a_second_holder_of_an_additional_vip_is_reported(bed: Bed) -> None:
+    bed.ssh("lb1", f"ip address add {SECOND}/32 dev lo")
+    try:
+        bed.run("status").expect(7, f"{SECOND}: more than one host holds the VIP: lb1, lb2")
+    finally:
+        bed.ssh("lb1", f"ip address delete {SECOND}/32 dev lo")
+    bed.run("status").expect()
 
 
 def test_each_name_has_its_certificate_at_every_vip(bed: Bed, outside: CA) -> None:

@@ -153,10 +153,9 @@ def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:
         ratio = f"{len(endpoint.responded)} of {total} hosts"
         mark = BAD if endpoint.failed else GOOD
         yield f"{mark} {escape(endpoint.address)} responds to {ratio} in {endpoint.seconds * 1000:.0f} ms"
-    if found.vip is not None:
-        holders = ", ".join(found.vip_holders)
-        mark = GOOD if len(found.vip_holders) == 1 else UNKNOWN if found.unreachable and not holders else BAD
-        yield f"{mark} VIP {escape(found.vip)} on {escape(holders) or 'none of the reachable hosts'}"
+    for vip, holders in {found.vip: found.vip_holders, **found.other_vips}.items() if found.vip else ():
+        mark = GOOD if len(holders) == 1 else UNKNOWN if found.unreachable and not holders else BAD
+        yield f"{mark} VIP {escape(vip)} on {escape(', '.join(holders)) or 'none of the reachable hosts'}"
     for director in found.forwarding:
         table = director.server
         servers = ", ".join(f"{server.address} ({server.weight})" for server in table.servers) if table else ""

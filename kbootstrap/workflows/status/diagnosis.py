@@ -1,7 +1,7 @@
 """Derive a cluster's problems from its status, each with a next step."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
 
 from kbootstrap.checks.catalogue import node_journal
@@ -45,7 +45,7 @@ def diagnose(status: Status, settings: Settings) -> list[HealthProblem]:
 
 def failures(status: Status, settings: Settings) -> list[HealthProblem]:
     """Return the problems that break something now. Failed test requests are included only if no cause is known."""
-    causes = _collect((*_DEGRADING, broken_hosts, _dns), status, settings)
+    causes = _collect((*_DEGRADING, _other_vips, broken_hosts, _dns), status, settings)
     others = _collect((_api_services, _addons, _charts, unready_daemon_sets), status, settings)
     return [*(causes or _collect((_endpoint6, failed_queries), status, settings)), *others, *_in_maintenance(status)]
 
@@ -124,18 +124,28 @@ def _endpoint6(status: Status, settings: Settings) -> Iterator[HealthProblem]:
 
 
 def _vip(status: Status, _: Settings) -> Iterator[HealthProblem]:
-    if status.vip is None or not status.hosts_read:
-        return
-    if not status.vip_holders and not status.unreachable:
-        yield HealthProblem(
-            status.vip, "no host holds the VIP", f"on the keepalived hosts: journalctl -u {keepalived.UNIT} -n 50"
+    if status.vip:
+        yield from _holder_problems(status, status.vip, status.vip_holders)
+
+
+def _other_vips(status: Status, _: Settings) -> Iterator[HealthProblem]:
+    for vip, holders in status.other_vips.items():
+        yield from _holder_problems(status, vip, holders)
+
+
+def _holder_problems(status: Status, vip: str, holders: Sequence[str]) -> Iterator[HealthProblem]:
+    if not holders and not status.unreachable:
+        journal = f"on the keepalived hosts: journalctl -u {keepalived.UNIT} -n 50"
+        advice = (
+            journal if vip == status.vip else f"if it is new in the inventory, `kbootstrap up`; otherwise, {journal}"
         )
-    if len(status.vip_holders) > 1:
+        yield HealthProblem(vip, "no host holds the VIP", advice)
+    if len(holders) > 1:
         yield HealthProblem(
-            status.vip,
-            f"more than one host holds the VIP: {', '.join(status.vip_holders)}",
+            vip,
+            f"more than one host holds the VIP: {', '.join(holders)}",
             "VRRP (IP protocol 112) is blocked between them: check firewalls, and that no other cluster in this"
-            " network has the same keepalived: {router_id: …}",
+            " network has the same keepalived: {router_id: …}. If it was added by hand: `ip address delete`",
         )
 
 

@@ -10,6 +10,7 @@ from typing import Any
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
+from kbootstrap.components.node.kube_proxy import IPVS_LINK
 from kbootstrap.distros.facts import PendingUpdates
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import LockOwner, parse_owner_file
@@ -36,6 +37,7 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.policy.membership import divergent_hosts
 from kbootstrap.model.sections.addons import enabled_addons
+from kbootstrap.model.values.families import IpAddress
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import needs_renewal
 from kbootstrap.transport.connection import Connection
@@ -166,6 +168,8 @@ class Status:
     """Why installed updates need a reboot, for each host that needs one."""
     foreign: ForeignChecks | None = None
     """What replaces the runtime checks in a cluster that another tool manages."""
+    other_vips: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The holders of each further VIP: those of additional VRRP instances, former ones, and IPv6 ones."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
@@ -303,11 +307,8 @@ def build_status(
         unreachable=unreachable,
         endpoint=_endpoint_state(cluster, seen),
         vip=str(vip) if vip else None,
-        vip_holders=tuple(
-            host.name
-            for host in cluster.vip_hosts
-            if vip and host.name in seen and seen[host.name][Identity()].interface_of(vip)
-        ),
+        vip_holders=_holders(cluster, seen, vip) if vip else (),
+        other_vips={str(one): _holders(cluster, seen, one) for one in cluster.with_vips6(cluster.vips) if one != vip},
         unused_apiservers=(*unused_apiservers(cluster, seen), *unused_by_directors(cluster, forwarding)),
         forwarding=forwarding,
         members={host.name: members.get(host.name) for host in cluster.etcd_members},
@@ -338,6 +339,16 @@ def build_status(
         updates={name: facts[_UPDATES] for name, facts in seen.items() if _UPDATES in facts},
         reboot_reasons={name: reasons for name, facts in seen.items() if (reasons := facts[_REBOOT].reasons)},
     )
+
+
+def _holders(cluster: Cluster, seen: Mapping[str, Facts], vip: IpAddress) -> tuple[str, ...]:
+    """The hosts that have the VIP, other than as a Service's external IP in kube-proxy's IPVS mode."""
+
+    def holds(name: str) -> bool:
+        links = (link for link in seen[name][Identity()].interfaces if link.name != IPVS_LINK)
+        return any(address.ip == vip for link in links for address in (*link.addresses, *link.addresses6))
+
+    return tuple(host.name for host in cluster.vip_hosts if host.name in seen and holds(host.name))
 
 
 def _first_due(cluster: Cluster, expiries: Sequence[Expiry], now: datetime) -> Expiry | None:

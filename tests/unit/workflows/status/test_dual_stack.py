@@ -1,7 +1,7 @@
 """Faults of IPv6 alone, in a dual-stack cluster whose IPv4 works."""
 
 from dataclasses import replace
-from ipaddress import IPv6Network
+from ipaddress import IPv6Interface, IPv6Network
 
 import pytest
 
@@ -10,6 +10,7 @@ from kbootstrap.facts.installed.health import HealthResult
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.network.dns import DnsResponse
 from kbootstrap.facts.network.pod_network import Flannel, FlannelState
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.status.status import all_facts, build_full_status
@@ -31,6 +32,9 @@ def reported(containing, value):
             return value
         if isinstance(fact, ApiState):
             return view(*(replace(node, pod_cidr6=CIDRS6[name]) for name, node in NODES.items()))
+        if isinstance(fact, Identity) and host.name == "cp1":
+            [link] = good(host, fact).interfaces
+            return replace(good(host, fact), interfaces=(replace(link, addresses6=(IPv6Interface("2001:db8::100"),)),))
         return FlannelState(CIDRS[host.name], ROUTES) if isinstance(fact, Flannel) else good(host, fact)
 
     seen = {host.name: Facts({one: value_of(host, one) for one in all_facts(CLUSTER, host)}) for host in CLUSTER.hosts}

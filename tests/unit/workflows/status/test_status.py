@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from ipaddress import IPv4Interface
+from ipaddress import IPv4Interface, IPv6Interface
 from typing import Any
 
 import pytest
@@ -27,6 +27,7 @@ from kbootstrap.facts.system.units import NO_UNIT, UnitState, UnitStatus
 from kbootstrap.model.cluster import Host
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.model.sections.charts import Chart
+from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.pki import paths
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
@@ -208,6 +209,29 @@ def test_two_hosts_hold_the_vip() -> None:
     holder = facts(CLUSTER.host("cp1"))[Identity()]
     [problem] = problems(status({"cp2": {Identity(): replace(holder, hostname="cp2")}}))
     assert "more than one host holds the VIP: cp1, cp2" in problem.what
+
+
+def test_an_external_ip_of_a_service_is_not_the_vip() -> None:
+    ipvs = Interface("kube-ipvs0", 1500, (IPv4Interface(f"{VIP}/32"),))
+    assert problems(status({"cp2": {Identity(): replace(identity(CLUSTER.host("cp2")), interfaces=(ipvs,))}})) == []
+
+
+@pytest.mark.parametrize(
+    ("holders", "expected"),
+    [((), ["no host holds the VIP"]), (("cp1",), []), (("cp1", "cp3"), ["more than one host holds the VIP: cp1, cp3"])],
+)
+def test_each_further_vip_needs_one_holder(holders, expected) -> None:
+    endpoint = Endpoint.model_validate({"vip": [str(VIP), "2001:2::100"], "former_vips": ["198.18.0.99"]})
+    link = Interface("eth1", 1500, (IPv4Interface("198.18.0.99/32"),), addresses6=(IPv6Interface("2001:2::100/128"),))
+    seen = {host.name: facts(host) for host in CLUSTER.hosts}
+    for name in holders:
+        own = seen[name][Identity()]
+        seen[name] = facts(CLUSTER.host(name), {Identity(): replace(own, interfaces=(*own.interfaces, link))})
+    found = build_status(cluster(Settings(endpoint=endpoint)), seen, {}, NOW)
+    assert found.other_vips == {"198.18.0.99": holders, "2001:2::100": holders}
+    assert [(one.where, one.what) for one in problems(found)] == [
+        (vip, what) for vip in found.other_vips for what in expected
+    ]
 
 
 def test_no_quorum() -> None:
