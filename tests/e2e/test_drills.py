@@ -83,6 +83,7 @@ def bed(ctx: Drilled) -> Bed:
 )
 def test_it_passes(bed: Bed, name: str) -> None:
     require_passed(bed, name)
+    bed.run("status").expect()  # a drill leaves no drift
 
 
 def test_a_quorum_is_lost_and_restored(ctx: Drilled) -> None:
