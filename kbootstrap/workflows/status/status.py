@@ -346,7 +346,7 @@ def _holders(cluster: Cluster, seen: Mapping[str, Facts], vip: IpAddress) -> tup
 
     def holds(name: str) -> bool:
         links = (link for link in seen[name][Identity()].interfaces if link.name != IPVS_LINK)
-        return any(address.ip == vip for link in links for address in (*link.addresses, *link.addresses6))
+        return any(own.ip == vip for link in links for family in (link.addresses, link.addresses6) for own in family)
 
     return tuple(host.name for host in cluster.vip_hosts if host.name in seen and holds(host.name))
 
