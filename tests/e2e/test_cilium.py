@@ -1,9 +1,10 @@
 """Cilium from bare hosts to their reset, with and without kube-proxy; and the migration from flannel to it."""
 
 import json
+import sys
 import time
 from dataclasses import replace
-from ipaddress import IPv4Network
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 import pytest
@@ -19,6 +20,7 @@ from tests.e2e.test_upgrade import PROBES, report, require_unnoticed
 from tests.e2e.versions import NEWER
 
 SETTINGS = {
+    "cluster": {"endpoint": {"vip": "198.18.191.5"}},  # Cilium prefers the lowest address of an interface
     "groups": {"all": {"roles": ["worker"]}},
     "tenants": {name: {"namespaces": {name: {}}} for name in ("shop", "bank")},
 }
@@ -59,6 +61,12 @@ def test_up_repairs_what_an_agent_does_not(bed: Bed) -> None:
     bed.run("status").expect()
 
 
+def test_the_vip_is_not_the_source_of_connections(bed: Bed) -> None:
+    found = bed.on_all("sed -n 's/^#define IPV4_DIRECT_ROUTING //p' /run/cilium/state/globals/node_config.h")
+    sources = {name: IPv4Address(int(number).to_bytes(4, sys.byteorder)) for name, number in found.items()}
+    assert sources == {name: host.address for name, host in bed.spec.hosts.items()}
+
+
 def test_it_is_not_swapped(bed: Bed) -> None:
     for other in ("flannel", "none"):
         bed.write({"network": {"cni": other}, "addons": None})
@@ -66,8 +74,9 @@ def test_it_is_not_swapped(bed: Bed) -> None:
     bed.write({})
 
 
-def test_a_power_cut(bed: Bed) -> None:
-    require_passed(bed, "vip-holder-power-off")
+@pytest.mark.parametrize("drill", ["vip-holder-power-off", "cold-restart"])
+def test_a_power_cut(bed: Bed, drill: str) -> None:
+    require_passed(bed, drill)
 
 
 def test_an_upgrade_fails_no_request(bed: Bed) -> None:
@@ -106,6 +115,7 @@ def test_pods_move_from_flannel_and_then_leave_kube_proxy(beds: BedFactory, tmp_
     bed.run("up").expect(0, "is ready")
     assert set(bed.on_all("nft list tables | grep kube-proxy || true").values()) == {""}
     bed.require_converged()
+    assert " scope site " in bed.ssh("cp1", f"ip -4 -oneline address show to {bed.spec.vip}")
     bed.ssh("w1", "ip6tables --table nat --flush POSTROUTING")
     bed.run("status").expect(7, "pods have no IPv6 egress")
     bed.run("up").expect(0, "is ready")

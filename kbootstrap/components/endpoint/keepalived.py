@@ -74,6 +74,9 @@ class VrrpInstance:
     preempts: bool = False
     vip6: IPv6Address | None = None
     """Moves with `vip`. The advertisements are IPv4, and do not list it."""
+    scope: str | None = None
+    """The scope of `vip`, if not global. Cilium masquerades with an interface's lowest address of the widest scope
+    (`SortedAddresses`). If that were a VIP, connections to Services would break when it moves."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -366,6 +369,7 @@ def _instances(ctx: HostContext) -> Iterator[VrrpInstance]:
             device=_device(ctx, vip),
             preempts=preferred is not None,
             vip6=cluster.vips6.get(vip),
+            scope="site" if ctx.host.is_node and not cluster.settings.has_kube_proxy else None,
         )
 
 
