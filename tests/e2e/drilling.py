@@ -13,7 +13,8 @@ import pyrage  # type: ignore[import-untyped]
 
 from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed, Outcome
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.damage import problems
 
 TOLERATION_SECONDS = 10
 REFUSED = 5
@@ -21,6 +22,7 @@ FAILED = 7
 INTERRUPTED = 7
 HEALED_SECONDS = 120
 """An armed undo runs 30 s after the drill's own undo was due, and twice as late on hosts with scaled timeouts."""
+DRIFT = "files changed since the last `up`"
 SLOW_ADVERTS = r"s/advert_int .*/advert_int 10/;s/priority 2\(..\)$/priority \1/"
 """Breaks keepalived.conf: another host takes the VIP after three missed advertisements, 30 s. After a graceful stop it
 waits 8 s, because of the low priorities: with the default ones, a 10 s interval would not delay a handover."""
@@ -80,6 +82,15 @@ def changed(
     finally:
         bed.on_all(f"mv {file}.kept {file} && {reload}", hosts)
         settled()
+
+
+def wait_healthy_except_drift(bed: Bed) -> None:
+    """Wait until `status` reports nothing but the files that a test has edited."""
+
+    def only_drift() -> bool:
+        return all(problem["what"].startswith(DRIFT) for problem in problems(bed))
+
+    wait_until(only_drift, seconds=120, what="the cluster is healthy, except for drift")
 
 
 @dataclass(frozen=True, slots=True)

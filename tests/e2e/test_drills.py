@@ -13,7 +13,9 @@ import pytest
 from kbootstrap.errors import CheckFailed
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import BedFactory, wait_until
+from tests.e2e.damage import problems
 from tests.e2e.drilling import (
+    DRIFT,
     HEALED_SECONDS,
     INTERRUPTED,
     MARK,
@@ -83,7 +85,7 @@ def bed(ctx: Drilled) -> Bed:
 )
 def test_it_passes(bed: Bed, name: str) -> None:
     require_passed(bed, name)
-    bed.run("status").expect()  # a drill leaves no drift
+    assert [problem for problem in problems(bed) if problem["what"].startswith(DRIFT)] == []
 
 
 def test_a_quorum_is_lost_and_restored(ctx: Drilled) -> None:

@@ -9,7 +9,16 @@ import pytest
 
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import BedFactory, wait_until
-from tests.e2e.drilling import SLOW_ADVERTS, Drilled, changed, drilled, drilled_cluster, leads, require_failed
+from tests.e2e.drilling import (
+    SLOW_ADVERTS,
+    Drilled,
+    changed,
+    drilled,
+    drilled_cluster,
+    leads,
+    require_failed,
+    wait_healthy_except_drift,
+)
 from tests.e2e.observe import vip_holders
 
 KEEPALIVED = "/etc/kbootstrap/keepalived.conf"
@@ -202,7 +211,7 @@ def restarted(bed: Bed, change: str, unit: str) -> Iterator[None]:
         for host in bed.control_planes:
             bed.ssh(host, f"{before} && systemctl daemon-reload && systemctl restart {Path(unit).name}", timeout=120)
             time.sleep(NOTICED_SECONDS)
-            wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+            wait_healthy_except_drift(bed)
 
     try:
         restart(f"cp -p {unit} {unit}.kept && {change}")

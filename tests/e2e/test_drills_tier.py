@@ -11,7 +11,16 @@ from kbootstrap.lab.spec import standard
 from tests.e2e.applications import NAMES, deploy, external_ca, in_inventory, renew
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
-from tests.e2e.drilling import DEFAULT_TIMEOUTS, REFUSED, SLOW_ADVERTS, changed, drilled, require_failed, require_passed
+from tests.e2e.drilling import (
+    DEFAULT_TIMEOUTS,
+    REFUSED,
+    SLOW_ADVERTS,
+    changed,
+    drilled,
+    require_failed,
+    require_passed,
+    wait_healthy_except_drift,
+)
 from tests.e2e.observe import vip_holders
 
 BALANCERS = ["lb1", "lb2"]
@@ -116,7 +125,7 @@ def test_keepalived_announces_itself_every_ten_seconds(bed: Bed) -> None:
             ("vip-holder-power-off", r"(reads|writes): .* s, and 2 s are allowed"),
         ):
             # After such a long outage all clients reconnect at once; the next drill would find the cluster degraded.
-            wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+            wait_healthy_except_drift(bed)
             require_failed(bed, name, match=match)
 
 
