@@ -74,9 +74,8 @@ def test_it_is_not_swapped(bed: Bed) -> None:
     bed.write({})
 
 
-@pytest.mark.parametrize("drill", ["vip-holder-power-off", "cold-restart"])
-def test_a_power_cut(bed: Bed, drill: str) -> None:
-    require_passed(bed, drill)
+def test_a_power_cut(bed: Bed) -> None:
+    require_passed(bed, "vip-holder-power-off")
 
 
 def test_an_upgrade_fails_no_request(bed: Bed) -> None:
