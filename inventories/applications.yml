@@ -5,7 +5,7 @@ apiVersion: kbootstrap/v1
 
 cluster:
   name: demo
-  kubernetes: 1.36.4
+  kubernetes: 1.36.8
   endpoint:
     mode: external
     vip: 198.18.0.100             # the API, and applications

@@ -6,7 +6,7 @@ apiVersion: kbootstrap/v1
 
 cluster:
   name: demo
-  kubernetes: 1.36.4
+  kubernetes: 1.36.8
   endpoint:
     vip: 198.18.0.100        # an unused address in the hosts' subnet, held by keepalived on a control-plane host
 

@@ -2,7 +2,7 @@
 apiVersion: kbootstrap/v1
 cluster:
   name: lab
-  kubernetes: 1.36.4
+  kubernetes: 1.36.8
   endpoint: {mode: vip, vip: 198.18.0.100}
 ssh:
   user: root

@@ -6,7 +6,7 @@ apiVersion: kbootstrap/v1
 
 cluster:
   name: demo
-  kubernetes: 1.36.4
+  kubernetes: 1.36.8
   endpoint:
     address: 198.18.0.200    # a load balancer in front of port 6443 of all control-plane hosts
 

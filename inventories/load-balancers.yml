@@ -6,7 +6,7 @@ apiVersion: kbootstrap/v1
 
 cluster:
   name: demo
-  kubernetes: 1.36.4
+  kubernetes: 1.36.8
   endpoint:
     mode: external
     vip: 198.18.0.100        # an unused address in the subnet of the load-balancer hosts, one of which holds it

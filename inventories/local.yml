@@ -6,7 +6,7 @@ apiVersion: kbootstrap/v1
 
 cluster:
   name: demo
-  kubernetes: 1.36.4
+  kubernetes: 1.36.8
   # endpoint: {vip: 198.18.0.100}   # none: every host reaches the API through a local proxy
 
 # SSH settings. A group or a host can override them.

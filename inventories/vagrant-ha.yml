@@ -6,7 +6,7 @@ apiVersion: kbootstrap/v1
 
 cluster:
   name: vagrant
-  kubernetes: 1.36.4
+  kubernetes: 1.36.8
   endpoint: {vip: 192.168.56.100}
 
 # `vagrant up` writes how to log in to each machine, whatever the provider.

@@ -7,10 +7,10 @@
 # Each version here needs a record in publications.yml.
 releases:
   "1.35":
-    newest: 1.35.8
+    newest: 1.35.12
     companions: &companions
       etcd: 3.6.18
-      containerd: 2.3.7
+      containerd: 2.3.9
       runc: 1.5.4
       cni-plugins: 1.9.1
       crictl: 1.36.0
@@ -40,8 +40,8 @@ releases:
       node-exporter: 1.13.1
       distribution: 3.1.4
       syncthing: 1.30.0
-  "1.36": {newest: 1.36.4, companions: *companions}
-  "1.37": {newest: 1.37.1, companions: *companions}
+  "1.36": {newest: 1.36.8, companions: *companions}
+  "1.37": {newest: 1.37.3, companions: *companions}
 
 projects:
   kubernetes:
@@ -195,7 +195,7 @@ projects:
       module: k8s.io/kubernetes
       commands:
         agnhost: k8s.io/kubernetes/test/images/agnhost
-      source_versions: {2.63.0: 1.36.4}
+      source_versions: {2.63.0: 1.36.8}
 
   metrics-server:
     optional: true

@@ -8,17 +8,17 @@
 # The records below come from stored copies of public repositories, searched on 2026-12-26. None is `checked`.
 projects:
   kubernetes:
-    1.35.8: &kubespray {evidence: in-use, where: "its digests are in kubernetes-sigs/kubespray at 46dbdd39, checksums.yml"}
-    1.36.4: *kubespray
-    1.37.1: {evidence: in-use, where: "install scripts download kubectl of this release from dl.k8s.io"}
+    1.35.12: &go-module {evidence: indirect, where: "the Go module; the files themselves were not seen"}
+    1.36.8: *go-module
+    1.37.3: *go-module
   etcd:
     3.6.18: {evidence: indirect, where: "the Git tag and its changelog; the archive itself was not seen"}
   containerd:
-    2.3.7: {evidence: in-use, where: "install scripts download it and pin its SHA-256"}
+    2.3.9: *go-module
   runc:
     1.5.4: {evidence: indirect, where: "the Git tag and its changelog; the binary itself was not seen"}
   cni-plugins:
-    1.9.1: *kubespray
+    1.9.1: &kubespray {evidence: in-use, where: "its digests are in kubernetes-sigs/kubespray at 46dbdd39, checksums.yml"}
   crictl:
     1.36.0: *kubespray
   flannel:

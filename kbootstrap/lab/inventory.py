@@ -7,7 +7,7 @@ from kbootstrap.lab.keys import SSH_PORT, user_dir
 from kbootstrap.lab.spec import HostSpec, LabSpec
 from kbootstrap.model.cluster import Role
 
-_KUBERNETES = "1.36.4"
+_KUBERNETES = "1.36.8"
 
 _SETTINGS = """\
 # These settings are needed only because lab hosts share the kernel of one machine.

@@ -22,7 +22,7 @@ from kbootstrap.workflows.rehearsal.etcd import ETCD_BINARIES, NAME, Member, _cr
 from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, LocalScratch, free_ports, wait_until_ready
 from tests.unit.workflows.restore.backups import CLUSTER, BackupFactory
 
-KUBERNETES = "1.36.4"
+KUBERNETES = "1.36.8"
 
 
 def programs() -> tuple[dict[str, Path], str]:

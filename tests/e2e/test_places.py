@@ -22,7 +22,7 @@ from tests.e2e.observe import pods, running_units
 from tests.e2e.places.configuration import PASSWORD, USER
 from tests.e2e.places.outside import Outside, outside
 
-KUBERNETES = Version.parse("1.36.4")
+KUBERNETES = Version.parse("1.36.8")
 UNPINNED = {"cni-plugins": "1.9.99", "crictl": "1.36.99"}
 """The catalog pins the real archives' digests for its default versions, so the mocks serve other versions."""
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from kbootstrap.model.versions import API_VERSION
 
-EXAMPLE_VERSION = "1.36.4"
+EXAMPLE_VERSION = "1.36.8"
 """The Kubernetes version of the examples in the repository."""
 
 _SUBNET = "198.18.0"
