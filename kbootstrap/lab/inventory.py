@@ -24,7 +24,7 @@ kube_proxy: {config: {conntrack: {maxPerCore: 0}}}   # the conntrack sysctls are
 etcd: {environment: {GOGC: "400"}}
 kube_apiserver: {environment: {GOGC: "400"}}
 systemd: {limit_nofile: 16384}                       # below the machine's hard limit
-artifacts: {source: auto}
+artifacts: {versions: {containerd: 2.3.7}}           # the version that the tests build and run
 """
 
 
