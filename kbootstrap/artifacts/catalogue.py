@@ -1,8 +1,11 @@
 """The catalog: what can be installed, in which versions, and where it comes from."""
 
+import os
+import re
 from collections.abc import Mapping
 from functools import cache
 from importlib.resources import files
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -10,9 +13,12 @@ import yaml
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.recipes import Project, Recipe, Release
 from kbootstrap.artifacts.releases import CatalogueEntry, ReleaseSet
-from kbootstrap.errors import ArtifactError
+from kbootstrap.errors import ArtifactError, InvalidInput, Problem
 from kbootstrap.model.sections.settings import Companion
 from kbootstrap.model.versions import Version
+
+_DIGESTS_VARIABLE = "KBOOTSTRAP_DIGESTS"
+_DIGESTS_HINT = f"write one line `HOST/PATH: SHA256` for each file, or unset {_DIGESTS_VARIABLE}"
 
 
 class UnknownRelease(ArtifactError):
@@ -70,11 +76,37 @@ def load_catalogue() -> Catalogue:
     return Catalogue.model_validate(_read("catalogue.yml"))
 
 
-@cache
 def load_digests() -> Mapping[str, str]:
-    """Return the pinned SHA-256 digests that ship with kbootstrap, by download URL without the scheme."""
-    digests: dict[str, str] = _read("digests.yml") or {}
-    return digests
+    """Return the pinned SHA-256 digests, by download URL without the scheme.
+
+    The file in KBOOTSTRAP_DIGESTS adds to and overrides those that ship with kbootstrap. Raises InvalidInput if it is
+    missing or malformed.
+    """
+    file = os.environ.get(_DIGESTS_VARIABLE)
+    return {**(_read("digests.yml") or {}), **(_read_digests(file) if file else {})}
+
+
+def _read_digests(file: str) -> dict[str, str]:
+    subject = f"{file} ({_DIGESTS_VARIABLE})"
+    try:
+        with Path(file).open("rb") as stream:
+            entries = yaml.load(stream, Loader=yaml.BaseLoader) or {}  # noqa: S506 - it makes only strings
+    except OSError as error:
+        hint = f"correct the path, or unset {_DIGESTS_VARIABLE}"
+        raise InvalidInput(f"cannot read {subject}: {error.strerror}", hint=hint) from error
+    except yaml.YAMLError as error:
+        raise InvalidInput(f"{subject} is not valid YAML: {error}", hint=_DIGESTS_HINT) from error
+    if not isinstance(entries, dict):
+        raise InvalidInput(f"{subject} is not a mapping of URLs to digests", hint=_DIGESTS_HINT)
+    problems = []
+    for address, digest in entries.items():
+        if not re.fullmatch(r"[\w.-]+/\S+", address):
+            problems.append(Problem(f"{address} is not a download URL without its scheme", file))
+        if not re.fullmatch(r"[0-9a-fA-F]{64}", str(digest)):
+            problems.append(Problem(f"the digest of {address} is not 64 hexadecimal digits", file))
+    if problems:
+        raise InvalidInput(f"{subject} has invalid entries", problems, hint=_DIGESTS_HINT)
+    return {address: digest.lower() for address, digest in entries.items()}
 
 
 def _read(name: str) -> Any:  # noqa: ANN401 - pydantic checks it

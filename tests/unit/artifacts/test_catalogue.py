@@ -4,7 +4,7 @@ import pytest
 
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.catalogue import UnknownRelease, load_catalogue, load_digests
-from kbootstrap.errors import ArtifactError
+from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.model.sections.settings import Companion
 from kbootstrap.model.versions import Version
@@ -80,6 +80,37 @@ def test_pinned_digests_are_of_files_that_the_catalogue_downloads() -> None:
     for address, digest in load_digests().items():
         assert len(bytes.fromhex(digest)) == 32
         assert address.split("/")[:3] in [pattern.split("/")[:3] for pattern in patterns]
+
+
+def test_a_users_digests_add_to_and_override_the_pinned_ones(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    pinned = load_digests()
+    first = next(iter(pinned))
+    (tmp_path / "digests.yml").write_text(f"{first}: {'0' * 64}\nexample.org/file: {'A' * 64}\n")
+    monkeypatch.setenv("KBOOTSTRAP_DIGESTS", str(tmp_path / "digests.yml"))
+    assert load_digests() == {**pinned, first: "0" * 64, "example.org/file": "a" * 64}
+
+
+@pytest.mark.parametrize(
+    ("content", "expected"),
+    [
+        (None, "No such file"),
+        (b"a: [", "not valid YAML"),
+        (b"\x80", "not valid YAML"),
+        (b"0" * 64 + b"  kubelet", "not a mapping"),
+        (b"example.org/file:", "not 64 hexadecimal digits"),
+        (b"https://example.org/file: " + b"0" * 64, "without its scheme"),
+    ],
+)
+def test_an_unusable_file_of_digests_is_refused(
+    content: bytes | None, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = tmp_path / "digests.yml"
+    if content is not None:
+        file.write_bytes(content)
+    monkeypatch.setenv("KBOOTSTRAP_DIGESTS", str(file))
+    with pytest.raises(InvalidInput, match=r"digests.yml \(KBOOTSTRAP_DIGESTS\)") as caught:
+        load_digests()
+    assert expected in f"{caught.value} {caught.value.problems}"
 
 
 def test_versions_can_be_overridden() -> None:
