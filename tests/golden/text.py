@@ -13,6 +13,7 @@ from kbootstrap.components.endpoint.lvs import IpvsTable
 from kbootstrap.components.endpoint.upstreams import RestoreApiservers
 from kbootstrap.components.flag_files import FlagFiles
 from kbootstrap.components.host.hosts_file import TemplateBlock
+from kbootstrap.components.node.cni_plugins import CniPlugin
 from kbootstrap.components.node.images import ImportedImage, UnpinUnusedImages
 from kbootstrap.components.node.name_servers import PodNameServers
 from kbootstrap.components.node.registries import PruneRegistries
@@ -64,6 +65,8 @@ def step_text(step: Step) -> str:
             return f"=== directory {path} {mode:04o} {owner}:{group}\n"
         case Link(path, target):
             return f"=== link {path} -> {target}\n"
+        case CniPlugin(path, source):
+            return f"=== copy {source} to {path}\n"
         case Absent(path):
             return f"=== absent {path}\n"
         case Certificate(spec=spec):

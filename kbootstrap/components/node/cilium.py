@@ -6,7 +6,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.checks.endpoints import CILIUM_CONFLIST, CILIUM_HEALTHY
 from kbootstrap.components.binaries import CRICTL
-from kbootstrap.components.node.containerd import CNI_BIN
+from kbootstrap.components.node.cni_plugins import CNI_BIN
 from kbootstrap.components.node.pods import CRICTL_TIMEOUT, KUBELET_UNIT
 from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Facts, scaled

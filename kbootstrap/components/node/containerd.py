@@ -2,9 +2,10 @@
 
 from pathlib import PurePosixPath
 
-from kbootstrap.components.binaries import CNI_PLUGINS, CONTAINERD, CRICTL, LOCAL_BIN, RUNC
+from kbootstrap.components.binaries import CONTAINERD, CRICTL, LOCAL_BIN, RUNC
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host import apparmor
+from kbootstrap.components.node.cni_plugins import CNI_BIN, install_plugins
 from kbootstrap.components.node.drop_ins import PATTERN, DropIns, TomlFile
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, registries
@@ -21,7 +22,6 @@ CONFIG = PurePosixPath("/etc/containerd/config.toml")
 SOCKET = PurePosixPath("/run/containerd/containerd.sock")
 PROXY = PurePosixPath("/etc/containerd/proxy.env")
 CRICTL_CONFIG = PurePosixPath("/etc/crictl.yaml")
-CNI_BIN = PurePosixPath("/opt/cni/bin")
 CNI_CONFIG = PurePosixPath("/etc/cni/net.d")
 PATH = f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where containerd looks up shims."""
@@ -32,14 +32,12 @@ def containerd(ctx: HostContext) -> list[Step]:
 
     A restart leaves containers running. Healthy when `crictl info` on the host reports RuntimeReady.
     """
-    return [*_links(ctx), *_config(ctx), *registries(ctx), _proxy(ctx), *_service(ctx)]
+    return [*_links(ctx), *install_plugins(ctx), *_config(ctx), *registries(ctx), _proxy(ctx), *_service(ctx)]
 
 
 def _links(ctx: HostContext) -> list[Step]:
-    plugins = [Link(CNI_BIN / name, str(CNI_PLUGINS.path(name))) for name in CNI_PLUGINS.names]
     return [
-        *(binaries.activate(ctx) for binaries in (CONTAINERD, RUNC, CRICTL, CNI_PLUGINS)),
-        *plugins,
+        *(binaries.activate(ctx) for binaries in (CONTAINERD, RUNC, CRICTL)),
         Link(LOCAL_BIN / "ctr", str(CONTAINERD.path("ctr"))),
         Link(LOCAL_BIN / "crictl", str(CRICTL.path())),
     ]

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from kbootstrap.components.node import kube_proxy, kubelet
+from kbootstrap.components.node import cni_plugins, kube_proxy, kubelet
 from kbootstrap.components.node.pod_network import NODE_MISSING, NodeView
 from kbootstrap.components.node.pod_networks import pod_network_of
 from kbootstrap.facts.fact import Fact, Facts
@@ -33,7 +33,7 @@ def data_path_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts to gather from a host so that `data_path_faults` can check its pod networking."""
     if not host.is_node:
         return ()
-    return (*_forwarding(cluster), *_proxy_rules(cluster), *pod_network_of(cluster).facts)
+    return (*_forwarding(cluster), *_proxy_rules(cluster), *cni_plugins.FACTS, *pod_network_of(cluster).facts)
 
 
 def data_path_faults(
@@ -67,6 +67,7 @@ def _host_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Runtime
         if facts[sysctl] == "0" and sysctl.key not in cluster.settings_for(host).host.sysctls:
             yield RuntimeFault(f"{sysctl.key} is 0: pod traffic is not forwarded")
     yield from (fault for has_rules, fault in _proxy_rules(cluster).items() if not facts[has_rules])
+    yield from cni_plugins.host_faults(facts)
     yield from pod_network_of(cluster).host_faults(facts)
 
 

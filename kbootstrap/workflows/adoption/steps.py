@@ -3,8 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from kbootstrap.components import binaries
-from kbootstrap.components.binaries import LOCAL_BIN
+from kbootstrap.components.binaries import CNI_PLUGINS, LOCAL_BIN
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.cluster.kubectl import kubectl
@@ -12,7 +11,7 @@ from kbootstrap.components.cluster.manifests import MANAGED_SELECTOR
 from kbootstrap.components.context import Component, HostContext
 from kbootstrap.components.control_plane import etcd, etcd_tools
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
-from kbootstrap.components.node import containerd, kubelet
+from kbootstrap.components.node import cni_plugins, containerd, kubelet
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.service import UNIT_DIRECTORY, unit_path
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -40,7 +39,7 @@ _UNITS = (*_CONTROL_PLANE, containerd.UNIT, kubelet.UNIT)
 _REPLACED = (
     *map(unit_path, _UNITS),
     *(_DROP_IN, kubelet.CONFIG, containerd.CONFIG, f"{containerd.CONFIG}{BACKUP_SUFFIX}", containerd.CRICTL_CONFIG),
-    *(containerd.CNI_BIN / name for name in binaries.CNI_PLUGINS.names),
+    *cni_plugins.PATHS,
     *(LOCAL_BIN / name for name in ("ctr", "crictl", "kubectl", "etcdctl", "etcdutl")),
 )
 """The files outside of /etc/kubernetes that a host's turn writes."""
@@ -236,7 +235,7 @@ for unit in {" ".join(_CONTROL_PLANE)}; do
   ! grep -qs kbootstrap {UNIT_DIRECTORY}/$unit || systemctl disable --quiet --now $unit
 done
 [ ! -e {_FILES}{MANIFESTS}/etcd.yaml ] || chown -R root:root {etcd.DATA}
-rm -f {" ".join(map(str, (*_REPLACED, etcd.MEMBER_MARKER, *(STAMPS / unit for unit in _UNITS))))}
+rm -f {" ".join(map(str, (*_REPLACED, etcd.MEMBER_MARKER, CNI_PLUGINS.current, *(STAMPS / u for u in _UNITS))))}
 cd {_FILES}
 # The manifests last, since they start the static pods. Directories keep their modes.
 for pass in '! -path' -path; do

@@ -24,6 +24,7 @@ from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import PRESET
 from kbootstrap.components.monitoring.metrics import EXPORTER_HOME, EXPORTER_USER
 from kbootstrap.components.node import cilium, containerd, flannel, kube_proxy, kubelet
+from kbootstrap.components.node.cni_plugins import CNI_BIN, LIST_COPIES
 from kbootstrap.components.node.network_policies import delete_ipsets, list_ipsets
 from kbootstrap.components.node.other_networks import (
     BACKUP_SUFFIX,
@@ -262,7 +263,7 @@ def programs(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
     """Remove the units, configuration, keys, binaries and links to them."""
     units = " ".join(str(UNIT_DIRECTORY / unit) for unit in ALL_UNITS)
     commands = (
-        f'set -- {LOCAL_BIN}; [ ! -d {containerd.CNI_BIN} ] || set -- "$@" {containerd.CNI_BIN}\n'
+        f'set -- {LOCAL_BIN}; [ ! -d {CNI_BIN} ] || set -- "$@" {CNI_BIN}\n'
         f"find \"$@\" -maxdepth 1 \\( -type l -lname '{OPT}/*'"
         f" -o -type f -size -{_SCRIPT_KIB}k -exec grep -qF {OPT}/ {{}} \\; \\)"
     )
@@ -286,9 +287,9 @@ def programs(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         ),
         _run_if_found(
             "remove the commands",
-            f"{commands} -exec rm -f {{}} +\n"
-            f"rmdir {containerd.CNI_BIN} {containerd.CNI_BIN.parent} 2>/dev/null || true",
-            f"{commands} -print",
+            f"{commands} -exec rm -f {{}} +\nrm -f $({LIST_COPIES}) {CNI_BIN}/.*.kbootstrap\n"
+            f"rmdir {CNI_BIN} {CNI_BIN.parent} 2>/dev/null || true",
+            f"{commands} -print; {LIST_COPIES}",
         ),
         delete_directories(
             "delete keys and binaries",

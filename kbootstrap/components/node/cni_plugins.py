@@ -1,0 +1,88 @@
+"""The reference CNI plugins in /opt/cni/bin, a directory that kbootstrap shares with the pod network.
+
+They are copies: a symbolic link dangles in a pod that mounts only this directory, and a write to a hard link would
+change the delivered binary. A working plugin that something else has put in place of a copy is left alone.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from typing import Any
+
+from kbootstrap.components.binaries import CNI_PLUGINS
+from kbootstrap.components.context import HostContext
+from kbootstrap.facts.fact import Fact, Facts, scaled
+from kbootstrap.facts.installed.binaries import checksum_path
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.steps.fault import RuntimeFault
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
+
+CNI_BIN = PurePosixPath("/opt/cni/bin")
+PATHS = tuple(CNI_BIN / name for name in CNI_PLUGINS.names)
+_COPIED = STATE_DIR / "cni-plugins"
+"""The SHA-256 of every plugin that kbootstrap has copied on this host."""
+_RESPONSE_SECONDS = 20
+
+
+def _works(path: PurePosixPath) -> Succeeds:
+    return Succeeds(f"[ -s {path} ] && CNI_COMMAND=VERSION timeout {scaled(_RESPONSE_SECONDS)} {path} </dev/null")
+
+
+FACTS = tuple(map(_works, PATHS))
+
+LIST_COPIES = f"sha256sum {' '.join(map(str, PATHS))} 2>/dev/null | grep -sFf {_COPIED} | cut -d ' ' -f 3"
+"""Shell that prints the paths of the plugins that are kbootstrap's."""
+
+
+@dataclass(frozen=True, slots=True)
+class CniPlugin:
+    """A step that atomically copies the delivered plugin `source`, whose digest is `sha256`, to `path`.
+
+    It replaces an earlier copy, the link of an earlier release, a broken file, and whatever a new node had before.
+    """
+
+    path: PurePosixPath
+    source: PurePosixPath
+    sha256: str
+
+    @property
+    def _may_stay(self) -> Succeeds:
+        # cmp comes first, since it is much faster than sha256sum.
+        return Succeeds(f"""\
+[ -L {CNI_PLUGINS.current} ] && [ "$(readlink {self.path})" != {CNI_PLUGINS.path(self.path.name)} ] || exit 1
+grep -qs {self.sha256} {checksum_path(self.source)} && cmp -s {self.source} {self.path} && exit
+! sha256sum <{self.path} | grep -v {self.sha256} | grep -qsFf {_COPIED}""")
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return (_works(self.path), self._may_stay)
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        if all(seen[fact] for fact in self.needs()):
+            return None
+        temporary = self.path.with_name(f".{self.path.name}.kbootstrap")
+        script = f"""\
+mkdir -p {self.path.parent} {_COPIED.parent}
+grep -qs {self.sha256} {_COPIED} || echo {self.sha256} >>{_COPIED}
+install -m 0755 {self.source} {temporary}
+mv -fT {temporary} {self.path}"""
+        return Change(
+            title=f"copy {self.source} to {self.path}",
+            script=script,
+            fingerprint=fingerprint("cni-plugin", self.path, self.sha256),
+            paths=frozenset({self.path}),
+        )
+
+
+def install_plugins(ctx: HostContext) -> Iterator[Step]:
+    """Copy the delivered plugins. The `current` link comes last: until it exists, the node counts as new."""
+    for path in PATHS:
+        artifact = ctx.artifacts[path.name]
+        yield CniPlugin(path, CNI_PLUGINS.current.with_name(artifact.ref.version) / path.name, artifact.sha256)
+    yield CNI_PLUGINS.activate(ctx)
+
+
+def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
+    """Yield one fault for all plugins that do not run. `CniPlugin` repairs it."""
+    if broken := [str(path) for path in PATHS if not facts[_works(path)]]:
+        yield RuntimeFault(f"CNI plugins are missing or do not run: {', '.join(broken)}")
