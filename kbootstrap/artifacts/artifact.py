@@ -2,7 +2,7 @@
 
 import platform
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
@@ -61,7 +61,8 @@ class ArtifactRef:
 class Artifact:
     """A file in the cache, ready to be copied to a host, with its verified digest.
 
-    `reference` is an image's name in a registry, e.g. `registry.k8s.io/pause:3.10.2`, else None.
+    `reference` is an image's name in a registry, e.g. `registry.k8s.io/pause:3.10.2`, else None. `origin` tells the
+    user where the file comes from.
     """
 
     ref: ArtifactRef
@@ -69,3 +70,9 @@ class Artifact:
     size: int
     path: Path
     reference: str | None = None
+    origin: str = field(default="", compare=False)
+
+    @property
+    def description(self) -> str:
+        """The size, digest and origin, as a plan shows them."""
+        return f"{self.size:,} bytes, sha256 {self.sha256}\n{self.origin}".rstrip()

@@ -13,12 +13,13 @@ from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.catalogue import load_digests
 from kbootstrap.artifacts.http.digests import find_digest, is_web_page
 from kbootstrap.artifacts.http.failures import RequestError
-from kbootstrap.artifacts.http.registry import require_manifest
+from kbootstrap.artifacts.http.registry import RegistryClient
 from kbootstrap.artifacts.http.transfer import MAX_TEXT_BYTES
 from kbootstrap.artifacts.obtain import jobs_for
 from kbootstrap.artifacts.release import ReleaseSource, downloads
 from kbootstrap.artifacts.source import ArtifactJob, SourceSettings
 from kbootstrap.model.objects.images import ImageName
+from kbootstrap.model.registry_servers import registry_servers
 from kbootstrap.model.versions import Version
 
 _CONCURRENCY = 8
@@ -110,7 +111,8 @@ class _Checker:
     def _lookups(self, job: ArtifactJob) -> Iterator[Lookup]:
         if job.project.image is not None:
             name = ImageName.parse(job.project.image.reference(job.version))
-            yield _look_up("image", str(name), partial(require_manifest, name, self.source.web, self._timeout))
+            client = RegistryClient(name, registry_servers(name.registry, {})[-1], self.source.settings)
+            yield _look_up("image", str(name), client.require_manifest)
         for file, digests in downloads(job).items():
             url = self.source.url(file)
             yield _look_up("download", url, partial(self._require_file, url))

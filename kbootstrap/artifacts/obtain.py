@@ -24,21 +24,14 @@ _JOBS_AT_ONCE = 8
 _BUILDS_AT_ONCE = 2
 """A build uses every core to compile but only one to link, so two builds keep the CPUs busy."""
 _MEGABYTE = 1_000_000
-_NO_NETWORK = "check the network and proxy settings, or set `artifacts.mirror`"
 
 
 def get_artifacts(
     wanted: Sequence[ArtifactRef], settings: SourceSettings, cache: Cache, emit: Sink = ignore
 ) -> dict[ArtifactRef, Artifact]:
-    """Get the wanted artifacts from the cache, or from the source in the settings.
-
-    The result omits images that the hosts will pull from a registry themselves. `settings.images` can select that for
-    all images. Otherwise it applies to uncached images if `settings.origin` is `release`, or is `auto` and the registry
-    responds. Raises ArtifactError with a hint.
-    """
+    """Get the wanted artifacts from the cache, or from the source in the settings. Raises ArtifactError."""
     run = _Run(settings, cache, emit)
     jobs = jobs_for(wanted, settings.arch, settings.os)
-    jobs = [job for job in jobs if not _is_image(job) or settings.images != "registry"]
     with translate_os_errors("the cache", cache.root):
         found = run.cached(jobs)
     missing = [remaining for job in jobs if (remaining := _uncached(job, found)) is not None]
@@ -133,9 +126,6 @@ class _Run:
         return found
 
     def _get(self, job: ArtifactJob) -> dict[ArtifactRef, Artifact]:
-        if self._hosts_pull(job):
-            self.emit(Note(f"{job.subject}: the hosts pull it from its registry"))
-            return {}
         name = f"{job.project_name}-{job.version}-{job.os}-{job.arch}"
         began = Progress(job.subject, 0, None, "steps")
         with (
@@ -151,18 +141,13 @@ class _Run:
     def _provide(self, job: ArtifactJob, work: Path) -> dict[ArtifactRef, Artifact]:
         if self.settings.origin is Origin.BUILD:
             return self._build(job, work)
-        if job.download is None and not _is_image(job):
-            cause = Unavailable(f"upstream does not publish {', '.join(job.names)} for {job.os}")
-        elif not self._may_download(job):
-            cause = Unavailable(self.release.why_unreachable(job, self.emit) or "", hint=_NO_NETWORK)
-        else:
-            try:
-                return self._add_to_cache(job, self.pull if _is_image(job) else self.release, work)
-            except Unavailable as error:
-                if self.settings.origin is not Origin.AUTO and not _is_image(job):
-                    raise
-                self.emit(Note(f"{error}; building {job.subject} instead", level="warning"))
-                cause = error
+        try:
+            return self._add_to_cache(job, self.pull if _is_image(job) else self.release, work)
+        except Unavailable as error:
+            if not self.settings.may_build or (self.settings.origin is Origin.RELEASE and job.download):
+                raise
+            self.emit(Note(f"{error}; building {job.subject} instead", level="warning"))
+            cause = error
         try:
             return self._build(job, work)
         except ArtifactError as error:
@@ -203,16 +188,6 @@ class _Run:
         keys = [key for source in allowed if (key := source.key(job, name)) is not None]
         may_be_bundled = self.settings.origin is Origin.CACHE and job.os == "linux"
         return [*keys, bundled_key(name, job.version, job.arch)] if may_be_bundled else keys
-
-    def _may_download(self, job: ArtifactJob) -> bool:
-        if _is_image(job):
-            return self.release.registry_responds(job, self.emit)
-        return self.settings.origin is Origin.RELEASE or self.release.server_responds(job, self.emit)
-
-    def _hosts_pull(self, job: ArtifactJob) -> bool:
-        if not _is_image(job) or self.settings.origin is Origin.BUILD or self.settings.images == "depot":
-            return False
-        return self.settings.origin is Origin.RELEASE or self.release.registry_responds(job, self.emit)
 
     def emit(self, event: Event) -> None:
         """Emit an event, one thread at a time. Every job calls this often, so it is also the cancellation point."""

@@ -1,22 +1,21 @@
 """The source `release`: files that upstream projects publish, from their own servers or from a mirror."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from threading import Lock, Thread
-from urllib.parse import urlsplit, urlunsplit
+from urllib.parse import urlunsplit
 
 from kbootstrap.artifacts.archive import extract
 from kbootstrap.artifacts.catalogue import load_digests
 from kbootstrap.artifacts.http.client import HttpClient, auth_from_netrc, auth_from_url, host_of, parse_url
 from kbootstrap.artifacts.http.digests import find_digest, is_web_page
-from kbootstrap.artifacts.http.failures import RequestError, Unavailable
+from kbootstrap.artifacts.http.failures import Unavailable
 from kbootstrap.artifacts.http.transfer import DownloadTimeouts, fetch, fetch_text
 from kbootstrap.artifacts.recipes import Download
 from kbootstrap.artifacts.source import ArtifactJob, ProvidedFiles, SourceSettings
 from kbootstrap.errors import ArtifactError, InvalidInput
-from kbootstrap.events import Note, Progress, Sink
+from kbootstrap.events import Progress, Sink
 
 _MIRROR_FORM = "use the form http://HOST/PATH, https://HOST/PATH or file:///PATH"
 _MACHINES = {"amd64": "x86_64"}
@@ -28,8 +27,6 @@ class ReleaseSource:
     """Downloads files and verifies each against its pinned digest, or the one published next to it."""
 
     settings: SourceSettings
-    _probe_errors: dict[str, str | None] = field(default_factory=dict)
-    _probe_lock: Lock = field(default_factory=Lock)
 
     def key(self, job: ArtifactJob, name: str) -> str | None:
         """The cache key: the file's published address, since a version is published only once."""
@@ -38,31 +35,11 @@ class ReleaseSource:
             return None
         return f"release {_expand(download.file, job, name)}{f'#{name}' if download.member else ''}"
 
-    def server_responds(self, job: ArtifactJob, emit: Sink) -> bool:
-        """Whether the job's download server responds promptly. Each server is probed once."""
-        return job.download is not None and self.why_unreachable(job, emit) is None
-
-    def registry_responds(self, job: ArtifactJob, emit: Sink) -> bool:
-        """Whether the registry of the job's image responds promptly."""
-        return job.project.image is not None and self.why_unreachable(job, emit) is None
-
-    def why_unreachable(self, job: ArtifactJob, emit: Sink) -> str | None:
-        """Why the job's registry or download server does not respond; None if it does. Each host is probed once."""
-        image = job.project.image
-        url = f"https://{image.repository.split('/', 1)[0]}/v2/" if image else self.url(next(iter(downloads(job))))
-        host = urlsplit(url).netloc
-        with self._probe_lock:
-            if host not in self._probe_errors:
-                self._probe_errors[host] = reason = _probe(self.web, url, self.settings.probe_timeout)
-                if reason is not None:
-                    emit(Note(f"no downloads: {reason}"))
-            return self._probe_errors[host]
-
     def provide(self, job: ArtifactJob, work: Path, emit: Sink) -> ProvidedFiles:
         """Download the job's files and unpack archives."""
         download = job.download
         if download is None:
-            raise Unavailable(f"{job.subject} has no file to download: hosts pull images from their registry")
+            raise Unavailable(f"upstream does not publish {', '.join(job.names)} for {job.os}")
         made_from = f"downloaded from {self._mirror[0] or download.file.split('/', 1)[0]}"
         if download.member is None:
             files = {name: self._file(download, job, name, work, emit) for name in job.names}
@@ -111,6 +88,14 @@ class ReleaseSource:
         mirror, _ = self._mirror
         return f"{mirror}/{address}" if mirror else f"https://{address}"
 
+    def mirrored(self, url: str) -> str | None:
+        """Where the mirror has any other URL; None without a mirror, or if the URL may contain a secret."""
+        parts = parse_url(url, ("http", "https"))
+        mirror = self._mirror[0]
+        if mirror is None or parts is None or parts.query or parts.username:
+            return None
+        return url if url.startswith(f"{mirror}/") else self.url(f"{parts.netloc}{parts.path}")
+
     @cached_property
     def _mirror(self) -> tuple[str | None, Mapping[str, str]]:
         """The mirror's URL, safe to display, and the credentials for its server."""
@@ -125,7 +110,7 @@ class ReleaseSource:
     @cached_property
     def web(self) -> HttpClient:
         """The HTTP client, with the proxy and the mirror's credentials."""
-        return HttpClient(self.settings.proxy, self.settings.no_proxy, self._mirror[1])
+        return HttpClient.of(self.settings, self._mirror[1])
 
 
 def downloads(job: ArtifactJob) -> dict[str, tuple[str, ...]]:
@@ -141,23 +126,6 @@ def _require_no_web_page(url: str, file: Path) -> None:
     with file.open("rb") as content:
         if is_web_page(content.read(100)):
             raise Unavailable(f"{url} leads to a web page instead of the file", hint=_PORTAL)
-
-
-def _probe(web: HttpClient, url: str, timeout: float) -> str | None:
-    """Why `url` does not respond within `timeout` seconds, including the DNS lookup; None on any response."""
-    results: list[str | None] = []
-
-    def request() -> None:
-        try:
-            with web.request(url, timeout, method="HEAD"):
-                results.append(None)
-        except RequestError as failure:
-            results.append(None if failure.responded else str(failure))
-
-    thread = Thread(target=request, daemon=True)
-    thread.start()
-    thread.join(timeout)
-    return results[0] if results else f"{urlsplit(url).netloc} did not respond within {timeout:g} s"
 
 
 def _expand(pattern: str, job: ArtifactJob, name: str, **more: str) -> str:

@@ -1,21 +1,22 @@
 """The interface of an artifact source, and the settings that select one."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Literal, Protocol
+from typing import Protocol, Self
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.recipes import Download, Project
 from kbootstrap.events import Sink
+from kbootstrap.model.sections.registries import Registry
 
 
 class Origin(StrEnum):
     """Where artifacts may come from."""
 
     AUTO = "auto"
-    """The cache, else upstream releases if their servers respond promptly, else a build."""
+    """The cache, else upstream releases; a build only if the download has failed."""
     RELEASE = "release"
     """The upstream download URLs, or a mirror of them."""
     BUILD = "build"
@@ -34,20 +35,32 @@ class SourceSettings:
 
     origin: Origin = Origin.AUTO
     mirror: str | None = field(default=None, repr=False)
-    images: Literal["auto", "registry", "depot"] = "auto"
-    """Whether hosts pull the cluster's own images, regardless of the origin, or get them from this machine."""
+    registries: Mapping[str, Registry] = field(default_factory=dict, repr=False)
+    """The mirrors, CAs and credentials of image registries, as in the inventory's `containerd.registries`."""
+    may_build: bool = True
+    """Whether a failed download falls back to a build."""
     proxy: str | None = field(default=None, repr=False)
     """The HTTP proxy for downloads; `no_proxy` lists the hosts that bypass it, as in NO_PROXY. If None, the
     environment's proxy settings apply."""
     no_proxy: tuple[str, ...] = ()
     arch: str = "amd64"
     os: str = "linux"
-    probe_timeout: float = 2.0
-    stall_timeout: float = 20.0
+    connect_timeout: float = 10.0
+    stall_timeout: float = 120.0
+    """Long, because a caching mirror may fetch a whole file before it sends the first byte."""
     download_deadline: float = 1800.0
     build_deadline: float = 3600.0
     lock_deadline: float = 3600.0
     retry_pause: float = 1.0
+
+    def scaled(self, factor: float) -> Self:
+        """Return the settings with the network timeouts multiplied by `factor`."""
+        return replace(
+            self,
+            connect_timeout=self.connect_timeout * factor,
+            stall_timeout=self.stall_timeout * factor,
+            download_deadline=self.download_deadline * factor,
+        )
 
     @property
     def environment(self) -> dict[str, str]:

@@ -7,6 +7,7 @@ delivered in advance (the `…-binaries` components): nothing runs them until th
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.components.context import HostContext
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.delivery import ArtifactFile
@@ -34,6 +35,10 @@ class Binaries:
     def path(self, name: str | None = None) -> PurePosixPath:
         """The path of a binary of the active version; by default, of the first one."""
         return self.current / (name or self.names[0])
+
+    def files(self, version: str) -> dict[ArtifactRef, PurePosixPath]:
+        """Where the binaries of a version are delivered to."""
+        return {ArtifactRef(name, version): OPT / self.component / version / name for name in self.names}
 
     def deliver(self, ctx: HostContext) -> list[Step]:
         """Return the steps that copy the binaries to their versioned directory on the host, without activating them."""
@@ -89,6 +94,8 @@ RCLONE = Binaries("rclone", ("rclone",))
 REGISTRY = Binaries("distribution", ("registry",))
 SYNCTHING = Binaries("syncthing", ("syncthing",))
 
+CONTROL_PLANE = (APISERVER, KUBECTL, CONTROLLER_MANAGER, SCHEDULER)
+
 
 def backup_binaries(cluster: Cluster) -> tuple[Binaries, ...]:
     """The binaries that the cluster's backup scripts run."""
@@ -106,15 +113,19 @@ def optional_binaries(cluster: Cluster) -> tuple[str, ...]:
 
 def control_plane_binaries(ctx: HostContext) -> list[Step]:
     """Deliver the control-plane binaries, except etcd's, in start order."""
-    wanted = (APISERVER, KUBECTL, CONTROLLER_MANAGER, SCHEDULER)
-    return [step for binaries in wanted for step in binaries.deliver(ctx)]
+    return [step for binaries in CONTROL_PLANE for step in binaries.deliver(ctx)]
 
 
 def node_binaries(ctx: HostContext) -> list[Step]:
-    """Deliver the node binaries, in start order."""
+    """Deliver the node binaries."""
+    return [step for binaries in of_nodes(ctx.cluster) for step in binaries.deliver(ctx)]
+
+
+def of_nodes(cluster: Cluster) -> list[Binaries]:
+    """The binaries that every node runs, in start order."""
     wanted = [CONTAINERD, RUNC, CRICTL, CNI_PLUGINS, KUBELET]
-    if ctx.cluster.settings.has_kube_proxy:
+    if cluster.settings.has_kube_proxy:
         wanted.append(KUBE_PROXY)
-    if ctx.cluster.settings.network.has_flannel:
+    if cluster.settings.network.has_flannel:
         wanted.append(FLANNEL)
-    return [step for binaries in wanted for step in binaries.deliver(ctx)]
+    return wanted

@@ -28,6 +28,8 @@ class HostContext:
 
     - `facts`: gathered on connecting to the host (see facts/system/identity.py); not the facts that steps request.
     - `artifacts`: by name, e.g. "kubelet".
+    - `pulls`: the references of the system images that this node pulls itself.
+    - `chart_images`: the references of the images of the add-ons' charts; None if the charts are unavailable.
     - `packages`: the .debs that this host would need from the artifact server; None if it has its own package sources.
     - `files`: the contents of the files on the control machine that the inventory references (registry CAs and
       passwords, application certificates and keys).
@@ -58,6 +60,8 @@ class HostContext:
     leaving: Leaving = NOBODY_LEAVING
     images: tuple[PublishedImage, ...] = ()
     reserves: bool = False
+    pulls: frozenset[str] = frozenset()
+    chart_images: tuple[str, ...] | None = ()
 
     @property
     def settings(self) -> Settings:

@@ -10,6 +10,8 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import DeliveredFile, DeliveredState, checksum_path
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 
+EXECUTABLE = 0o755
+
 
 @dataclass(frozen=True, slots=True)
 class ArtifactFile:
@@ -17,7 +19,7 @@ class ArtifactFile:
 
     artifact: Artifact
     path: PurePosixPath
-    mode: int = 0o755
+    mode: int = EXECUTABLE
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (DeliveredState(self.path),)
@@ -37,7 +39,7 @@ printf "%s %s\\n" {self.artifact.sha256} "$(stat -c "%s %Y" {path})" >{note}"""
             title=f"deliver {self.artifact.ref.name} {self.artifact.ref.version} to {self.path}",
             script=script,
             fingerprint=fingerprint("delivery", self.path, self.artifact.sha256, self.mode),
-            diff=f"{self.artifact.size:,} bytes, sha256 {self.artifact.sha256}",
+            diff=self.artifact.description,
             paths=frozenset({self.path}),
             artifact_digests=(self.artifact.sha256,),
         )

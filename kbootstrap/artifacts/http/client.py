@@ -6,16 +6,20 @@ not match CIDRs.
 
 import base64
 import netrc
+import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from http.client import HTTPException, HTTPResponse, HTTPSConnection
+from functools import partial
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from ipaddress import ip_address, ip_network
+from typing import Any, Self
 from urllib.parse import SplitResult, unquote, urlsplit
 
 from kbootstrap.artifacts.http.failures import RequestError, RequestTarget, to_failure
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.compat import verifying_context
 
 _LOOPBACK = ("localhost", "127.0.0.0/8", "::1")
@@ -29,12 +33,22 @@ class HttpClient:
     """An HTTP client with proxy settings and credentials.
 
     `proxy` and `no_proxy` work like HTTPS_PROXY and NO_PROXY; without a proxy, the environment's settings apply.
-    `logins` maps host and port, as written in URLs, to Authorization headers.
+    `logins` maps host and port, as written in URLs, to Authorization headers. `tls` replaces the system's trusted CAs.
     """
 
     proxy: str | None = field(default=None, repr=False)
     no_proxy: tuple[str, ...] = ()
     logins: Mapping[str, str] = field(default_factory=dict, repr=False)
+    connect_timeout: float | None = None
+    """A shorter timeout for connecting, so that a firewall that drops packets is told from a slow server."""
+    tls: ssl.SSLContext | None = None
+
+    @classmethod
+    def of(
+        cls, settings: SourceSettings, logins: Mapping[str, str] | None = None, tls: ssl.SSLContext | None = None
+    ) -> Self:
+        """The client with the proxy and the connection timeout of an artifact source."""
+        return cls(settings.proxy, settings.no_proxy, logins or {}, settings.connect_timeout, tls)
 
     @contextmanager
     def request(
@@ -45,7 +59,7 @@ class HttpClient:
         Raises RequestError, also if the connection breaks inside the block.
         """
         handler = _RoutingHandler(self)
-        opener = urllib.request.build_opener(handler, _HttpsHandler, urllib.request.ProxyHandler({}))
+        opener = urllib.request.build_opener(handler, _ConnectionHandler(self), urllib.request.ProxyHandler({}))
         request = urllib.request.Request(  # noqa: S310 - the user chooses the URL
             url, method=method, headers={"User-Agent": "kbootstrap", **(headers or {})}
         )
@@ -65,11 +79,38 @@ class HttpClient:
         return found.get(scheme)
 
 
-class _HttpsHandler(urllib.request.HTTPSHandler):
-    """Verifies servers in the same way in every version of Python."""
+class _Connection(HTTPConnection):
+    """A connection whose `timeout` applies only once it is established."""
+
+    def __init__(self, host: str, *, timeout: float, connect_timeout: float | None, **options: Any) -> None:  # noqa: ANN401
+        super().__init__(host, timeout=min(timeout, connect_timeout or timeout), **options)
+        self._read_timeout = timeout
+
+    def connect(self) -> None:
+        try:
+            super().connect()
+        except TimeoutError as error:
+            raise ConnectionError(None, f"no connection within {self.timeout:g} s") from error
+        self.sock.settimeout(self._read_timeout)
+
+
+class _TlsConnection(_Connection, HTTPSConnection):
+    """The same with TLS."""
+
+
+class _ConnectionHandler(urllib.request.HTTPHandler, urllib.request.HTTPSHandler):
+    """Applies the connection timeout, and verifies servers in the same way in every version of Python."""
+
+    def __init__(self, web: HttpClient) -> None:
+        urllib.request.AbstractHTTPHandler.__init__(self)  # HTTPSHandler's would load the system's CAs
+        self._web = web
+
+    def http_open(self, request: urllib.request.Request) -> HTTPResponse:
+        return self.do_open(partial(_Connection, connect_timeout=self._web.connect_timeout), request)
 
     def https_open(self, request: urllib.request.Request) -> HTTPResponse:
-        return self.do_open(HTTPSConnection, request, context=verifying_context())
+        connection = partial(_TlsConnection, connect_timeout=self._web.connect_timeout)
+        return self.do_open(connection, request, context=self._web.tls or verifying_context())
 
 
 class _RoutingHandler(urllib.request.BaseHandler):

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kbootstrap.errors import ArtifactError
 
-DEFAULT_HINT = "check the network and proxy settings, set a `mirror`, or use the source `build`"
+DEFAULT_HINT = "check the network and proxy settings, or set `artifacts.mirror`"
 _HINTS: Mapping[int, str] = {
     HTTPStatus.UNAUTHORIZED: "put the mirror's credentials in ~/.netrc (mode 600) or in the mirror's URL",
     HTTPStatus.PROXY_AUTHENTICATION_REQUIRED: "write the proxy's address as http://USER:PASSWORD@HOST:PORT",
@@ -84,6 +84,8 @@ def _connection_failure(reason: BaseException | str, target: RequestTarget, time
             return RequestError(
                 f"the certificate of {target.host} is not trusted: {reason.verify_message}", hint=_UNTRUSTED
             )
+        case ssl.SSLError(errno=ssl.SSL_ERROR_SSL):  # for example, the server speaks plain HTTP
+            return RequestError(f"{target.peer}: {reason.strerror}", transient=True, responded=True)
         case FileNotFoundError():
             return RequestError("there is no such file", missing=True)
         case TimeoutError():

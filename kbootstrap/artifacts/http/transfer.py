@@ -9,7 +9,7 @@ from http.client import HTTPResponse
 from pathlib import Path
 from typing import Self
 
-from tenacity import RetryCallState, Retrying, retry_if_exception, wait_exponential
+from tenacity import RetryCallState, Retrying, retry_if_exception, stop_after_attempt, wait_exponential
 
 from kbootstrap.artifacts.http.client import HttpClient
 from kbootstrap.artifacts.http.failures import RequestError, Unavailable
@@ -74,6 +74,16 @@ class _Partial:
             raise RequestError(f"the download ended after {self.done} of {size} bytes", transient=True)
 
 
+def retrying(pause: float) -> Retrying:
+    """The retry policy for requests that fail transiently. `pause` is the delay before the first retry."""
+    return Retrying(
+        retry=retry_if_exception(lambda error: isinstance(error, RequestError) and error.transient),
+        stop=stop_after_attempt(_ATTEMPTS),
+        wait=wait_exponential(multiplier=pause, max=_LONGEST_PAUSE),
+        reraise=True,
+    )
+
+
 def fetch(
     url: str, target: Path, web: HttpClient, timeouts: DownloadTimeouts, on_progress: Callable[[int, int | None], None]
 ) -> str:
@@ -98,14 +108,8 @@ def fetch(
         furthest = max(furthest, partial.done)
         return failed_attempts >= _ATTEMPTS
 
-    attempts = Retrying(
-        retry=retry_if_exception(lambda error: isinstance(error, RequestError) and error.transient),
-        stop=stuck,
-        wait=wait_exponential(multiplier=timeouts.pause, max=_LONGEST_PAUSE),
-        reraise=True,
-    )
     try:
-        return attempts(attempt)
+        return retrying(timeouts.pause).copy(stop=stuck)(attempt)
     except RequestError as failure:
         raise Unavailable(f"cannot fetch {url}: {failure}", hint=failure.hint) from failure
 

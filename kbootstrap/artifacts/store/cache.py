@@ -52,6 +52,16 @@ class Cache:
                 found[ref] = self._artifact(entry)
         return found
 
+    def find_digest(self, ref: ArtifactRef, sha256: str) -> Artifact | None:
+        """Look up a file by its content, wherever it came from."""
+        keys = [key for key, entry in self._index.read().items() if entry.sha256 == sha256]
+        found = self.find({ref: keys}).get(ref)
+        return found and replace(found, ref=ref)
+
+    def path_of(self, sha256: str) -> Path:
+        """The path that the file with this digest has, if it is cached."""
+        return self._objects / sha256
+
     def add(
         self,
         key: str,
@@ -142,7 +152,7 @@ class Cache:
 
     def _artifact(self, entry: Entry) -> Artifact:
         ref = ArtifactRef(entry.name, entry.version, ArtifactKind(entry.kind))
-        return Artifact(ref, entry.sha256, entry.size, self._objects / entry.sha256, entry.reference)
+        return Artifact(ref, entry.sha256, entry.size, self.path_of(entry.sha256), entry.reference, entry.made_from)
 
 
 def default_cache() -> Cache:

@@ -1,28 +1,31 @@
 """`kbootstrap artifacts`: fill, list and verify the artifact cache."""
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import StrEnum
+from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactRef
+from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.availability import Availability, Status, check_availability, worst_of
 from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.http.failures import Unavailable
 from kbootstrap.artifacts.obtain import get_artifacts, jobs_for, mirror_paths
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
 from kbootstrap.artifacts.store.cache import CachedFile, default_cache
-from kbootstrap.cli.arguments.options import Json, Wide, parse_version
+from kbootstrap.cli.arguments.options import Json, Wide, load, parse_version
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import ArtifactError, Unreachable
-from kbootstrap.events import Progress
+from kbootstrap.errors import ArtifactError, InvalidInput, Unreachable
+from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.formats import to_value
+from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
 from kbootstrap.table import Column, Table
 
 _EXIT_CODES = {
@@ -61,7 +64,9 @@ Names = Annotated[
 Kubernetes = Annotated[
     str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest tested.")
 ]
-Mirror = Annotated[str | None, typer.Option(help="Base URL of a mirror of the release files.")]
+Mirror = Annotated[
+    str | None, typer.Option(envvar="KBOOTSTRAP_MIRROR", help="Base URL of a mirror of the release files.")
+]
 Arch = Annotated[Architecture, typer.Option(help="CPU architecture of the hosts.")]
 System = Annotated[_System, typer.Option("--os", help="darwin: binaries that kbootstrap runs on a Mac.")]
 
@@ -69,19 +74,30 @@ System = Annotated[_System, typer.Option("--os", help="darwin: binaries that kbo
 def fetch(
     names: Names = None,
     kubernetes: Kubernetes = None,
-    source: Annotated[Origin, typer.Option(help="Source of missing artifacts.")] = Origin.AUTO,
+    inventory: Annotated[
+        Path | None,
+        typer.Option("--inventory", "-i", help="Use this inventory's versions, add-ons, mirrors and proxy."),
+    ] = None,
+    source: Annotated[Origin | None, typer.Option(help="Source of missing artifacts. Default: auto.")] = None,
     mirror: Mirror = None,
+    registry_mirror: Annotated[
+        str | None, typer.Option(envvar="KBOOTSTRAP_REGISTRY_MIRROR", help="URL of a mirror of the image registries.")
+    ] = None,
     arch: Arch = Architecture.AMD64,
     system: System = _System.LINUX,
     as_json: Json = False,
 ) -> None:
     """Download or build artifacts."""
     console = Output()
-    release = _release(kubernetes)
-    wanted = _refs(release, names, system)
-    settings = SourceSettings(origin=source, mirror=mirror, arch=arch, os=system)
+    release, needed, settings = _defaults(inventory, kubernetes)
+    wanted = _refs(release, names, system) if names or system != _System.LINUX else needed
+    settings = replace(
+        settings, origin=source or settings.origin, mirror=mirror or settings.mirror, arch=arch, os=system
+    )
+    if registry_mirror:
+        settings = replace(settings, registries={**settings.registries, DEFAULT_ENTRY: _mirror_entry(registry_mirror)})
     with show_progress(console, "artifacts fetch", json_lines=as_json) as emit:
-        found = get_artifacts(wanted, settings, default_cache(), emit)
+        found = _fetch(wanted, settings, emit)
     if as_json:
         console.print_json(json.dumps([_row(artifact) for artifact in found.values()]))
     else:
@@ -91,6 +107,41 @@ def fetch(
             f"Kubernetes {release.kubernetes}: {pluralize(len(found), 'artifact')}, "
             f"{size / 1e6:,.0f} MB in the cache{left}"
         )
+
+
+def _defaults(
+    inventory: Path | None, kubernetes: str | None
+) -> tuple[ReleaseSet, Sequence[ArtifactRef], SourceSettings]:
+    """The versions, the artifacts and the source of an inventory's cluster, or else those of every cluster."""
+    if inventory is None:
+        release = _release(kubernetes)
+        return release, release.refs(), SourceSettings()
+    from kbootstrap.workflows.planning import artifacts  # noqa: PLC0415 - heavy; not for --help
+
+    cluster = load(inventory, local=False, files=False, foreign=True)
+    cluster = replace(cluster, kubernetes=parse_version(kubernetes)) if kubernetes else cluster
+    settings = artifacts.source_settings(cluster)
+    if settings.origin is Origin.CACHE:  # this command fills that cache
+        settings = replace(settings, origin=Origin.AUTO)
+    return artifacts.release_of(cluster), tuple(dict.fromkeys(artifacts.wanted_artifacts(cluster))), settings
+
+
+def _mirror_entry(url: str) -> Registry:
+    try:
+        return Registry(mirrors=(url,))
+    except ValueError:  # its message may contain a password
+        raise InvalidInput("the registry mirror's URL is not valid", hint="use the form https://HOST/PATH") from None
+
+
+def _fetch(wanted: Sequence[ArtifactRef], settings: SourceSettings, emit: Sink) -> dict[ArtifactRef, Artifact]:
+    """Fetch the artifacts. With the source `release`, images that cannot be pulled are left to the hosts."""
+    images = [ref for ref in wanted if ref.kind is ArtifactKind.IMAGE and settings.origin is Origin.RELEASE]
+    found = get_artifacts([ref for ref in wanted if ref not in images], settings, default_cache(), emit)
+    try:
+        found |= get_artifacts(images, replace(settings, may_build=False), default_cache(), emit)
+    except Unavailable as error:
+        emit(Note(error.message, level="warning"))
+    return found
 
 
 def addresses(

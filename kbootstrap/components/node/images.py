@@ -1,4 +1,4 @@
-"""The cluster's system images, imported into containerd on hosts that do not pull them."""
+"""The cluster's system images on every node: pulled there, or imported from the control machine."""
 
 import shlex
 from collections.abc import Mapping, Sequence
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from kbootstrap.artifacts.artifact import Artifact
-from kbootstrap.components.binaries import CONTAINERD
+from kbootstrap.components.binaries import CONTAINERD, CRICTL
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -17,27 +17,47 @@ CTR = f"{CONTAINERD.path('ctr')} --namespace k8s.io"
 IMPORT = f"{CTR} images import --local"
 """`--local` bypasses containerd's transfer service, which reads an archive slowly, in 32 KiB chunks."""
 DIGEST_LABEL = "kbootstrap.io/sha256"
+PULLED = "pulled"
+"""The value of that label on an image that the node has pulled."""
 PINNED_LABEL = "io.cri-containerd.pinned"
 DIRECTORY = f"{STATE_DIR}/images"
 
 LISTING_SECONDS = 10
 """Timeout for containerd to list its images, before scaling."""
 
-_LIST = f"timeout {scaled(LISTING_SECONDS)} {CTR} images list"
+
+def _list(ctr: object) -> str:
+    return f"timeout {scaled(LISTING_SECONDS)} {ctr} --namespace k8s.io images list"
+
+
 _UNKNOWN = "unknown"
 _LIST_AGAIN = (
-    f"listed=$({_LIST}) || {{ echo 'containerd does not list its images; see: journalctl -u containerd' >&2; exit 1; }}"
+    f"listed=$({_list(CONTAINERD.path('ctr'))}) ||"
+    " { echo 'containerd does not list its images; see: journalctl -u containerd' >&2; exit 1; }"
 )
 """For changes that were planned without the list: they decide on the host, or fail."""
+
+_PULL = """\
+for pause in 2 10 ''; do
+  if {crictl} pull {reference} >/dev/null; then break; fi
+  [ -n "$pause" ] ||
+    {{ echo 'to send it from your machine, set artifacts: {{images: control-machine}}' >&2; exit 1; }}
+  sleep "$pause"
+done"""
 
 NODE_IMAGES = ("pause", "coredns")
 
 
 class Imported(NamedTuple):
-    """The digest of an image's source archive (empty for a pulled image), and whether the image is pinned."""
+    """An image's DIGEST_LABEL, which is empty unless kbootstrap installed it, and whether the image is pinned."""
 
     digest: str
     pinned: bool
+
+    @property
+    def archive(self) -> str | None:
+        """The digest of the archive that the image was imported from; None if it was pulled."""
+        return None if self.digest in ("", PULLED) else self.digest
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,9 +67,11 @@ class ImportedImages(CommandFact[Mapping[str, Imported] | None]):
     Empty if containerd is not installed; None if it is installed but does not list them.
     """
 
+    ctr: str = str(CONTAINERD.path("ctr"))
+
     @property
     def command(self) -> str:
-        return f"[ ! -e {CONTAINERD.path('ctr')} ] || {_LIST} || printf '\\n{_UNKNOWN}'"
+        return f"! command -v {self.ctr} >/dev/null || {_list(self.ctr)} || printf '\\n{_UNKNOWN}'"
 
     def value(self, output: bytes) -> Mapping[str, Imported] | None:
         lines = output.decode(errors="replace").splitlines()
@@ -65,43 +87,52 @@ def _imported(labels: str) -> Imported:
 
 @dataclass(frozen=True, slots=True)
 class ImportedImage:
-    """A step that imports an image archive into containerd.
+    """A step that imports an image archive into containerd or, without an `artifact`, pulls the image.
 
     The image is pinned: under disk pressure the kubelet removes unused images, and this host may have no registry to
     pull it from again. Other versions of the image are unpinned.
     """
 
-    artifact: Artifact
+    artifact: Artifact | None
     reference: str
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (ImportedImages(),)
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        digest, listed = self.artifact.sha256, seen[ImportedImages()]
+        digest, listed = self._digest, seen[ImportedImages()]
         now = (listed or {}).get(self.reference)
         if now == Imported(digest, pinned=True):
             return None
-        if now == Imported(digest, pinned=False):
+        if now and (now.archive or PULLED) == digest:
             pinned = fingerprint("pinned image", self.reference, digest)
             return Change(title=f"pin image {self.reference}", script=self._pin(), fingerprint=pinned)
-        archive = f"{DIRECTORY}/{digest}.tar"
-        title = f"import image {self.reference}"
-        load = f"mkdir -p {DIRECTORY}\nfetch {digest} {archive}\n{IMPORT} {archive} >/dev/null"
+        title, script = f"{'import' if self.artifact else 'pull'} image {self.reference}", self._load()
         if listed is None:
             title += " if it is missing (containerd did not list its images)"
-            present = f'echo "$listed" | grep -F {shlex.quote(f"{self.reference} ")} | grep -qF {DIGEST_LABEL}={digest}'
-            load = f"{_LIST_AGAIN}\nif ! {present}; then\n{load}\nfi"
+            present = f'echo "$listed" | grep -qF {shlex.quote(f"{self.reference} ")}'
+            script = f"{_LIST_AGAIN}\nif ! {present}; then\n{script}\nfi"
         return Change(
             title=title,
-            script=f"{load}\n{self._pin()}\nrm -f {archive}",
+            script=script,
             fingerprint=fingerprint("image", self.reference, digest),
-            diff=f"{self.artifact.size:,} bytes, sha256 {digest}",
-            artifact_digests=(digest,),
+            diff=self.artifact.description if self.artifact else "the nodes reach its registry or a mirror",
+            artifact_digests=(digest,) if self.artifact else (),
         )
 
+    @property
+    def _digest(self) -> str:
+        return self.artifact.sha256 if self.artifact else PULLED
+
+    def _load(self) -> str:
+        if self.artifact is None:
+            return f"{_PULL.format(crictl=CRICTL.path(), reference=shlex.quote(self.reference))}\n{self._pin()}"
+        archive = f"{DIRECTORY}/{self._digest}.tar"
+        load = f"mkdir -p {DIRECTORY}\nfetch {self._digest} {archive}\n{IMPORT} {archive} >/dev/null"
+        return f"{load}\n{self._pin()}\nrm -f {archive}"
+
     def _pin(self) -> str:
-        reference, digest = shlex.quote(self.reference), self.artifact.sha256
+        reference, digest = shlex.quote(self.reference), self._digest
         versions = shlex.quote(f'name~="^{self.reference.rpartition(":")[0]}:"')
         return "\n".join(
             (
@@ -153,16 +184,17 @@ done"""
 
 
 def images(ctx: HostContext) -> list[Step]:
-    """Import the system and add-on images that the control machine has into containerd; nodes pull the others.
+    """Put the system and add-on images on the node, so that their pods can move there without a registry.
 
-    Healthy when `crictl images` on the host lists them.
+    The kubelet pulls those that are neither in `ctx.artifacts` nor in `ctx.pulls`. Healthy when `crictl images` on the
+    host lists them.
     """
     names = (*NODE_IMAGES, *of_addons(ctx.cluster.settings.addons))
-    references = {name: ctx.release.image_reference(name) for name in names}
-    references |= {  # images of add-on charts, which are not in the catalog
-        name: one.reference for name, one in ctx.artifacts.items() if one.reference and name not in ctx.release.entries
-    }
+    found = {ctx.release.image_reference(name): ctx.artifacts.get(name) for name in names}
+    by_reference = {one.reference: one for one in ctx.artifacts.values()}
+    found |= {reference: by_reference.get(reference) for reference in ctx.chart_images or ()}
+    unpin = UnpinUnusedImages(frozenset(reference.rpartition(":")[0] for reference in found))
     return [
-        *(ImportedImage(ctx.artifacts[name], references[name]) for name in references if name in ctx.artifacts),
-        UnpinUnusedImages(frozenset(reference.rpartition(":")[0] for reference in references.values())),
+        *(ImportedImage(one, reference) for reference, one in found.items() if one or reference in ctx.pulls),
+        *([] if ctx.chart_images is None else [unpin]),
     ]

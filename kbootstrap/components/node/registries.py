@@ -1,17 +1,16 @@
 """containerd's registry configuration: a hosts.toml for each registry, with mirrors, CAs and credentials."""
 
-import base64
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 from typing import Any
-from urllib.parse import urlsplit
 
 from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
-from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry, split_credentials
+from kbootstrap.model.registry_servers import RegistryServer, has_api_path, registry_servers
+from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render
@@ -25,9 +24,6 @@ TOML = "hosts.toml"
 IDENTITY = paths.PKI / "registry-client"
 """The host's client certificate for the cluster's own registry. It has no API permissions."""
 CLIENT = key_pair(IDENTITY)
-
-_SERVERS = {"docker.io": "https://registry-1.docker.io", DEFAULT_ENTRY: ""}
-"""Registries whose URL differs from their name. containerd fills in the empty one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +40,8 @@ class Server:
 
     @property
     def whole_path(self) -> bool:
-        """Whether the URL has the full API path, as with Harbor. containerd appends `/v2` to any other URL."""
-        return "/v2/" in urlsplit(self.address).path.rstrip("/")
+        """Whether containerd must not append `/v2` to the URL."""
+        return has_api_path(self.address)
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,10 +94,8 @@ class PruneRegistries:
 def registries(ctx: HostContext) -> list[Step]:
     """Configure containerd's access to the image registries of the inventory.
 
-    The settings of an entry with mirrors apply to those mirrors. The settings of an entry without mirrors apply to the
-    server of that name, also where it mirrors another registry. The closest entry wins. Credentials are sent as HTTP
-    basic authentication, to the server and to its token service. The cluster's own registry, if enabled, is tried first
-    for all images.
+    Credentials are sent as HTTP basic authentication, to the server and to its token service. The cluster's own
+    registry, if enabled, is tried first for all images.
     """
     own, wanted = own_servers(ctx.cluster, ctx.host), ctx.settings.containerd.registries
     if own:
@@ -150,26 +144,15 @@ def _registry(
     name: str, registry: Registry, known: Mapping[str, Registry], ctx: HostContext, first: Sequence[Server]
 ) -> list[Step]:
     """Write one registry's hosts.toml and CA. `known` are all registries; `first` are tried before its mirrors."""
-    servers = {entry: one for entry, one in known.items() if not one.mirrors}
 
-    def server(url: str, nearest: Mapping[str, Registry]) -> Server:
-        address, login = split_credentials(url)  # containerd drops a login in the address
-        host = urlsplit(address).netloc
-        if first and host == ctx.cluster.registry_address:
-            return replace(_own_server(host), address=address)
-        entries = {**nearest, **({host: servers[host]} if host in servers else {})}
-        return Server(
-            address=address,
-            ca=next((str(_ca_path(entry)) for entry, one in entries.items() if one.ca_file), None),
-            insecure=any(one.insecure for one in entries.values()),
-            authorization=_authorization(entries.values(), ctx.files) or (login and _basic(login.encode())),
-        )
+    def entry(server: RegistryServer) -> Server:
+        if first and server.host == ctx.cluster.registry_address:
+            return replace(_own_server(server.host), address=server.address)
+        ca = server.ca_entry and str(_ca_path(server.ca_entry))
+        return Server(server.address, ca, server.insecure, server.authorization(ctx.files.__getitem__))
 
-    upstream = _SERVERS.get(name, f"{'http' if registry.insecure and name in servers else 'https'}://{name}")
-    toml = HostsToml(
-        registry=server(upstream, {name: registry} if name in servers else {}),
-        mirrors=(*first, *(server(mirror, {name: registry}) for mirror in dict.fromkeys(registry.mirrors))),
-    )
+    *mirrors, upstream = map(entry, registry_servers(name, known))
+    toml = HostsToml(upstream, (*first, *mirrors))
     ca = [File(_ca_path(name), ctx.files[registry.ca_file])] if registry.ca_file else []
     return _hosts_toml(name, toml, ca)
 
@@ -186,15 +169,3 @@ def _hosts_toml(name: str, toml: HostsToml, ca: Sequence[Step] = ()) -> list[Ste
 
 def _ca_path(name: str) -> PurePosixPath:
     return CERTS / name / "ca.crt"
-
-
-def _authorization(entries: Iterable[Registry], files: Mapping[Path, bytes]) -> str | None:
-    for entry in entries:
-        if entry.username is not None and entry.password_file is not None:
-            password = files[entry.password_file].rstrip(b"\r\n")
-            return _basic(entry.username.encode() + b":" + password)
-    return None
-
-
-def _basic(login: bytes) -> str:
-    return "Basic " + base64.b64encode(login).decode()

@@ -3,11 +3,10 @@
 from collections.abc import Mapping
 from datetime import UTC, datetime
 
-from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.components.binaries import backup_binaries
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.backup import backup
-from kbootstrap.components.control_plane.etcd_tools import etcd_tools
+from kbootstrap.components.control_plane.etcd_tools import FALLBACK, etcd_tools
 from kbootstrap.components.host.packages import backup_packages
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.facts import InstalledPackages
@@ -27,6 +26,8 @@ from kbootstrap.workflows.backups.hosts import etcd_hosts
 from kbootstrap.workflows.converge.apply import execute_plan, locked_run
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning import artifacts
+from kbootstrap.workflows.planning.binaries import choose_binaries, files_of
+from kbootstrap.workflows.planning.installed import InstalledArtifacts
 from kbootstrap.workflows.planning.planner import PlanContext
 
 PHASE = "backup-tools"
@@ -46,22 +47,19 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -
     packages = {name: distros[name].package_names(backup_packages(cluster, cluster.host(name))) for name in facts}
     missing = {name: [one for one in packages[name] if one not in facts[name][InstalledPackages()]] for name in facts}
     release, now = artifacts.release_of(cluster), datetime.now(UTC)
-    refs = [release.ref(name) for binaries in backup_binaries(cluster) for name in binaries.names]
-    refs.append(ArtifactRef("etcdutl", _etcd_version(cluster, facts)))
+    files = files_of(backup_binaries(cluster), release) | FALLBACK.files(_etcd_version(cluster, facts))
     architectures = {name: artifacts.architecture_of(name, seen[Identity()].arch) for name, seen in facts.items()}
+    installed = InstalledArtifacts(cluster, connections, architectures, emit)
     fetched = artifacts.ClusterArtifacts(
         release=release,
-        artifacts={
-            arch: {ref.name: one for ref, one in artifacts.fetch_artifacts(cluster, refs, arch, emit).items()}
-            for arch in set(architectures.values())
-        },
+        artifacts=choose_binaries(installed, dict.fromkeys(facts, files)),
         packages=artifacts.fetch_host_packages(cluster, facts, connections, missing, emit),
         files=artifacts.read_inventory_files(cluster),
     )
     unused_pki, proxy = create_pki(cluster.name, now, 1), artifacts.cluster_proxy(cluster)
     contexts, steps = {}, {}
     for name, seen in facts.items():
-        binaries = fetched.artifacts[architectures[name]]
+        binaries = fetched.artifacts[name]
         ctx = HostContext(cluster, cluster.host(name), seen, release, binaries, unused_pki, now, files=fetched.files)
         tools = Packages(packages[name], fetched.packages.get(name), {}, proxy.environment if proxy else {}, ctx.distro)
         contexts[name], steps[name] = ctx, {PHASE: [*etcd_tools(ctx), tools, *backup(ctx)]}

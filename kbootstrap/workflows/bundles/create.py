@@ -33,11 +33,12 @@ from kbootstrap.workflows.planning.artifacts import (
     cluster_proxy,
     fetch_artifacts,
     release_of,
+    source_settings,
     wanted_artifacts,
-    with_artifact_settings,
 )
 from kbootstrap.workflows.planning.charts import ChartPlanner
 from kbootstrap.workflows.planning.helm import local_helm
+from kbootstrap.workflows.planning.images import fetch_image
 from kbootstrap.workflows.planning.local_commands import local_binary
 from kbootstrap.workflows.planning.manifests import load_user_objects
 from kbootstrap.workflows.planning.registry_images import user_images
@@ -126,7 +127,6 @@ def _fetch_all(
 
     Each comes with its architecture, or with None if it suits all.
     """
-    cluster = with_artifact_settings(cluster, images="depot")
     release = release_of(cluster)
     of_addons = addon_files.charts(cluster, release)
     charts = [*of_addons.values(), *cluster.settings.charts.values()]
@@ -138,8 +138,8 @@ def _fetch_all(
         helm = local_helm(cluster, emit)
         yield from ((fetch_chart(chart, cluster, helm, cache), None) for chart in charts if chart.is_remote)
         planning = ChartPlanner(cluster, (), None, helm, cache=cache, addon_charts=of_addons)
-        for arch in architectures:
-            found += [(image, arch) for image in addon_images(cluster, helm, arch, cache, emit).values()]
+        for name, arch in product(addon_images(cluster, helm, cache), architectures):
+            found.append((fetch_image(name, None, replace(source_settings(cluster), arch=arch), cache, emit), arch))
     yield from found
     yield from (
         (fetch_manifest(name, one, cluster, cache), None) for name, one in cluster.settings.manifests.items() if one.url

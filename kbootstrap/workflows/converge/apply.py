@@ -83,8 +83,10 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
         held = [GUARDS[name](ctx) for name in plan_ctx.plan.phase(task.phase).guards if name not in run.skipped_guards]
         return [turn(ctx, command, run.stop), *held] if has_turns and is_turn(plan_ctx.plan, task) else held
 
+    digests = plan_ctx.plan.artifact_digests
+    delivered = [artifact for artifact in plan_ctx.artifacts.all if artifact.sha256 in digests]
     with (
-        serve_artifacts(plan_ctx.artifacts.all, addresses, settings.delivery, settings.servers) as deliver,
+        serve_artifacts(delivered, addresses, settings.delivery, settings.servers) as deliver,
         journaled_run(connections, plan_ctx.plan, run),
         storing_inventory(cluster, connections, plan_ctx.plan.playbook, run.emit),
         updating_baseline(connections, plan_ctx),

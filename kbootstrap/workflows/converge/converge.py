@@ -258,6 +258,7 @@ def check_and_plan(
         extra_steps=goal.extra_steps,
         joining=joining,
         leaving=leaving,
+        peers=connections,
     )
     require_quorum_on_restart(cluster, seen, plan_ctx.plan)
     require_quorum_without_away(cluster, plan_ctx.plan)

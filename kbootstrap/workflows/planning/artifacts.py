@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactRef
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.images.layout import PublishedImage
@@ -15,15 +15,13 @@ from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import Origin, SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components import binaries
-from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.facts import InstalledPackages, SourcesReachable
 from kbootstrap.errors import ArtifactError, InvalidInput, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.grouping import grouped
-from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.proxy_config import ProxyConfig, http_proxy
 from kbootstrap.model.sections.addons import files as files_of_addons
 from kbootstrap.model.sections.addons import images, programs, secrets
@@ -35,21 +33,12 @@ from kbootstrap.workflows.hosts.parallel import on_all
 TEST_IMAGE = "agnhost"
 """The Kubernetes test image: it serves HTTP, and sends requests to other servers on a client's behalf."""
 
-_CONTROL_PLANE = (
-    *(binaries.APISERVER, binaries.CONTROLLER_MANAGER, binaries.SCHEDULER),
-    *(binaries.KUBECTL, binaries.HELM, binaries.CRANE, binaries.REGISTRY, binaries.SYNCTHING),
-)
-_NODE = (
-    *(binaries.CONTAINERD, binaries.RUNC, binaries.CRICTL, binaries.CNI_PLUGINS),
-    *(binaries.KUBELET, binaries.KUBE_PROXY, binaries.FLANNEL, binaries.KUBE_ROUTER),
-)
-
 
 @dataclass(frozen=True, slots=True)
 class ClusterArtifacts:
     """The cached artifacts for a cluster. `packages` is keyed by host, for hosts that get them from this machine.
 
-    `artifacts` is keyed by architecture, then by name. `files` are the local files that the inventory refers to:
+    `artifacts` is keyed by host, then by name. `files` are the local files that the inventory refers to:
     registry CAs and passwords, secrets and host keys of backup targets, certificates and keys of applications, and
     files for add-ons.
     """
@@ -63,12 +52,14 @@ class ClusterArtifacts:
     """The secrets for add-ons, keyed by source."""
     images: tuple[PublishedImage, ...] = ()
     """The images of the inventory's manifests and charts, for the in-cluster registry."""
+    pulls: Mapping[str, Collection[str]] = field(default_factory=dict)
+    """The references of the system images that each node pulls itself."""
 
     @property
     def all(self) -> tuple[Artifact, ...]:
         """Every artifact that a host may request."""
         debs = (deb for debs in self.packages.values() for deb in debs)
-        named = (artifact for of_arch in self.artifacts.values() for artifact in of_arch.values())
+        named = (artifact for of_host in self.artifacts.values() for artifact in of_host.values())
         return (*named, *debs, *(image.archive for image in self.images))
 
 
@@ -82,33 +73,6 @@ def release_of(cluster: Cluster) -> ReleaseSet:
     return catalogue.release(version, cluster.settings.artifacts.versions)
 
 
-def fetch_cluster_artifacts(
-    cluster: Cluster,
-    facts: Mapping[str, Facts],
-    connections: Mapping[str, Connection],
-    emit: Sink,
-    more: Sequence[str] = (),
-) -> ClusterArtifacts:
-    """Fetch the artifacts that are not cached yet, including the optional ones in `more`.
-
-    `connections` are to the hosts that may get artifacts and packages. Raises ArtifactError.
-    """
-    proxy = cluster_proxy(cluster)
-    wanted, artifacts = wanted_artifacts(cluster, *more), {}
-    for arch, names in grouped(connections, lambda name: architecture_of(name, facts[name][Identity()].arch)).items():
-        needed = needed_by([cluster.host(name) for name in names], wanted)
-        artifacts[arch] = {ref.name: found for ref, found in fetch_artifacts(cluster, needed, arch, emit).items()}
-    missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
-    return ClusterArtifacts(
-        release=release_of(cluster),
-        artifacts=artifacts,
-        packages=fetch_host_packages(cluster, facts, connections, missing, emit),
-        files=read_inventory_files(cluster) | read_daemon_files(cluster),
-        http_proxy=proxy,
-        secrets=addon_secrets(cluster),
-    )
-
-
 def with_artifact_settings(cluster: Cluster, **overrides: object) -> Cluster:
     """Return the cluster with overridden values in the inventory's `artifacts` section."""
     artifacts = cluster.settings.artifacts.model_copy(update=overrides)
@@ -120,21 +84,6 @@ def wanted_artifacts(cluster: Cluster, *more: str) -> tuple[ArtifactRef, ...]:
     release, addons = release_of(cluster), cluster.settings.addons
     optional = (*images(addons), *programs(addons), *binaries.optional_binaries(cluster), *more)
     return (*release.refs(), *map(release.ref, optional))
-
-
-def needed_by(hosts: Collection[Host], wanted: Sequence[ArtifactRef]) -> list[ArtifactRef]:
-    """Return the wanted artifacts without those of the roles that none of these hosts has.
-
-    The test image is omitted too: checks and probes fetch it when they run.
-    """
-    has_node = any(host.is_node for host in hosts)
-    unused = [
-        *(() if any(host.is_control_plane for host in hosts) else _CONTROL_PLANE),
-        *(() if any(host.is_etcd for host in hosts) else (binaries.ETCD,)),
-        *(() if has_node else _NODE),
-    ]
-    names = {TEST_IMAGE, *(name for group in unused for name in group.names)}
-    return [ref for ref in wanted if ref.name not in names and (has_node or ref.kind is not ArtifactKind.IMAGE)]
 
 
 def architecture_of(host: str, machine: str) -> str:
@@ -164,10 +113,10 @@ def source_settings(cluster: Cluster) -> SourceSettings:
     return SourceSettings(
         origin=Origin(settings.source),
         mirror=settings.mirror,
-        images=settings.images,
+        registries=cluster.settings.containerd.registries,
         proxy=(proxy.https or proxy.http) if proxy else None,
         no_proxy=proxy.no_proxy if proxy else (),
-    )
+    ).scaled(cluster.settings.timeouts.scale)
 
 
 def cluster_proxy(cluster: Cluster) -> ProxyConfig | None:

@@ -29,16 +29,16 @@ class Helm:
     binary: Path
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
 
-    def pull(self, chart: Chart, directory: Path, registry: Registry | None = None) -> Path:
+    def pull(self, chart: Chart, directory: Path, registry: Registry | None = None, *, plain: bool = False) -> Path:
         """Download a remote chart and return its archive. `registry` is the inventory's entry for its registry.
 
-        Raises CommandFailed.
+        With `plain`, that registry has no TLS. Raises CommandFailed.
         """
         reference = (*self._locate(chart), f"--version={chart.version}")
         hint = f"`helm pull {' '.join(reference)}` must work on this machine: Helm uses your own credentials"
         arguments = ("pull", *reference, f"--destination={directory}")
         try:
-            self._run(*arguments, *_tls_options(registry), hint=hint)
+            self._run(*arguments, *(["--plain-http"] if plain else _tls_options(registry)), hint=hint)
         except CommandFailed as error:
             if registry is None or not registry.insecure or _PLAIN_HTTP_ERROR not in error.message:
                 raise

@@ -4,11 +4,14 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import cache, partial
+from itertools import chain
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.components.binaries import CRANE, HELM
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.context import HostContext
@@ -20,7 +23,7 @@ from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import is_selected
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import ArtifactError, CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.pki import gather_pki, key_files, pki_facts
@@ -28,6 +31,7 @@ from kbootstrap.facts.kubernetes.releases import RELEASES, known_releases
 from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.policy.membership import NOBODY_LEAVING, Leaving
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.create import create_pki
@@ -43,15 +47,16 @@ from kbootstrap.workflows.planning.artifacts import (
     TEST_IMAGE,
     ClusterArtifacts,
     architecture_of,
-    fetch_cluster_artifacts,
     release_of,
 )
 from kbootstrap.workflows.planning.charts import ChartPlanner, needs_helm
 from kbootstrap.workflows.planning.helm import Helm, local_helm
+from kbootstrap.workflows.planning.installed import InstalledArtifacts
 from kbootstrap.workflows.planning.manifests import load_user_objects
 from kbootstrap.workflows.planning.order import RECORDED_ORDER, in_recorded_order
 from kbootstrap.workflows.planning.registry_images import user_images
 from kbootstrap.workflows.planning.rollouts import batch_groups, with_batch_settings
+from kbootstrap.workflows.planning.supply import fetch_cluster_artifacts
 from kbootstrap.workflows.planning.user_steps import to_step
 
 
@@ -135,11 +140,13 @@ def build_plan(
     extra_steps: ExtraSteps = no_extra_steps,
     joining: frozenset[str] = frozenset(),
     leaving: Leaving = NOBODY_LEAVING,
+    peers: Mapping[str, Connection] = MappingProxyType({}),
 ) -> PlanContext:
     """Build the plan for the connected hosts from `looks`, their initial facts. `directory` holds the playbook's files.
 
-    `looks` may cover more hosts. `pki` overrides the keys on the hosts. `joining` are the hosts that join an existing
-    etcd cluster, and `leaving` those that have lost the etcd role. The plan repairs the `faults` of each host.
+    `looks` may cover more hosts; artifacts may be copied from those in `peers`. `pki` overrides the keys on the hosts.
+    `joining` are the hosts that join an existing etcd cluster, and `leaving` those that have lost the etcd role. The
+    plan repairs the `faults` of each host.
 
     Keys are generated only for a new cluster: raises PkiUnusable rather than replacing keys that a cluster may need.
     Fetches the artifacts first, which may take a long time on the first run.
@@ -152,24 +159,23 @@ def build_plan(
     reserves = existing is None or has_marker(cluster, facts)
     pki = with_supplied_cas(pki, cluster) if pki else _cluster_pki(cluster, facts, existing, now, emit)
     has_images = cluster.settings.registry.on and cluster.settings.artifacts.source == "cache"
-    extra_binaries = [*(["helm"] if needs_helm(cluster, facts) else []), *(["crane"] if has_images else [])]
-    artifacts = fetch_cluster_artifacts(cluster, facts, connections, emit, more=extra_binaries)
     components = {name for phase in playbook.phases for name in phase.components}
     _require_pod_network(cluster, playbook, components)
     manifests = load_user_objects(cluster, default_cache(), emit) if INVENTORY_OBJECTS in components else {}
-    helm = local_helm(cluster, emit) if "helm" in extra_binaries and components & {CHARTS, NODE_IMAGES} else None
-    planning = _chart_planner(cluster, facts, connections, helm, playbook) if helm and CHARTS in components else None
+    helm = cache(partial(local_helm, cluster, emit))
+    has_charts = CHARTS in components and needs_helm(cluster, facts)
+    planning = _chart_planner(cluster, facts, connections, helm, playbook) if has_charts else None
     charts = planning.steps() if planning else ()
-    architectures = {name: architecture_of(name, facts[name][Identity()].arch) for name in connections}
-    of_nodes = sorted({arch for name, arch in architectures.items() if cluster.host(name).is_node})
-    if helm and NODE_IMAGES in components:
-        found = {
-            arch: artifacts.artifacts[arch] | addon_images(cluster, helm, arch, default_cache(), emit)
-            for arch in of_nodes
-        }
-        artifacts = replace(artifacts, artifacts={**artifacts.artifacts, **found})
+    chart_images = _chart_images(cluster, helm, emit) if NODE_IMAGES in components else None
+    reachable = {**peers, **connections}
+    architectures = {name: architecture_of(name, facts[name][Identity()].arch) for name in reachable}
+    installed = InstalledArtifacts(cluster, reachable, architectures, emit)
+    tools = [*([HELM] if charts else []), *([CRANE] if has_images and REGISTRY_IMAGES in components else [])]
+    artifacts = fetch_cluster_artifacts(installed, facts, list(connections), tools, chart_images or ())
+    of_nodes = sorted({architectures[name] for name in connections if cluster.host(name).is_node})
     if has_images and of_nodes and REGISTRY_IMAGES in components:
         sent = [artifact.reference for artifact in artifacts.all if artifact.reference]
+        sent += chain.from_iterable(artifacts.pulls.values())
         sent.append(artifacts.release.image_reference(TEST_IMAGE))
         images = user_images(cluster, manifests, planning, sent, of_nodes, default_cache())
         artifacts = replace(artifacts, images=images)
@@ -179,7 +185,9 @@ def build_plan(
             host=cluster.host(name),
             facts=facts[name],
             release=artifacts.release,
-            artifacts=artifacts.artifacts[architectures[name]],
+            artifacts=artifacts.artifacts[name],
+            pulls=frozenset(artifacts.pulls.get(name, ())),
+            chart_images=None if chart_images is None else tuple(map(str, chart_images)),
             pki=pki,
             now=now,
             packages=artifacts.packages.get(name),
@@ -202,10 +210,21 @@ def build_plan(
         for name, ctx in contexts.items()
     )
     seen = on_all_streamed(
-        host_steps_by_name, lambda name, own: _gather_step_facts(connections[name], facts[name], own)
+        host_steps_by_name,
+        lambda name, own: _gather_step_facts(connections[name], facts[name], installed.facts[name], own),
     )
     plan = leaders_last(make_plan(playbook, steps, seen, batch_groups(cluster)), connections)
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
+
+
+def without_applications(playbook: Playbook) -> Playbook:
+    """Return the playbook with empty phases in place of those that need the inventory's charts and manifests."""
+    needing = {INVENTORY_OBJECTS, CHARTS, POD_NETWORK, REGISTRY_IMAGES}
+    phases = tuple(
+        phase if needing.isdisjoint(phase.components) else phase.model_copy(update={"components": (), "checks": ()})
+        for phase in playbook.phases
+    )
+    return playbook.model_copy(update={"name": f"{playbook.name}-hosts", "phases": phases})
 
 
 def _require_pod_network(cluster: Cluster, playbook: Playbook, components: set[str]) -> None:
@@ -228,8 +247,8 @@ def _cluster_pki(cluster: Cluster, facts: Mapping[str, Facts], existing: Pki | N
     return pki
 
 
-def _gather_step_facts(connection: Connection, first: Facts, steps: HostSteps) -> Facts:
-    known = Facts({fact: first[fact] for fact in REUSED_FACTS if fact in first})
+def _gather_step_facts(connection: Connection, first: Facts, of_artifacts: Facts, steps: HostSteps) -> Facts:
+    known = Facts({fact: first[fact] for fact in REUSED_FACTS if fact in first}).merged(of_artifacts)
     seen = known.merged(read_facts(connection, [fact for fact in needed_facts(steps) if fact not in known]))
     while more := follow_up_facts(steps, seen):
         seen = seen.merged(read_facts(connection, more))
@@ -240,7 +259,7 @@ def _chart_planner(
     cluster: Cluster,
     facts: Mapping[str, Facts],
     connections: Mapping[str, Connection],
-    helm: Helm,
+    helm: Callable[[], Helm],
     playbook: Playbook,
 ) -> ChartPlanner | None:
     """Return the chart planner, if the run includes the host that charts are installed from."""
@@ -249,7 +268,20 @@ def _chart_planner(
     api_hosts = (connection for name, connection in connections.items() if facts[name].get(RELEASES, None) is not None)
     known, is_new_version = known_releases(facts), playbook.name in VERSION_PLAYBOOKS
     added = addon_files.charts(cluster, release_of(cluster))
-    return ChartPlanner(cluster, known, next(api_hosts, None), helm, is_new_version=is_new_version, addon_charts=added)
+    return ChartPlanner(
+        cluster, known, next(api_hosts, None), helm(), is_new_version=is_new_version, addon_charts=added
+    )
+
+
+def _chart_images(cluster: Cluster, helm: Callable[[], Helm], emit: Sink) -> tuple[ImageName, ...] | None:
+    """Return the images of the add-ons' charts; None, with a warning, if this machine cannot get Helm or a chart."""
+    if cluster.settings.artifacts.images == "registry" or not addon_files.charts(cluster, release_of(cluster)):
+        return ()
+    try:
+        return addon_images(cluster, helm(), default_cache())
+    except (ArtifactError, CommandFailed) as error:
+        emit(Note(f"the images of the add-ons' charts are left to the kubelets: {error.message}", level="warning"))
+        return None
 
 
 def _steps(

@@ -1,11 +1,13 @@
 """Manifests that the inventory names by URL, in this machine's cache."""
 
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.http.client import HttpClient, auth_from_netrc
 from kbootstrap.artifacts.http.failures import DEFAULT_HINT, RequestError, Unavailable, translate_os_errors
 from kbootstrap.artifacts.http.transfer import DownloadTimeouts, fetch
+from kbootstrap.artifacts.release import ReleaseSource
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.model.cluster import Cluster
@@ -28,12 +30,16 @@ def fetch_manifest(name: str, source: ManifestSource, cluster: Cluster, cache: C
         raise ArtifactError(f"{url} is not in the cache", hint=hint)
     settings, server = source_settings(cluster), urlsplit(url)
     login = auth_from_netrc(server.hostname or "")
-    web = HttpClient(settings.proxy, settings.no_proxy, {server.netloc: login} if login else {})
+    web = HttpClient.of(settings, {server.netloc: login} if login else {})
     timeouts = DownloadTimeouts.of(settings)
     with (
         translate_os_errors(url, cache.root),
         cache.work_directory(f"manifest-{name}", timeouts.deadline, lambda: None) as work,
     ):
+        mirror = ReleaseSource(settings)
+        with suppress(Unavailable):  # a mirror need not have users' manifests
+            if (copy := mirror.mirrored(url)) and fetch(copy, work / name, mirror.web, timeouts, _limit_size) == sha256:
+                return cache.add(key, ref, work / name, made_from=copy)
         try:
             actual = fetch(url, work / name, web, timeouts, _limit_size)
         except Unavailable as error:

@@ -6,15 +6,23 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.engine.delivery import serve_artifacts
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Sink
+from kbootstrap.facts.fact import Facts, read_facts
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.objects.images import ImageName
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.planning.artifacts import TEST_IMAGE, architecture_of, fetch_artifacts, release_of
+from kbootstrap.workflows.planning.artifacts import TEST_IMAGE, architecture_of, release_of
+from kbootstrap.workflows.planning.images import ImageChooser
+from kbootstrap.workflows.planning.installed import InstalledArtifacts
 
 IMPORT_SECONDS = 300.0
+_LISTING = ImportedImages("ctr")
+"""With the ctr in PATH, because another tool may have installed containerd."""
 
 Fetch = Callable[[Connection, Sequence[str]], str]
 """Returns the definition of the shell function `fetch DIGEST FILE` for a host."""
@@ -33,7 +41,7 @@ fetch {sha256} "$dir/image.tar"
 
 @dataclass(frozen=True, slots=True)
 class Image:
-    """The image that live checks and probes run. `artifacts` is keyed by node; other nodes pull it themselves."""
+    """The image that live checks and probes run. `artifacts` is keyed by node; the others have it, or pull it."""
 
     reference: str
     artifacts: Mapping[str, Artifact] = field(default_factory=dict)
@@ -56,7 +64,7 @@ class Image:
 
 @contextmanager
 def serve_image(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> Iterator[Image]:
-    """Fetch the test image for each connected node, and serve it for the duration of the context.
+    """Fetch the test image for the nodes that need it from here, and serve it for the duration of the context.
 
     Raises ArtifactError.
     """
@@ -64,24 +72,24 @@ def serve_image(cluster: Cluster, connections: Mapping[str, Connection], emit: S
     release = release_of(cluster)
     reference = release.image_reference(TEST_IMAGE)
     nodes = {node.name: connections[node.name] for node in cluster.nodes if node.name in connections}
-    architectures = {} if settings.images == "registry" else on_all(nodes, _architecture)
-    found = {
-        arch: artifact
-        for arch in sorted(filter(None, set(architectures.values())))
-        for artifact in fetch_artifacts(cluster, release.images(TEST_IMAGE), arch, emit).values()
-    }
-    artifacts = {name: found[arch] for name, arch in architectures.items() if arch and arch in found}
+    probed = {} if settings.images == "registry" else on_all(nodes, _read)
+    facts = {name: found for name, found in probed.items() if found is not None}
+    architectures = {name: architecture_of(name, found[Identity()].arch) for name, found in facts.items()}
+    installed, name = InstalledArtifacts(cluster, nodes, architectures, emit, facts=facts), ImageName.parse(reference)
+    lacking = [node for node, found in facts.items() if reference not in (found[_LISTING] or {})]
+    sources = ImageChooser(installed, {name: release.ref(TEST_IMAGE)}, _LISTING).choose(lacking)[name]
+    artifacts = {node: archive for node, archive in sources.items() if archive}
     if not artifacts:
         yield Image(reference)
         return
     addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
-    with serve_artifacts(list(found.values()), addresses, settings.delivery, settings.servers) as fetch:
+    with serve_artifacts(list(artifacts.values()), addresses, settings.delivery, settings.servers) as fetch:
         yield Image(reference, artifacts, fetch)
 
 
-def _architecture(name: str, connection: Connection) -> str | None:
-    """A node's architecture; None if the node has failed, which must not keep the image from the others."""
+def _read(_name: str, connection: Connection) -> Facts | None:
+    """A node's identity and images; None if the node has failed, which must not keep the image from the others."""
     try:
-        return architecture_of(name, connection.run("uname -m").require().text.strip())
+        return read_facts(connection, (Identity(), _LISTING))
     except KbootstrapError:
         return None

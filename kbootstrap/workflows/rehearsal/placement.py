@@ -6,10 +6,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, ArtifactRef, local_platform
-from kbootstrap.artifacts.obtain import get_artifacts, jobs_for
+from kbootstrap.artifacts.obtain import get_artifacts, get_local_binaries, jobs_for
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.components.binaries import APISERVER, ETCD
 from kbootstrap.errors import ArtifactError, CommandFailed
 from kbootstrap.events import Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.binaries import DeliveredState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
 from kbootstrap.transport.connection import Connection
@@ -44,9 +47,10 @@ def scratch_on(
     cluster: Cluster, host: Connection, wanted: Sequence[ArtifactRef], data_bytes: int, emit: Sink
 ) -> Iterator[Equipped]:
     """Open a scratch environment on a host, with space for `data_bytes`. Raises CommandFailed and ArtifactError."""
-    files = binaries_for_host(cluster, host, wanted, emit)
+    installed = _installed_binaries(host, wanted)
+    files = binaries_for_host(cluster, host, [ref for ref in wanted if ref.name not in installed], emit)
     with host_scratch(host, data_bytes + sum(file.stat().st_size for file in files.values())) as scratch:
-        binaries = {name: scratch.add_file(file) for name, file in files.items()}
+        binaries = installed | {name: scratch.add_file(file) for name, file in files.items()}
         if reason := why_not_runnable(scratch, binaries["etcdutl"]):
             raise CommandFailed(reason, host=host.name, hint=INCONCLUSIVE)
         yield scratch, binaries
@@ -59,8 +63,20 @@ def binaries_for_host(cluster: Cluster, host: Connection, wanted: Sequence[Artif
     return {ref.name: artifact.path for ref, artifact in get_artifacts(wanted, settings, default_cache(), emit).items()}
 
 
+def _installed_binaries(host: Connection, wanted: Sequence[ArtifactRef]) -> dict[str, Path]:
+    """Return the paths of the wanted binaries that a host has, unchanged since their delivery."""
+    states = {
+        ref.name: DeliveredState(one.files(ref.version)[ref])
+        for ref in wanted
+        for one in (ETCD, APISERVER)
+        if ref.name in one.names
+    }
+    seen = read_facts(host, list(states.values()))
+    return {name: Path(fact.path) for name, fact in states.items() if seen[fact].sha256}
+
+
 def _local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[str, Path]:
-    """Fetch binaries for this machine. One that upstream does not publish is used if it is cached, but not built."""
+    """Fetch binaries for this machine. Only `source: build` builds one: a host is likely to have it."""
     system, arch = local_platform()
     unpublished = [ref for ref in wanted if jobs_for([ref], arch, system)[0].download is None]
     try:
@@ -68,7 +84,8 @@ def _local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink)
     except ArtifactError:
         raise NotRunnableHere(f"{', '.join(map(str, unpublished))} is not published for {system}/{arch}") from None
     try:
-        found |= fetch_local_binaries(cluster, [ref for ref in wanted if ref not in found], emit)
+        settings = replace(source_settings(cluster), may_build=False)
+        found |= get_local_binaries([ref for ref in wanted if ref not in found], settings, default_cache(), emit)
     except ArtifactError as error:
         raise NotRunnableHere(error.message) from error
     return {ref.name: path for ref, path in found.items()}

@@ -122,7 +122,8 @@ def _fallback_host(stack: ExitStack, cluster: Cluster, reason: str, emit: Sink) 
         raise CommandFailed(
             f"{reason}, and no control-plane host can be reached to read the backup on",
             output="\n".join(f"{name}: {error.message}" for name, error in failures.items()),
-            hint="run this on a Linux machine; `backup rehearse` can use any host, with --on",
+            hint="run this on a Linux machine, after `kbootstrap artifacts fetch -i INVENTORY`;"
+            " `backup rehearse` can use any host, with --on",
         )
     name, connection = list(connections.items())[-1]
     emit(Note(f"{reason}; rehearsing on {name} instead"))

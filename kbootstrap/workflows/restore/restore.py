@@ -20,7 +20,7 @@ from kbootstrap.components.node.reservations import MARKER, has_marker
 from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.runner import wait_for_check
-from kbootstrap.errors import CommandFailed, PreflightFailed
+from kbootstrap.errors import ArtifactError, CommandFailed, InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
@@ -47,7 +47,7 @@ from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.deletion import delete_nodes
 from kbootstrap.workflows.nodes.remaining import cluster_without
 from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gather_initial_facts
+from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gather_initial_facts, without_applications
 from kbootstrap.workflows.restore.database import backup_volumes, check_snapshot, with_changes
 from kbootstrap.workflows.restore.keys import describe_keys, restored_keys
 from kbootstrap.workflows.restore.planner import plan_restore
@@ -326,10 +326,17 @@ def start_cluster(cluster: Cluster, connections: Mapping[str, Connection], run: 
 
 
 def _run_playbook(name: str, cluster: Cluster, connections: Mapping[str, Connection], run: Run) -> None:
-    looks = gather_initial_facts(cluster, connections)
-    execute_plan(
-        cluster, connections, build_plan(cluster, connections, looks, builtin_playbook(name), Path(), run.emit), run
-    )
+    """Run a playbook. The control plane is stopped, so it goes on without charts or manifests that are unavailable."""
+    looks, playbook = gather_initial_facts(cluster, connections), builtin_playbook(name)
+    try:
+        plan_ctx = build_plan(cluster, connections, looks, playbook, Path(), run.emit)
+    except (ArtifactError, CommandFailed, InvalidInput) as error:
+        plan_ctx = build_plan(cluster, connections, looks, without_applications(playbook), Path(), run.emit)
+        problems = error.problems if isinstance(error, InvalidInput) else ()
+        cause = "; ".join(problem.message for problem in problems) or error.message
+        text = f"add-ons, charts and manifests stay as etcd has them until the next `kbootstrap up`: {cause}"
+        run.emit(Note(text, level="warning"))
+    execute_plan(cluster, connections, plan_ctx, run)
 
 
 def delete_leader_leases(

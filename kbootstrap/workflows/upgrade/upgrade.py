@@ -191,7 +191,7 @@ def _prepare(hosts: Targets, options: UpgradeOptions, emit: Sink) -> tuple[Rollo
     if not options.drain and path.origin.series != path.target.series:
         emit(Note(NO_DRAIN_WARNING, level="warning"))
     target = replace(cluster, kubernetes=path.target, inventory=text_with_version(cluster.inventory, path.target))
-    plan_ctx = build_plan(target, changing, looks, builtin_playbook(path.playbook), Path(), emit)
+    plan_ctx = build_plan(target, changing, looks, builtin_playbook(path.playbook), Path(), emit, peers=connections)
     versions = {**versions, **_absent_versions(hosts, seen)}
     skipped = {
         host.name: min({*versions.get(host.name, {}).values()} - {path.target}, default=None)

@@ -24,7 +24,6 @@ def settings(publisher: Publisher) -> SourceSettings:
     return SourceSettings(
         origin=Origin.RELEASE,
         mirror=publisher.address,
-        probe_timeout=5.0,
         stall_timeout=20.0,
         download_deadline=60.0,
         retry_pause=0.0,

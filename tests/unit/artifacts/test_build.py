@@ -17,12 +17,12 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.go.module import GoModule, Replacement, copy_patched, wrapper_go_mod
 from kbootstrap.artifacts.go.toolchain import find_go
-from kbootstrap.artifacts.http.failures import Unavailable
+from kbootstrap.artifacts.http.failures import RequestError, Unavailable
+from kbootstrap.artifacts.http.registry import RegistryClient
 from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.recipes import Image
-from kbootstrap.artifacts.release import ReleaseSource
 from kbootstrap.artifacts.source import ArtifactJob, Origin, SourceSettings
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
@@ -32,7 +32,7 @@ from tests.unit.artifacts.fake_go import FakeGo
 
 pytestmark = pytest.mark.slow
 
-BUILD = SourceSettings(origin=Origin.BUILD, probe_timeout=5.0, lock_deadline=60.0)
+BUILD = SourceSettings(origin=Origin.BUILD, lock_deadline=60.0, retry_pause=0)
 KUBELET = ArtifactRef("kubelet", "1.36.4")
 KUBECTL = ArtifactRef("kubectl", "1.36.4")
 COREDNS = ArtifactRef("coredns", "1.14.7", ArtifactKind.IMAGE)
@@ -195,19 +195,16 @@ def test_a_served_image_is_pulled_or_else_built(
             raise Unavailable("it is not there")
         target.write_text(f"{reference}, pulled by {json.loads(crane.read_text())['name']}")
 
-    monkeypatch.setattr(ReleaseSource, "registry_responds", lambda *_: answers)
-    monkeypatch.setattr("kbootstrap.artifacts.images.pull.pull", pull)
-    found = get_artifacts([COREDNS], replace(BUILD, origin=origin, images="depot", mirror="http://127.0.0.1:1"), cache)
+    def require_manifest(_client) -> None:
+        if not answers:
+            raise RequestError("no route")
+
+    monkeypatch.setattr(RegistryClient, "require_manifest", require_manifest)
+    monkeypatch.setattr("kbootstrap.artifacts.images.pull._run_crane", pull)
+    found = get_artifacts([COREDNS], replace(BUILD, origin=origin, mirror="http://127.0.0.1:1"), cache)
     assert found[COREDNS].reference == "registry.k8s.io/coredns/coredns:v1.14.7"
     assert found[COREDNS].path.read_bytes().endswith(b", pulled by crane") == pulled
     assert any("coredns" in call for call in go.calls("build")) != pulled
-
-
-def test_an_image_that_hosts_pull_is_not_built(go: FakeGo, cache: Cache) -> None:
-    assert get_artifacts([COREDNS], replace(BUILD, images="registry"), cache) == {}
-    assert go.calls("build") == []
-    get_artifacts([COREDNS], BUILD, cache)
-    assert get_artifacts([COREDNS], replace(BUILD, images="registry"), cache) == {}
 
 
 def test_alertmanagers_image_has_this_machines_cas_and_no_key(

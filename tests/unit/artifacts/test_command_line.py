@@ -1,11 +1,14 @@
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import typer
 from typer.testing import CliRunner
 
 from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.http.failures import Unavailable
+from kbootstrap.artifacts.images.pull import PullSource
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.cli.commands.artifacts import register
 from kbootstrap.errors import ArtifactError, InvalidInput
@@ -35,6 +38,27 @@ def test_fetch_then_list(publisher: Publisher) -> None:
     assert (row["name"], row["version"], row["kind"], row["sound"]) == ("kubelet", "1.36.4", "binary", True)
     assert Path(row["path"]).read_bytes() == b"kubelet"
     assert "kubelet" in run("list")
+
+
+def test_fetch_uses_the_versions_and_the_mirror_of_an_inventory(publisher: Publisher, tmp_path: Path) -> None:
+    publisher.publish(f"{KUBERNETES}/kubelet", b"kubelet")
+    (tmp_path / "inventory.yml").write_text(
+        "apiVersion: kbootstrap/v1\ncluster: {name: one, kubernetes: 1.36.4}\n"
+        f"artifacts: {{source: release, mirror: '{publisher.address}'}}\n"
+        "hosts: {cp1: {address: 198.18.0.11, roles: [control-plane, worker]}}\n"
+    )
+    assert "Kubernetes 1.36.4: 1 artifact," in run("fetch", "kubelet", "-i", str(tmp_path / "inventory.yml"))
+
+
+def test_release_leaves_unavailable_images_to_the_hosts(publisher: Publisher, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(PullSource, "provide", Mock(side_effect=Unavailable("no route")))
+    assert "1 images are pulled by the hosts" in fetch_kubelet(publisher, "pause")
+
+
+def test_an_invalid_registry_mirror_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("KBOOTSTRAP_REGISTRY_MIRROR", "ftp://mirror")
+    with pytest.raises(InvalidInput, match="registry mirror's URL"):
+        run("fetch", "--source=cache")
 
 
 def test_verify_finds_damage(publisher: Publisher) -> None:

@@ -3,6 +3,7 @@ import hashlib
 import io
 import json
 import re
+import socket
 import zipfile
 from collections.abc import Callable
 from dataclasses import replace
@@ -240,7 +241,8 @@ def test_the_reason_for_not_downloading_is_reported(
         get_artifacts(
             [KUBELET], replace(settings, origin=Origin.AUTO, mirror="http://127.0.0.1:1"), cache, events.append
         )
-    assert Note("no downloads: 127.0.0.1:1: Connection refused") in events
+    [note] = [event for event in events if isinstance(event, Note)]
+    assert note.text.endswith("127.0.0.1:1: Connection refused; building kubernetes 1.36.4 instead")
 
 
 def test_a_missing_file_is_not_retried(publisher: Publisher, settings: SourceSettings, cache: Cache) -> None:
@@ -292,9 +294,26 @@ def test_a_full_disk_matches_no_proxy(
     assert "XDG_CACHE_HOME" in (caught.value.hint or "")
 
 
-def test_images_are_left_to_the_hosts(settings: SourceSettings, cache: Cache, kubelet: str) -> None:
-    pause = ArtifactRef("pause", "3.10.2", ArtifactKind.IMAGE)
-    assert set(get_artifacts([KUBELET, pause], settings, cache)) == {KUBELET}
+@pytest.mark.slow
+def test_a_slow_server_is_not_taken_for_a_missing_network(
+    publisher: Publisher, settings: SourceSettings, cache: Cache, kubelet: str
+) -> None:
+    def late(request, content, over) -> None:
+        over.wait(2.5)
+        whole(request, content, over)
+
+    publisher.misbehaving[f"{kubelet}.sha256"] = in_turn(failing(1), late)
+    auto = replace(settings, origin=Origin.AUTO, may_build=False, connect_timeout=0.1, stall_timeout=1).scaled(10)
+    assert get_artifacts([KUBELET], auto, cache)[KUBELET].origin == f"downloaded from {publisher.address}"
+
+
+def test_a_connection_that_is_never_established_has_the_shorter_timeout(settings: SourceSettings, cache: Cache) -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        pytest.raises(Unavailable, match=r"no connection within 0\.1 s"),
+    ):
+        mirror = f"https://127.0.0.1:{server.getsockname()[1]}"
+        get_artifacts([KUBELET], replace(settings, mirror=mirror, connect_timeout=0.1), cache)
 
 
 def test_origin_cache_downloads_nothing(

@@ -12,15 +12,19 @@ from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.artifacts.store.cache import Cache
-from kbootstrap.components.node.images import ImportedImage, UnpinUnusedImages, images
+from kbootstrap.components.node.images import ImportedImage, ImportedImages, UnpinUnusedImages, images
 from kbootstrap.events import ignore
+from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.workflows.bundles import create
 from kbootstrap.workflows.planning.addon_images import addon_images
 from kbootstrap.workflows.planning.helm import Helm
+from kbootstrap.workflows.planning.images import ImageChooser
+from kbootstrap.workflows.planning.installed import InstalledArtifacts
 from tests.golden import contexts
 from tests.image_registry import ImageRegistry
+from tests.local_host import LocalConnection
 from tests.unit.contracts.cached import program
 
 PARTS = ("controller", "acmesolver", "startupapicheck")
@@ -45,7 +49,7 @@ def helm(tmp_path: Path) -> Helm:
 @pytest.fixture
 def registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ImageRegistry]:
     crane = program("crane")
-    monkeypatch.setattr("kbootstrap.workflows.planning.addon_images.local_crane", lambda *_: crane)
+    monkeypatch.setattr("kbootstrap.workflows.planning.images.local_crane", lambda *_: crane)
     (tmp_path / "binary").write_text("binary")
     archive = tmp_path / "image.tar"
     write_image(archive, tmp_path / "binary", "any:1", Image(repository="any"), name="any", arch="amd64")
@@ -70,6 +74,14 @@ def cluster(**artifacts: str) -> Cluster:
     return contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"addons": {"cert-manager": {}}, "artifacts": artifacts})
 
 
+def chosen(wanted: Cluster, helm: Helm, cache: Cache, emit=ignore) -> dict[str, Artifact | None]:
+    """The source of each image on a new node, whose probes run on this machine."""
+    facts = {"w1": Facts({ImportedImages(): {}})}
+    hosts = InstalledArtifacts(wanted, {"w1": LocalConnection()}, {"w1": "amd64"}, emit, cache, facts)
+    sources = ImageChooser(hosts, dict.fromkeys(addon_images(wanted, helm, cache))).choose(["w1"])
+    return {str(name): nodes["w1"] for name, nodes in sources.items() if nodes}
+
+
 def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
     helm: Helm, cache: Cache, registry: ImageRegistry, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -83,7 +95,7 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
 
     registry.asked.clear()
     offline = cluster(source="cache", images="depot")
-    found = addon_images(offline, helm, "amd64", cache, ignore)
+    found = chosen(offline, helm, cache)
     assert registry.asked == []
     for image in found.values():
         with tarfile.open(image.path) as archive:
@@ -91,7 +103,7 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
             assert manifest is not None
             assert json.load(manifest)[0]["RepoTags"] == [image.reference]
     ctx = contexts.ctx(offline, offline.nodes[0].name)
-    *imported, others = images(replace(ctx, artifacts={**ctx.artifacts, **found}))
+    *imported, others = images(replace(ctx, artifacts={**ctx.artifacts, **found}, chart_images=tuple(found)))
     assert references < {step.reference for step in imported if isinstance(step, ImportedImage)}
     assert isinstance(others, UnpinUnusedImages)
     assert f"{registry.host}/acmesolver" in others.wanted
@@ -99,16 +111,17 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
 
 def test_an_earlier_bundle_without_the_images_still_works(helm: Helm, cache: Cache) -> None:
     notes = []
-    assert addon_images(cluster(source="cache", images="depot"), helm, "amd64", cache, notes.append) == {}
-    [note] = notes
+    assert chosen(cluster(source="cache", images="depot"), helm, cache, notes.append) == {}
+    [note] = [note for note in notes if "acmesolver:v1" in note.text]
     assert note.level == "warning"
-    assert "acmesolver:v1" in note.text
     assert "bundle create" in note.text
 
 
-def test_nodes_pull_the_images_by_default(helm: Helm, cache: Cache, registry: ImageRegistry) -> None:
-    assert addon_images(cluster(), helm, "amd64", cache, ignore) == {}
-    assert registry.asked == []
-    sent = addon_images(cluster(images="depot"), helm, "amd64", cache, ignore)
-    assert addon_images(cluster(), helm, "amd64", cache, ignore) == sent
-    assert addon_images(cluster(images="registry"), helm, "amd64", cache, ignore) == {}
+def test_nodes_pull_the_images_unless_they_are_cached(helm: Helm, cache: Cache, registry: ImageRegistry) -> None:
+    settings = {"addons": {"cert-manager": {}}, "containerd": {"registries": {registry.host: {"insecure": True}}}}
+    reaching = contexts.cluster(cluster().hosts, settings)
+    assert list(chosen(reaching, helm, cache).values()) == [None] * len(PARTS)
+    assert not [request for request in registry.asked if "/blobs/" in request.path]
+    sent = chosen(cluster(images="depot"), helm, cache)
+    assert chosen(reaching, helm, cache) == sent
+    assert chosen(cluster(images="registry"), helm, cache) == {}

@@ -50,7 +50,7 @@ def test_changes_fail_if_the_listing_fails_again(tmp_path: Path, index: int) -> 
 def test_only_a_missing_image_is_imported(tmp_path: Path, present: bool) -> None:
     step = STEPS[0]
     assert isinstance(step, ImportedImage)
-    result = run(planned(0), tmp_path, f"echo {step.reference} m {LABELS}{step.artifact.sha256 if present else 'old'}")
+    result = run(planned(0), tmp_path, f"echo {step.reference}{'' if present else '0'} m {LABELS}of-any-origin")
     assert result.returncode == 0
     assert (b"import --local" in result.stderr) is not present
 

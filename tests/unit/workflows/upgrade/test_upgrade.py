@@ -122,6 +122,7 @@ class World:
         playbook: Playbook,
         _directory: Path,
         _emit: object,
+        peers: object,
     ) -> PlanContext:
         self.planned.append(cluster)
         tasks = tuple(

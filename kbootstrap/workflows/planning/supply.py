@@ -1,0 +1,58 @@
+"""Choose and fetch all that a plan may deliver to the hosts: binaries, images and packages."""
+
+from collections.abc import Mapping, Sequence
+
+from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.components.binaries import Binaries
+from kbootstrap.components.host.packages import missing_packages
+from kbootstrap.components.node.images import NODE_IMAGES, ImportedImages
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.binaries import DeliveredState
+from kbootstrap.model.objects.images import ImageName
+from kbootstrap.model.sections.addons import images as images_of_addons
+from kbootstrap.workflows.planning.artifacts import (
+    ClusterArtifacts,
+    addon_secrets,
+    cluster_proxy,
+    fetch_host_packages,
+    read_daemon_files,
+    read_inventory_files,
+    release_of,
+)
+from kbootstrap.workflows.planning.binaries import binaries_of, choose_binaries, files_of
+from kbootstrap.workflows.planning.images import ImageChooser
+from kbootstrap.workflows.planning.installed import InstalledArtifacts
+
+
+def fetch_cluster_artifacts(
+    hosts: InstalledArtifacts,
+    facts: Mapping[str, Facts],
+    targets: Sequence[str],
+    tools: Sequence[Binaries] = (),
+    chart_images: Sequence[ImageName] = (),
+) -> ClusterArtifacts:
+    """Return the artifacts of the hosts in `targets`, with all that they lack in the cache. Raises ArtifactError.
+
+    `tools` are further binaries for the first control-plane host.
+    """
+    cluster, release = hosts.cluster, release_of(hosts.cluster)
+    local_files, secrets = read_inventory_files(cluster) | read_daemon_files(cluster), addon_secrets(cluster)
+    files = {name: files_of(binaries_of(cluster, cluster.host(name)), release) for name in targets}
+    if cluster.first_control_plane.name in files:
+        files[cluster.first_control_plane.name] |= files_of(tools, release)
+    hosts.read({name: (*map(DeliveredState, own.values()), ImportedImages()) for name, own in files.items()})
+    artifacts = choose_binaries(hosts, files)
+    wanted: dict[ImageName, ArtifactRef | None] = dict.fromkeys(chart_images)
+    for name in (*NODE_IMAGES, *images_of_addons(cluster.settings.addons)):
+        wanted[ImageName.parse(release.image_reference(name))] = release.ref(name)
+    pulls: dict[str, set[str]] = {name: set() for name in targets if cluster.host(name).is_node}
+    for image, sources in ImageChooser(hosts, wanted).choose(list(pulls)).items():
+        for node, archive in sources.items():
+            if archive is None:
+                pulls[node].add(str(image))
+            else:
+                artifacts[node][ref.name if (ref := wanted[image]) else str(image)] = archive
+    missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
+    connections = {name: hosts.connections[name] for name in targets}
+    packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit)
+    return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), secrets, pulls=pulls)
