@@ -56,7 +56,7 @@ from kbootstrap.workflows.planning.manifests import load_user_objects
 from kbootstrap.workflows.planning.order import RECORDED_ORDER, in_recorded_order
 from kbootstrap.workflows.planning.registry_images import user_images
 from kbootstrap.workflows.planning.rollouts import batch_groups, with_batch_settings
-from kbootstrap.workflows.planning.supply import fetch_cluster_artifacts
+from kbootstrap.workflows.planning.supply import cache_test_image, fetch_cluster_artifacts
 from kbootstrap.workflows.planning.user_steps import to_step
 
 
@@ -173,6 +173,8 @@ def build_plan(
     tools = [*([HELM] if charts else []), *([CRANE] if has_images and REGISTRY_IMAGES in components else [])]
     artifacts = fetch_cluster_artifacts(installed, facts, list(connections), tools, chart_images or ())
     of_nodes = sorted({architectures[name] for name in connections if cluster.host(name).is_node})
+    for arch in of_nodes if existing is None else ():
+        cache_test_image(installed, arch)
     if has_images and of_nodes and REGISTRY_IMAGES in components:
         sent = [artifact.reference for artifact in artifacts.all if artifact.reference]
         sent += chain.from_iterable(artifacts.pulls.values())

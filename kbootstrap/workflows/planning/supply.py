@@ -1,16 +1,22 @@
 """Choose and fetch all that a plan may deliver to the hosts: binaries, images and packages."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.obtain import get_artifacts
+from kbootstrap.artifacts.source import Origin
 from kbootstrap.components.binaries import Binaries
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.components.node.images import NODE_IMAGES, ImportedImages
+from kbootstrap.errors import ArtifactError
+from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.binaries import DeliveredState
 from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.sections.addons import images as images_of_addons
 from kbootstrap.workflows.planning.artifacts import (
+    TEST_IMAGE,
     ClusterArtifacts,
     addon_secrets,
     cluster_proxy,
@@ -56,3 +62,13 @@ def fetch_cluster_artifacts(
     connections = {name: hosts.connections[name] for name in targets}
     packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit)
     return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), secrets, pulls=pulls)
+
+
+def cache_test_image(hosts: InstalledArtifacts, arch: str) -> None:
+    """Pull the image of `verify` and the probes while a cluster is installed: the network may be gone by their run."""
+    settings = replace(hosts.settings(arch), may_build=False)
+    if settings.origin in (Origin.AUTO, Origin.RELEASE) and hosts.cluster.settings.artifacts.images != "registry":
+        try:
+            get_artifacts(release_of(hosts.cluster).images(TEST_IMAGE), settings, hosts.cache, hosts.emit)
+        except ArtifactError as error:
+            hosts.emit(Note(f"`verify` and probes will fetch their image when they first run: {error.message}"))

@@ -228,6 +228,13 @@ def test_an_architecture_gets_only_what_its_hosts_run(site):
     assert not {"kube-apiserver", "etcd", "kubectl"} & site.chosen.artifacts["w1"].keys()
 
 
+@pytest.mark.parametrize(("available", "cached"), [("pull", ["agnhost"]), ("build", [])])
+def test_the_test_image_is_pulled_ahead_but_never_built_or_required(site, available, cached):
+    site.available = {available}
+    supply.cache_test_image(installed.InstalledArtifacts(CLUSTER, {}, {}, site.events.append, site.cache), "amd64")
+    assert [one.artifact.ref.name for one in site.cache.contents()] == cached
+
+
 def test_an_unsupported_architecture_is_named():
     with pytest.raises(ArtifactError, match=r"w1: .* riscv64"):
         architecture_of("w1", "riscv64")
