@@ -1,16 +1,15 @@
 """Runs the local apt on behalf of other hosts: with this machine's sources and a private state, installing nothing."""
 
 import os
-import platform
 import re
 import shutil
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import Architecture, local_platform
 from kbootstrap.artifacts.deb.repositories import sources_list_line
+from kbootstrap.artifacts.deb.sources import all_sources, distribution_sources
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.errors import ArtifactError
 
@@ -50,7 +49,7 @@ class Apt:
 
     `status` is a file like `/var/lib/dpkg/status` that lists the packages considered installed. `environment` sets the
     HTTP proxy, unless apt's own configuration has one. `repositories` are directories to use instead of this machine's
-    package sources.
+    package sources. Of these, only the distribution's are used, unless `third_party` is set.
     """
 
     home: Path
@@ -59,6 +58,7 @@ class Apt:
     status: Path
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
     repositories: tuple[Path, ...] = ()
+    third_party: bool = False
 
     def resolve(self, names: Sequence[str], installed: Mapping[str, str], status: str | None = None) -> list[Deb]:
         """Update the package lists, and return the packages required to install `names`, in installation order.
@@ -104,14 +104,9 @@ class Apt:
         if self.repositories:
             (parts / "loaded.list").write_text("".join(map(sources_list_line, self.repositories)), encoding="utf-8")
             return
-        own = read_os_release().get("VERSION_CODENAME", "")
-        configured = Path("/etc/apt")
-        files = [configured / "sources.list", *(configured / "sources.list.d").glob("*")]
-        for file in files:
-            if file.suffix in {".list", ".sources"} and file.is_file():
-                text = file.read_text(encoding="utf-8")
-                changed = re.sub(rf"\b{re.escape(own)}\b", self.suite, text) if own else text
-                (parts / file.name).write_text(for_architecture(changed, self.arch), encoding="utf-8")
+        own = "" if self.third_party else distribution_sources(self.suite, self.arch)
+        for name, text in ({"distribution.sources": own} if own else all_sources(self.suite)).items():
+            (parts / name).write_text(for_architecture(text, self.arch), encoding="utf-8")
 
     @property
     def options(self) -> list[str]:
@@ -159,13 +154,6 @@ def for_architecture(sources: str, arch: str) -> str:
     if arch == Architecture.AMD64:
         return _UBUNTU_PORTS.sub("http://archive.ubuntu.com/ubuntu", sources)
     return _UBUNTU_ARCHIVE.sub("http://ports.ubuntu.com/ubuntu-ports", sources)
-
-
-def read_os_release() -> Mapping[str, str]:
-    """This machine's os-release(5) fields; empty if the file is missing."""
-    with suppress(OSError):
-        return platform.freedesktop_os_release()
-    return {}
 
 
 def _with_version(stanza: str, versions: Mapping[str, str]) -> str:

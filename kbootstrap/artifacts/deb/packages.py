@@ -67,7 +67,8 @@ def fetch_packages(
                 resolved = collect_debs(apt, debs, cache, work)
                 break
             except ArtifactError as error:
-                failures.append(error)
+                if not apt.third_party:  # the next one fails too, unless a third party was the cause
+                    failures.append(error)
         else:
             if found is None:
                 raise failures[0]
@@ -86,16 +87,17 @@ def private_apts(
 ) -> Iterator[tuple[list[Apt], Path]]:
     """Yield the apts to try for hosts of a release, and an empty directory. One process at a time gets them.
 
-    They are that of this machine's sources and, if bundles are loaded, theirs, which comes first if `offline`.
+    They use all of this machine's sources; only the distribution's, in case another one is broken or has conflicting
+    packages; and the loaded bundles, which come first if `offline`.
     """
     subject = f"packages-{release}-{arch}"
     with cache.work_directory(subject, _LOCK_DEADLINE, lambda: emit(Progress(subject, 0, None, "steps"))) as work:
         home = cache.root / "apt" / f"{release}-{arch}"
         own = Apt(home, release, arch, work / "status", environment)
-        candidates = [own]
+        candidates = [replace(own, third_party=True), own]
         if repositories := loaded_repositories(cache.root, release, arch):
             bundled = replace(own, home=home.with_name(f"{home.name}-loaded"), repositories=repositories)
-            candidates = [bundled, own] if offline else [own, bundled]
+            candidates = [bundled, *candidates] if offline else [*candidates, bundled]
         yield candidates, work
     emit(Progress(subject, 1, 1, "steps"))
 

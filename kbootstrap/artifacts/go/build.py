@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import MACHINES, local_platform
-from kbootstrap.artifacts.deb.apt import Apt, Deb, read_os_release
+from kbootstrap.artifacts.deb.apt import Apt, Deb
+from kbootstrap.artifacts.deb.sources import read_os_release
 from kbootstrap.artifacts.go.module import (
     GoCommand,
     GoModule,

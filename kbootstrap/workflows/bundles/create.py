@@ -16,9 +16,9 @@ from kbootstrap.artifacts.bundles.sbom import render_sbom
 from kbootstrap.artifacts.bundles.wheels import NAME, collect_wheels
 from kbootstrap.artifacts.bundles.writing import write_bundle
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.deb.apt import read_os_release
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.deb.repositories import PACKAGES, file_name, package_index, repository_path
+from kbootstrap.artifacts.deb.sources import read_os_release
 from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.host.packages import ALL

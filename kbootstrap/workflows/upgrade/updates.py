@@ -118,7 +118,8 @@ class UpdateFinder:
             if not others:
                 error.hint = "fix this machine's package sources (`apt-get update`), or load a bundle"
                 raise
-            self.emit(Note(str(error), level="warning"))
+            instead = "; trying without third-party sources" if first.third_party else ""
+            self.emit(Note(f"{error}{instead}", level="warning"))
             return self._first_refreshed(others)
         if first.repositories and self.security_only:
             message = "the updates come from bundles, which do not say which of them are security updates"
