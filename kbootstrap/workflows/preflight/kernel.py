@@ -32,7 +32,8 @@ FIRST_CONTAINERD_WITH_STACKING = Version(2, 3, 8)
 READS_KERNEL_LOG = Succeeds("true </dev/kmsg")
 IN_INITIAL_USER_NAMESPACE = Succeeds("[ ! -e /proc/self/uid_map ] || grep -qw 4294967295 /proc/self/uid_map")
 SETS_CONNTRACK_MAX = Succeeds(f"[ ! -e {proc_path(CONNTRACK_MAX)} ] || [ -w {proc_path(CONNTRACK_MAX)} ]")
-HAS_PLAIN_LABELS = Succeeds(f"! grep -qsx 1 {proc_path(STACKING)}")
+HAS_PLAIN_LABELS = Succeeds(f"! grep -qsx 1 {proc_path(STACKING)} || [ ! -d /sys/kernel/security/apparmor ]")
+"""Also true in a container that cannot load profiles, such as a lab host."""
 
 
 def can_have(key: str, value: str) -> Succeeds:

@@ -13,7 +13,7 @@ from kbootstrap.model.cluster import Cluster, Host, has_application_proxy
 from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.workflows.preflight.distro import release_number
 from kbootstrap.workflows.preflight.finding import PreflightFinding
-from kbootstrap.workflows.preflight.software import IS_MANAGED
+from kbootstrap.workflows.preflight.software import IN_CONTAINER, IS_MANAGED
 
 FIRST_UBUNTU_WITH_EDGE = (24, 4)
 """The first Ubuntu release whose Nginx has `ssl_reject_handshake` (1.19.4). Ubuntu 22.04 has 1.18."""
@@ -54,6 +54,8 @@ _LOADED = {
 }
 """Commands that detect a loaded module, even in a container. For other modules, a container relies on the
 underlying kernel to load them on demand."""
+_BRIDGE_FILTER = "br_netfilter"
+"""The kernel never loads this module on demand, and `up` loads none in a container."""
 _WITHOUT_IPVS = ", or set kube_proxy: {mode: nftables}"
 _WITHOUT_LVS = ", or remove load_balancer: {lvs: …}: Nginx also works without it"
 _WITHOUT_TUNNEL = ", or use a method other than tunnel in load_balancer: {lvs: …}"
@@ -61,7 +63,7 @@ _WITHOUT_TUNNEL = ", or use a method other than tunnel in load_balancer: {lvs: �
 
 def machine_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `check_machine` needs in addition to the host's identity."""
-    return [*(_module_guard(name) for name in modules(cluster, host)), SwapAtBoot(), IS_MANAGED]
+    return [*(_module_guard(name) for name in modules(cluster, host)), SwapAtBoot(), IS_MANAGED, IN_CONTAINER]
 
 
 def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
@@ -73,7 +75,15 @@ def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
     yield from _missing_modules(cluster, host, facts)
     yield from _cgroup(cluster, host, identity)
     yield from _resources(cluster, host, identity)
-    if host.is_node and cluster.settings_for(host).host.swap == "refuse":
+    swap = cluster.settings_for(host).host.swap
+    if facts[IN_CONTAINER] and identity.swap_bytes and (swap == "disable" or (swap == "refuse" and host.is_node)):
+        yield PreflightFinding(
+            host.name,
+            "resources",
+            f"is a container, and the machine that runs it has swap enabled ({identity.swap_bytes / 1e6:.0f} MB)",
+            "set host: {swap: allow}",
+        )
+    elif host.is_node and swap == "refuse":
         yield from _swap(host, identity, facts)
 
 
@@ -121,11 +131,22 @@ def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Pr
 
 def _module_guard(name: str) -> Succeeds:
     loaded = _LOADED.get(name, "systemd-detect-virt --quiet --container")
+    if name == _BRIDGE_FILTER:
+        return Succeeds(f"{loaded} || {{ ! {IN_CONTAINER.command} && modprobe --dry-run --quiet {name}; }}")
     return Succeeds(f"{loaded} || [ -d /sys/module/{name} ] || modprobe --dry-run --quiet {name}")
 
 
 def _missing_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
     missing = [name for name in modules(cluster, host) if not facts[_module_guard(name)]]
+    if _BRIDGE_FILTER in missing and facts[IN_CONTAINER]:
+        missing.remove(_BRIDGE_FILTER)
+        yield PreflightFinding(
+            host.name,
+            "system",
+            f"is a container, and {_BRIDGE_FILTER} is not loaded: Services fail between the pods of one node",
+            f"on the machine that runs the container: modprobe {_BRIDGE_FILTER}, and list it in /etc/modules",
+            fatal=not facts[IS_MANAGED],
+        )
     if missing and distro_of(facts[Identity()]).install_modules_script():
         hint = "`up` installs the package with the running kernel's extra modules"
         yield PreflightFinding(host.name, "system", f"its kernel has no {', '.join(missing)} yet", hint, fatal=False)

@@ -69,5 +69,8 @@ def test_stacked_apparmor_labels(containerd: str, sysctls: dict[str, str], warns
 def test_reading_whether_labels_are_stacked(tmp_path: Path, value: str | None, plain: bool) -> None:
     if value is not None:
         (tmp_path / "apparmor_restrict_unprivileged_unconfined").write_text(value)
-    fact = Succeeds(kernel.HAS_PLAIN_LABELS.command.replace("/proc/sys/kernel", str(tmp_path)))
+    command = kernel.HAS_PLAIN_LABELS.command.replace("/proc/sys/kernel", str(tmp_path))
+    fact = Succeeds(command.replace("/sys/kernel/security", str(tmp_path)))
+    assert read_here(fact)[fact], "a container that cannot load profiles"
+    (tmp_path / "apparmor").mkdir()
     assert read_here(fact)[fact] is plain

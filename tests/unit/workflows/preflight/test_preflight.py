@@ -28,6 +28,7 @@ from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubele
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
 from kbootstrap.workflows.preflight.clocks import Clock, consensus
 from kbootstrap.workflows.preflight.disks import REQUIREMENTS
+from kbootstrap.workflows.preflight.machine import _module_guard, check_machine
 from kbootstrap.workflows.preflight.network import check_network, network_facts
 from kbootstrap.workflows.preflight.software import (
     AT_BOOT,
@@ -39,7 +40,7 @@ from kbootstrap.workflows.preflight.software import (
     STATIC_PODS,
 )
 from tests.golden.contexts import TOPOLOGIES
-from tests.local_host import shell
+from tests.local_host import read_here, shell
 from tests.unit.workflows.looks import (
     FREE_SPACE,
     GB,
@@ -135,6 +136,25 @@ def test_swap_that_comes_back_with_the_next_boot() -> None:
     assert len(warnings_of("w1", later | {IS_MANAGED: True})) == 1
     ctx = cluster(Settings(host=HostPreparation(swap="disable")))
     assert findings(ctx, initial_facts(ctx, w1=host_facts(ctx, "w1", later))) == []
+
+
+@pytest.mark.parametrize(("swap", "refused"), [("refuse", True), ("disable", True), ("allow", False)])
+def test_a_container_is_never_told_to_turn_off_the_machines_swap(swap: Any, refused: bool) -> None:
+    ctx = cluster(Settings(host=HostPreparation(swap=swap)))
+    found = check_machine(ctx, ctx.host("w1"), host_facts(ctx, "w1", {IN_CONTAINER: True}, swap_bytes=GB).facts)
+    assert [(one.hint, one.fatal) for one in found] == [("set host: {swap: allow}", True)] * refused
+
+
+def test_a_container_needs_br_netfilter_loaded(tmp_path: Path) -> None:
+    guard = _module_guard("br_netfilter")
+    command = guard.command.replace("/proc/sys/net", str(tmp_path)).replace("/run/systemd", str(tmp_path))
+    local = Succeeds(command.replace("modprobe", "true"))
+    for created, passes in (("nothing", True), ("container", False), ("bridge", True)):
+        (tmp_path / created).mkdir()
+        assert read_here(local)[local] is passes
+    [problem] = errors_of("w1", {guard: False, IN_CONTAINER: True})
+    assert "on the machine that runs the container: modprobe br_netfilter" in (problem.hint or "")
+    assert errors_of("w1", {guard: False, IN_CONTAINER: True, IS_MANAGED: True}) == []
 
 
 def test_settings_that_make_a_machine_pass() -> None:
