@@ -24,6 +24,8 @@ etcd: {environment: {GOGC: "400"}}
 kube_apiserver: {environment: {GOGC: "400"}}
 systemd: {limit_nofile: 16384}                       # below the machine's hard limit
 artifacts: {versions: {containerd: 2.3.7}}           # the version that the tests build and run
+host:
+  swap: allow                                        # containers see the machine's swap
 power:
   turn_off: kbootstrap lab power-off {host} --name lab
   turn_on: kbootstrap lab power-on {host} --name lab

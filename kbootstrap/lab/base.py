@@ -3,14 +3,15 @@
 import fcntl
 import hashlib
 import platform
-import re
+import shlex
 import shutil
-from collections.abc import Iterable
 from dataclasses import dataclass, field
 from importlib.resources import as_file, files
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from kbootstrap.artifacts.artifact import local_platform
+from kbootstrap.artifacts.deb import sources
 from kbootstrap.errors import LabError
 from kbootstrap.events import Note, Sink
 from kbootstrap.lab.command import run
@@ -20,6 +21,8 @@ PACKAGES = ("systemd", "systemd-sysv", "iproute2", "nftables", "procps", "kmod",
 
 _EXCLUDED = ("/usr/share/doc/*", "/usr/share/man/*", "/usr/share/locale/*")
 _BUILD_SECONDS = 1800
+_ERROR_LINES = 20
+_REMOVE_SOURCES = 'rm -f "$1"/etc/apt/sources.list.d/*.sources'
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,16 +50,27 @@ def ensure_root(cache: Path, recipe: Recipe, emit: Sink, release: str | None = N
     A build takes 20 s, or 60 s with a kernel; several minutes for arm64.
     """
     suite = release or _own_release()
-    digest = hashlib.sha256(repr((suite, platform.machine(), PACKAGES, _EXCLUDED, _common_script(), recipe)).encode())
-    base = cache / f"{recipe.name}-{digest.hexdigest()[:16]}"
+    base = _path(cache, recipe, suite)
     if not base.exists():
         cache.mkdir(parents=True, exist_ok=True)
         _build(base, suite, recipe, emit)
     return base
 
 
+def require_sources(cache: Path, recipe: Recipe, release: str | None) -> None:
+    """Raise `LabError` if a base root file system is not in `cache` and this machine has no sources to build it."""
+    suite = release or _own_release()
+    if not _path(cache, recipe, suite).exists():
+        apt_sources(suite)
+
+
+def _path(cache: Path, recipe: Recipe, suite: str) -> Path:
+    digest = hashlib.sha256(repr((suite, platform.machine(), PACKAGES, _EXCLUDED, _common_script(), recipe)).encode())
+    return cache / f"{recipe.name}-{digest.hexdigest()[:16]}"
+
+
 def _own_release() -> str:
-    return platform.freedesktop_os_release().get("VERSION_CODENAME", "")
+    return sources.read_os_release().get("VERSION_CODENAME", "")
 
 
 def _common_script() -> str:
@@ -68,43 +82,56 @@ def _build(base: Path, suite: str, recipe: Recipe, emit: Sink) -> None:
         fcntl.flock(lock, fcntl.LOCK_EX)  # inherited below, so an orphaned build holds it until it ends
         if base.exists():
             return
-        emit(Note(f"building the base root of {recipe.name} hosts (Debian {suite}), once"))
+        emit(Note(f"building the base root of {recipe.name} hosts ({suite}), once"))
         unfinished = base.with_suffix(".new")
         shutil.rmtree(unfinished, ignore_errors=True)
         command = [
             # Use a mount namespace, so that nothing stays mounted after a failure.
             *("unshare", "--mount", "--propagation", "private", "--"),
-            *("mmdebstrap", "--quiet", "--mode=root", "--variant=minbase"),
+            *("mmdebstrap", "--mode=root", "--variant=minbase"),
             *(["--architectures=arm64", "--skip=check/qemu"] if recipe.arm64 else []),
             f"--include={','.join((*PACKAGES, *recipe.packages))}",
             *(f"--dpkgopt=path-exclude={path}" for path in _EXCLUDED),
             *([f"--essential-hook={recipe.before_install}"] if recipe.before_install else []),
             *(f"--customize-hook={script}" for script in (recipe.after_install, _common_script()) if script),
-            *(suite, str(unfinished), "-"),
+            f"--customize-hook={_REMOVE_SOURCES}",
         ]
+        listed = apt_sources(suite, "arm64" if recipe.arm64 else None)
         with TemporaryDirectory() as work, as_file(files(__package__) / "arm64-user.sh") as script:
             emulator = ["sh", str(script), work] if recipe.arm64 else []
-            run([*emulator, *command], stdin=apt_sources(suite), timeout=_BUILD_SECONDS, keep_fds=(lock.fileno(),))
+            command = [*emulator, *command, _share_apt_settings(Path(work)), suite, str(unfinished), "-"]
+            try:
+                run(command, stdin=listed, timeout=_BUILD_SECONDS, keep_fds=(lock.fileno(),))
+            except LabError as error:
+                raise LabError(
+                    f"mmdebstrap could not build the base root of {recipe.name} hosts ({suite})",
+                    output="\n".join((error.output or error.message).splitlines()[-_ERROR_LINES:]),
+                    hint=f"check that `apt-get update` works, and that this machine's distribution has {suite}",
+                ) from error
         unfinished.rename(base)
 
 
-def apt_sources(suite: str) -> str:
-    """Return this machine's package sources for a release, in sources.list format.
+def _share_apt_settings(work: Path) -> str:
+    """Return the option that gives mmdebstrap the proxies, TLS settings and logins of this machine's apt.
 
-    If it has none for that release, use the repositories of its own release.
+    They may contain passwords, so they stay in the private directory `work`: --aptopt would copy them to the hosts.
     """
-    form = "deb $(REPO_URI) $(RELEASE) $(COMPONENT)"
-    lines = run(["apt-get", "indextargets", "--format", form, "Identifier: Packages"]).splitlines()
-    found = _sources_for(suite, lines) or [
-        re.sub(rf" {_own_release()}\b", f" {suite}", line) for line in _sources_for(_own_release(), lines)
-    ]
+    file = work / "apt.conf"
+    file.write_text(
+        run(["apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::https", "Acquire::ForceIPv4"])
+        + f'Dir::Etc::netrc "{sources.CONFIGURATION}/auth.conf";\n'
+        + f'Dir::Etc::netrcparts "{sources.CONFIGURATION}/auth.conf.d";\n'
+    )
+    include = shlex.quote(f'#include "{file}";')
+    return f'--setup-hook=echo {include} >>"$MMDEBSTRAP_APT_CONFIG"'
+
+
+def apt_sources(suite: str, arch: str | None = None) -> str:
+    """Return the distribution's package sources for mmdebstrap. Raises `LabError` if this machine has none."""
+    found = sources.distribution_sources(suite, arch or local_platform()[1])
     if not found:
         raise LabError(
             f"no package source for {suite or 'this system'} is configured",
-            hint="lab hosts are built from this machine's package sources, which requires Debian or Ubuntu with apt",
+            hint=f"use Debian or Ubuntu, with a mirror of the distribution in {sources.CONFIGURATION}/sources.list.d",
         )
-    return "\n".join(dict.fromkeys(found)) + "\n"
-
-
-def _sources_for(suite: str, lines: Iterable[str]) -> list[str]:
-    return [line for line in lines if line.split()[2] in (suite, f"{suite}-updates", f"{suite}-security")]
+    return found.replace("URIs: file:", "URIs: copy:")  # dpkg runs in the new root, which lacks the directory

@@ -22,14 +22,17 @@ VM_PACKAGES: Mapping[str, Mapping[str, str]] = {
 """The additional binaries and packages that virtual machines need, by architecture."""
 
 
-def require_binaries(*, vms: Collection[str]) -> None:
-    """Raise `LabError`, with the installation command, if a binary is missing. `vms` lists architectures."""
+def require_binaries(*, vms: Collection[str], also: Collection[str] = ()) -> None:
+    """Raise `LabError`, with the installation command, if a binary is missing.
+
+    `vms` lists architectures, and `also` other packages that are missing.
+    """
     needed = {**PACKAGES, **{binary: package for arch in vms for binary, package in VM_PACKAGES[arch].items()}}
-    missing = sorted({package for binary, package in needed.items() if shutil.which(binary) is None})
+    missing = sorted({package for binary, package in needed.items() if shutil.which(binary) is None}.union(also))
     if missing:
         raise LabError(
             f"the lab needs packages that are not installed: {', '.join(missing)}",
-            hint=f"apt-get install --yes {' '.join(missing)}",
+            hint=f"apt-get update; apt-get install --yes {' '.join(missing)}",
         )
 
 

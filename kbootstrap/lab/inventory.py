@@ -25,6 +25,8 @@ etcd: {environment: {GOGC: "400"}}
 kube_apiserver: {environment: {GOGC: "400"}}
 systemd: {limit_nofile: 16384}                       # below the machine's hard limit
 artifacts: {versions: {containerd: 2.3.7}}           # the version that the tests build and run
+host:
+  swap: allow                                        # containers see the machine's swap
 """
 
 
@@ -33,7 +35,8 @@ network:
   pods: [10.244.0.0/16, fd00:10:244::/48]
   services: [10.96.0.0/16, fd00:10:96::/108]
 """
-_VIRTUAL = "host: {max_clock_skew_seconds: 5}                    # VM clocks start at whole seconds\n"
+_VIRTUAL = "  max_clock_skew_seconds: 5                          # VM clocks start at whole seconds\n"
+"""Continues `host`, the last key of the settings."""
 _EMULATED = "timeouts: {scale: 4}                                 # the VMs are emulated\n"
 
 

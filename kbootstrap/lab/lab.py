@@ -11,20 +11,21 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from pydantic import BaseModel, ValidationError, model_validator
 
 from kbootstrap.errors import LabError
 from kbootstrap.events import Note, Sink, ignore
-from kbootstrap.lab import base, cgroups, keys, machine, network, ssh_check
-from kbootstrap.lab.command import require_binaries
+from kbootstrap.lab import base, cgroups, keys, machine, modules, network, ssh_check
 from kbootstrap.lab.host import Host
 from kbootstrap.lab.likeness import recipes
 from kbootstrap.lab.lock import locked
 from kbootstrap.lab.nspawn import container
 from kbootstrap.lab.qemu import virtual_machine
 from kbootstrap.lab.qemu.accelerator import KVM, TCG, accelerator
+from kbootstrap.lab.requirements import has_containers, require_machine, require_root
 from kbootstrap.lab.spec import Hardware, LabSpec
 
 _LOCK_SECONDS = 300
@@ -121,12 +122,12 @@ class Lab:
         Hosts can be added to an existing lab. Any other change raises `LabError`.
         """
         lab = cls(spec.name)
-        _require_root()
-        require_binaries(vms={host.vm.arch for host in spec.hosts.values() if host.vm})
+        require_machine(spec, [partial(lab._require_base, spec, name) for name in spec.hosts])
         with lab._locked() as lock:
             if not lab._state_file.exists():
                 lab._remove()  # leftovers of an interrupted `down`
-            network.require_free(spec)
+            if has_containers(spec):
+                modules.load(emit)
             state = lab._save_state(spec, emit)
             hosts = [lab._host(state, name) for name in spec.hosts]
             if network.create(spec):
@@ -140,7 +141,7 @@ class Lab:
 
     def down(self, emit: Sink = ignore) -> None:
         """Remove the lab completely, even if it was only partly created or partly removed."""
-        _require_root()
+        require_root()
         with self._locked():
             if self.traces():
                 emit(Note(f"removing lab {self.name}"))
@@ -244,12 +245,18 @@ class Lab:
                 hint=f"use that version, or run `kbootstrap lab down --name {self.name}`",
             ) from error
 
+    def _require_base(self, spec: LabSpec, name: str) -> None:
+        """Raise `LabError` if host `name` is new and this machine cannot provide its base root file system."""
+        if not os.access(self.directory / "hosts" / name, os.F_OK):
+            base.require_sources(Path.home() / keys.CACHE, *_root(spec, name))
+
     def _save_state(self, spec: LabSpec, emit: Sink) -> _State:
         """Write the lab's state file for `spec` and return the state. An existing lab may only gain hosts."""
         earlier = None
         if self._state_file.exists():
             earlier = self._state()
             if earlier.spec == spec:
+                machine.claim(self.directory)  # a reboot resets the sysctls
                 return earlier
             _refuse_changes(earlier.spec, spec)
         state = _build_state(spec, earlier, emit)
@@ -300,11 +307,6 @@ def _ssh_timeout(spec: LabSpec, names: Iterable[str], seconds: float) -> float:
 def _require_linux() -> None:
     if sys.platform != "linux":
         raise LabError("a lab needs Linux", hint="run it in a Linux virtual machine, or use hosts of your own")
-
-
-def _require_root() -> None:
-    if os.geteuid() != 0:
-        raise LabError("managing a lab needs root privileges", hint="run the command with sudo, or as root")
 
 
 def _build_state(spec: LabSpec, earlier: _State | None, emit: Sink) -> _State:

@@ -30,7 +30,7 @@ mkdir -p "$root/etc/systemd/system.conf.d"
 printf '[Manager]\nTimerSlackNSec=2ms\n' >"$root/etc/systemd/system.conf.d/kbootstrap-lab.conf"
 
 # The kernel is the machine's: a host sets only what it has of its own.
-sed -i '/^-\?net\./!d' "$root"/usr/lib/sysctl.d/*.conf
+find "$root/usr/lib" "$root/etc" -type f -path '*/sysctl.d/*.conf' -exec sed -i '/^-\?net\./!d' {} +
 
 # Modules that are part of the kernel are known to modprobe by this list, which comes with a kernel's package.
 release=$(uname -r)

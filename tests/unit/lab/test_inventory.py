@@ -68,6 +68,7 @@ def test_vms_allow_clock_skew_and_emulation_scales_timeouts(tmp_path: Path, emul
 def test_containers_keep_the_default_clock_skew_and_timeouts(tmp_path: Path) -> None:
     settings = load(tmp_path, standard()).settings
     assert (settings.host.max_clock_skew_seconds, settings.timeouts.scale) == (1, 1)
+    assert settings.host.swap == "allow"
 
 
 def test_a_lab_of_bare_hosts_has_no_inventory() -> None:

@@ -107,7 +107,7 @@ def test_missing_binaries_are_reported_by_package(monkeypatch: pytest.MonkeyPatc
     with pytest.raises(LabError) as missing:
         command.require_binaries(vms=())
     assert missing.value.hint == (
-        "apt-get install --yes iproute2 mmdebstrap openssh-client systemd-container util-linux"
+        "apt-get update; apt-get install --yes iproute2 mmdebstrap openssh-client systemd-container util-linux"
     )
 
 
