@@ -16,7 +16,7 @@ CONTROL_PLANES = 3
 FIRST = IPv4Address("198.18.0.11")
 INVENTORY = """\
 apiVersion: kbootstrap/v1
-cluster: {name: many, kubernetes: 1.36.4, endpoint: {mode: vip, vip: 198.18.255.1}}
+cluster: {name: many, kubernetes: 1.36.8, endpoint: {mode: vip, vip: 198.18.255.1}}
 network: {hosts: [198.18.0.0/16], pods: 10.128.0.0/13}
 groups:
   control: {hosts: ["cp*"], roles: [control-plane]}

@@ -5,7 +5,6 @@ import hashlib
 import json
 import re
 import ssl
-import tarfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -13,6 +12,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
 from typing import Any, Literal
+
+from tests.image_archive import read_config, read_layers
 
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 TOKEN = "only-who-has-logged-in-gets-this"
@@ -117,15 +118,7 @@ class ImageRegistry:
 
 def _content(image: Path) -> _Content:
     """The blobs of a docker-archive by digest, and the manifest that names them."""
-    with tarfile.open(image) as archive:
-
-        def read(name: str) -> bytes:
-            file = archive.extractfile(name)
-            assert file is not None
-            return file.read()
-
-        (described,) = json.loads(read("manifest.json"))
-        config, layers = read(described["Config"]), [read(name) for name in described["Layers"]]
+    config, layers = json.dumps(read_config(image)).encode(), read_layers(image)
     manifest = {
         "schemaVersion": 2,
         "mediaType": MANIFEST,

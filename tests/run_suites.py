@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.e2e.versions import DEFAULT, SUBSTITUTES
+from tests.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES
 from tests.suites import SUITES, TESTS, Suite
 
 Command = list[str | Path]
@@ -22,7 +22,7 @@ BIN = Path(sys.executable).parent
 
 def fetch_commands(suite: Suite) -> Iterator[Command]:
     """The commands that put a suite's binaries and images into the cache."""
-    fetch: Command = [BIN / "kbootstrap", "artifacts", "fetch", "--kubernetes"]
+    fetch: Command = [BIN / "kbootstrap", "artifacts", "fetch", "--inventory", LAB_INVENTORY, "--kubernetes"]
     for version in dict.fromkeys((DEFAULT, *suite.versions)):
         yield [*fetch, version]
     if suite.artifacts:

@@ -60,10 +60,10 @@ _LVS_CHANGES = "(an_upgrade_causes or lvs_is_taken_out)"
 
 SUITES = {
     "lifecycle": Suite(
-        "One cluster from the latest release to its reset; part of `make test`",
+        "One cluster from its downloads to its reset, and a takeover; part of `make test`",
         9,
         "lifecycle",
-        artifacts=("age",),
+        artifacts=("age", "crane"),
         versions=(NEWER,),
         stop_at_failure=True,
     ),
@@ -93,10 +93,10 @@ SUITES = {
     "firewalls": Suite("A cluster behind default-deny ufw and firewalld", 8, "firewalls", stop_at_failure=True),
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(
-        "Saved plans, playbooks, the lock, verify, drift, reset and proxies, on five different hosts",
+        "Saved plans, playbooks, the lock, verify, drift, reset on five different hosts; proxies and mirrors",
         20,
         "up playbook lock drains verify drift removal images reset places",
-        artifacts=("crane",),
+        artifacts=("crane", "helm", "age", *VOLUMES),
     ),
     "oidc": Suite(
         "Logins through a real OIDC provider, Pod Security, the audit policy and files that flags name",

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -17,7 +17,7 @@ import yaml
 
 from kbootstrap.lab.inventory import inventory
 from kbootstrap.lab.lab import Lab
-from kbootstrap.lab.spec import LabSpec
+from kbootstrap.lab.spec import LabSpec, standard
 from kbootstrap.model.sections.addons import known_addons
 from tests.e2e.versions import SUBSTITUTES
 
@@ -114,6 +114,13 @@ class Bed:
         for settings in (LONG_TIMEOUTS, self.settings, more):
             wanted = _merged(wanted, settings)
         self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
+
+    def with_workers(self, count: int) -> "Bed":
+        """Boot the missing workers of a standard lab, and return the bed with a new inventory."""
+        larger = standard(subnet=self.spec.subnet, control_planes=len(self.control_planes), workers=count)
+        bed = replace(self, spec=self.spec.model_copy(update={"hosts": larger.hosts}))
+        bed.boot()
+        return bed
 
     def change(self, more: Mapping[str, Any]) -> None:
         """Merge `more` into the current inventory."""

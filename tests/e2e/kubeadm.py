@@ -29,12 +29,11 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache, bundled_key, default_cache
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.lab.inventory import inventory
-from kbootstrap.model.versions import Version
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from tests.e2e import upstream
 from tests.e2e.bed import Bed
-from tests.e2e.versions import DEFAULT
+from tests.e2e.versions import DEFAULT, lab_release
 
 OLDER = "1.29.4"
 """The oldest supported minor version, as conda-forge builds it."""
@@ -249,8 +248,7 @@ class Kubeadm:
 
     @cached_property
     def _release(self) -> Any:
-        etcd = {"etcd": Version.parse(self.etcd_version)} if self.etcd_version else {}
-        return load_catalogue().release(Version.parse(DEFAULT), etcd)
+        return lab_release(etcd=self.etcd_version) if self.etcd_version else lab_release()
 
     @cached_property
     def _versions(self) -> Mapping[str, str]:

@@ -122,7 +122,7 @@ def laptop(bed: Bed, *releases: ReleaseSet) -> Iterator[Bed]:
         users.write({})
         for path in (users.directory, *users.directory.rglob("*")):
             os.lchown(path, NOBODY, NOBODY)
-        # In advance: on a busy machine, the source `auto` may take the mirror for unreachable, and start a build.
+        # In advance, because the inventory names no mirror.
         fetch = (
             "artifacts",
             "fetch",

@@ -14,8 +14,8 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.lab.spec import Options
 from tests.e2e.bed import Bed
 
-FIRST = "f6580be"
-LATEST = "eadd81e"
+RELEASES = ("f6580be", "eadd81e", "30a5bd41")
+FIRST, LATEST = RELEASES[0], RELEASES[-1]
 
 RELEASE_HOSTS = Options(packages=("ca-certificates", "curl", "dbus"))
 """Lab hosts with the packages that these releases need and do not install."""

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
@@ -17,14 +16,14 @@ from kbootstrap.components.cluster.service_cidrs import service_cidrs
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrs, ServiceCidrState
-from kbootstrap.model.versions import Version
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.workflows.converge.service_cidr import stranded_services
 from kbootstrap.workflows.rehearsal.apiserver import USER, Api
 from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, free_ports, wait_until_ready
-from tests.e2e.small_cluster import KUBERNETES, SmallCluster, small_cluster
+from tests.e2e.small_cluster import SmallCluster, small_cluster
+from tests.e2e.versions import lab_release
 from tests.golden import contexts
 
 OLD, NEW = "10.0.0.0/24", "10.97.0.0/16"
@@ -142,7 +141,7 @@ class Trial:
 @contextmanager
 def trial_of(directory: Path) -> Iterator[Trial]:
     """Start a control plane whose apiserver uses the old Service CIDR."""
-    release = load_catalogue().release(Version.parse(KUBERNETES))
+    release = lab_release()
     wanted = [release.ref(name) for name in ("kubectl", "kube-controller-manager", "kube-proxy")]
     found = get_artifacts(wanted, SourceSettings(), default_cache())
     with small_cluster(directory) as cluster:

@@ -9,25 +9,24 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
-from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.rehearsal.apiserver import Api, start_apiserver
 from kbootstrap.workflows.rehearsal.etcd import ETCD_BINARIES, NAME, Member, _credentials, _is_healthy
 from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, LocalScratch, free_ports, wait_until_ready
+from tests.e2e.versions import DEFAULT, lab_release
 from tests.unit.workflows.restore.backups import CLUSTER, BackupFactory
 
-KUBERNETES = "1.36.8"
+KUBERNETES = DEFAULT
 
 
 def programs() -> tuple[dict[str, Path], str]:
     """Return the real binaries and the etcd version."""
-    release = load_catalogue().release(Version.parse(KUBERNETES))
+    release = lab_release()
     found = get_artifacts([*map(release.ref, (*ETCD_BINARIES, "kube-apiserver"))], SourceSettings(), default_cache())
     return {ref.name: artifact.path for ref, artifact in found.items()}, release.etcd
 

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from tests.e2e.bed import UP_SECONDS, Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.versions import lab_release
 
-PAUSE = load_catalogue().release(load_catalogue().newest()).image_reference("pause")
+PAUSE = lab_release().image_reference("pause")
 """An image that every node has."""
 FILES = {
     "Chart.yaml": "apiVersion: v2\nname: shop\nversion: 1.2.3\n",

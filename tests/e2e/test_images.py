@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import get_artifacts
-from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from tests.e2e.bed import Bed
 from tests.e2e.observe import pods, running_units
+from tests.e2e.versions import lab_release
 from tests.image_registry import ImageRegistry
 from tests.unit.artifacts.gateway import gateway
 
@@ -28,8 +28,8 @@ LOGIN = "puller:s3cret"
 @pytest.fixture(scope="module")
 def images() -> dict[str, Path]:
     """A small image from the catalog."""
-    release = load_catalogue().release(load_catalogue().newest())
-    found = get_artifacts(release.images("pause"), SourceSettings(Origin.BUILD), default_cache())
+    release = lab_release()
+    found = get_artifacts(release.images("pause"), SourceSettings(), default_cache())
     return {ref.name: artifact.path for ref, artifact in found.items()}
 
 

@@ -10,13 +10,11 @@ from ipaddress import IPv4Network
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.lab.spec import standard
-from kbootstrap.model.versions import Version
 from tests.e2e.bed import Bed, Outcome
 from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.laptop import laptop
-from tests.e2e.versions import DEFAULT, NEWER
+from tests.e2e.versions import NEWER, lab_release
 
 KEY = pyrage.x25519.Identity.generate()
 IDENTITY = ("--identity", "backup.key")
@@ -37,7 +35,7 @@ def bed(beds: BedFactory) -> Iterator[Bed]:
     # Real hosts install these themselves. A lab host has no package sources, and the stand-in no apt.
     (roots.directory / "packages.yml").write_text(PACKAGES)
     roots.run("playbook", "run", "packages.yml").expect()
-    with laptop(roots, *(load_catalogue().release(Version.parse(one)) for one in (DEFAULT, NEWER))) as users:
+    with laptop(roots, lab_release(), lab_release(NEWER)) as users:
         for name, text in FILES.items():
             (users.directory / name).parent.mkdir(parents=True, exist_ok=True)
             (users.directory / name).write_text(text)

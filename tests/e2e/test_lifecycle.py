@@ -1,13 +1,16 @@
 """The full lifecycle of one cluster: the end-to-end test of `make test`. Each test continues from the previous one.
 
-The latest release builds the cluster. An application and the data written then must survive every step.
+The cluster is installed as users do: with default settings, an empty cache and no Go. Only the control machine reaches
+the stand-in for the internet, and only to install and to upgrade. An application and its data must survive every step.
+After the reset, the latest release creates a cluster on the same hosts, and this version takes it over.
 """
 
 import json
 import re
 import tarfile
 import time
-from dataclasses import dataclass
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
@@ -22,13 +25,15 @@ from tests.e2e import applications
 from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.observe import installed_state, vip_holders
+from tests.e2e.places.allowlist import not_allowed
+from tests.e2e.places.internet import Internet, stand_in
 from tests.e2e.probe import Probe, probing
 from tests.e2e.releases import LATEST, RELEASE_HOSTS, with_release
 from tests.e2e.repairs import require_reported
 from tests.e2e.test_restore import require_as_before, require_secret, write_after, write_before
 from tests.e2e.test_takeover import take_over
 from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
-from tests.e2e.versions import NEWER
+from tests.e2e.versions import NEWER, lab_release
 
 SUBNET = IPv4Network("198.18.39.0/24")
 UNHEALTHY = 7
@@ -52,8 +57,14 @@ class Life:
 
 
 @pytest.fixture(scope="module")
-def life(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Life:
-    """A cluster with data, an application, a backup and a saved plan, all created by the latest release."""
+def internet() -> Iterator[Internet]:
+    with stand_in() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def life(beds: BedFactory, internet: Internet, tmp_path_factory: pytest.TempPathFactory) -> Life:
+    """A cluster with data and an application. The host w2 is still bare, and not in the inventory."""
     key = pyrage.x25519.Identity.generate()
     identity = tmp_path_factory.mktemp("key") / "age.txt"
     identity.touch(0o600)
@@ -61,22 +72,40 @@ def life(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Life:
     bed = beds(
         standard(name=f"{PREFIX}life", subnet=SUBNET, options=RELEASE_HOSTS),
         {"backup": {"recipients": [str(key.to_public())]}},
+        **internet.environment(),
     )
     bare = installed_state(bed)
-    released = with_release(bed, LATEST)
-    released.run("up").expect(0, "is ready")
-    write_before(bed)
-    applications.deploy(bed)
-    released.run("backup", "run").expect()
-    bed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
-    released.run("plan", "--out", "released.plan").expect(CHANGES)
-    bed.write({})
+    with internet.reachable():
+        install(without_w2(bed))
+        bed.note(internet.summary())
+        assert {"cdn.dl.k8s.io", "github.com", "cdn.registry.k8s.io"} <= internet.hosts_asked()
+        assert not not_allowed(internet.hosts_asked())
     return Life(bed, identity, bare)
 
 
 @pytest.fixture
 def bed(life: Life) -> Bed:
     return life.bed
+
+
+@pytest.fixture(autouse=True)
+def _no_internet_is_needed(internet: Internet) -> Iterator[None]:
+    """No command even tries to reach the stand-in while it is stopped."""
+    yield
+    assert not internet.server.requests
+
+
+def without_w2(bed: Bed) -> Bed:
+    hosts = {name: host for name, host in bed.spec.hosts.items() if name != "w2"}
+    return replace(bed, spec=bed.spec.model_copy(update={"hosts": hosts}))
+
+
+def install(bed: Bed) -> None:
+    """Create the cluster, with data and an application."""
+    bed.write({})
+    bed.run("up").expect(0, "is ready")
+    write_before(bed)
+    applications.deploy(bed)
 
 
 def require_healthy(bed: Bed) -> None:
@@ -87,20 +116,19 @@ def require_healthy(bed: Bed) -> None:
     applications.wait_for_answers(bed)
 
 
-def test_the_saved_plan_of_the_release_is_read(bed: Bed) -> None:
-    """The plan is refused as outdated, because the label that it would set is no longer in the inventory."""
-    bed.run("up", "--plan", "released.plan").expect(1, "since the plan was created", "label node w1")
+def test_the_plan_is_empty(bed: Bed) -> None:
+    without_w2(bed).require_converged()
 
 
-def test_takeover(bed: Bed) -> None:
-    take_over(bed)
+def test_a_new_worker(bed: Bed) -> None:
+    bed.write({})
+    bed.run("up").expect(0, "is ready")
     require_healthy(bed)
-    bed.run("up").expect(0, "Nothing to change")
 
 
-def test_the_backup_and_the_history_of_the_release_are_read(life: Life) -> None:
+def test_a_backup_is_rehearsed(life: Life) -> None:
+    life.bed.run("backup", "run").expect()
     life.bed.run("backup", "rehearse", "latest", "--identity", str(life.identity)).expect(0, "proven")
-    life.bed.run("history").expect(0, "up")
 
 
 def test_verify(bed: Bed) -> None:
@@ -116,7 +144,7 @@ STATE = (
 """Prints what a reboot, a restart, a run or a membership change would alter."""
 
 
-def test_dry_runs_change_nothing(life: Life) -> None:
+def test_dry_runs_change_nothing(life: Life, internet: Internet) -> None:
     bed = life.bed
 
     def state() -> object:
@@ -129,7 +157,6 @@ def test_dry_runs_change_nothing(life: Life) -> None:
         ("certs renew", 0, "Nothing to change"),
         ("certs renew --all", CHANGES, "One host at a time"),
         ("reboot --force --delete-emptydir-data", CHANGES, "Drain w1, evicting"),
-        (f"upgrade --to {NEWER} --force --delete-emptydir-data", CHANGES, "Drain w1, evicting"),
         ("node remove w2 --force --delete-emptydir-data", CHANGES, "its node is deleted"),
         ("node replace cp3 --force --delete-emptydir-data", CHANGES, "etcd member"),
         ("node replace cp3", 5, "still part of the cluster"),
@@ -139,6 +166,9 @@ def test_dry_runs_change_nothing(life: Life) -> None:
         ("backup prune", 0, "would be deleted"),
     ):
         bed.run(*command.split(), "--dry-run").expect(code, text)
+    with internet.reachable():
+        upgrade = bed.run("upgrade", "--to", NEWER, "--force", "--delete-emptydir-data", "--dry-run")
+        upgrade.expect(CHANGES, "Drain w1, evicting")
     assert state() == before
 
 
@@ -205,9 +235,10 @@ def test_power_cut(bed: Bed) -> None:
     require_healthy(bed)
 
 
-def test_upgrade(bed: Bed) -> None:
+def test_upgrade(bed: Bed, internet: Internet) -> None:
     """The upgrade is killed once, and resumed as `status` advises."""
-    bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
+    with internet.reachable():
+        bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
     require_reported(bed, "was interrupted", f"`kbootstrap upgrade --to {NEWER}` resumes it")
     done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", "upgrade.html", timeout=1200)
     done.expect(0, f"runs Kubernetes {NEWER}")
@@ -228,4 +259,46 @@ def test_backup_and_restore(life: Life) -> None:
 def test_reset(life: Life) -> None:
     assert installed_state(life.bed) != life.bare
     life.bed.run("reset", "--yes").expect()
+    assert installed_state(life.bed) == life.bare
+
+
+@pytest.fixture(scope="module")
+def taken(life: Life) -> Bed:
+    """A cluster with data, an application, a backup and a saved plan, all created by the latest release.
+
+    The release installs what this version has downloaded, because its pinned digests are not those of the stand-in.
+    """
+    release = lab_release()
+    projects = {entry.project for entry in release.entries.values() if not entry.optional} - {"kubernetes", "agnhost"}
+    settings = {**life.bed.settings, "artifacts": {"versions": {name: release.versions[name] for name in projects}}}
+    bed = replace(without_w2(life.bed), settings=settings, directory=life.bed.directory / "release")
+    bed.directory.mkdir()
+    released = with_release(bed, LATEST)
+    install(released)
+    released.run("backup", "run").expect()
+    bed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
+    released.run("plan", "--out", "released.plan").expect(CHANGES)
+    bed.write({})
+    return bed
+
+
+def test_the_saved_plan_of_the_release_is_read(taken: Bed) -> None:
+    """The plan is refused as outdated, because the label that it would set is no longer in the inventory."""
+    taken.run("up", "--plan", "released.plan").expect(1, "since the plan was created", "label node w1")
+
+
+def test_takeover(taken: Bed) -> None:
+    take_over(taken)
+    require_healthy(taken)
+    taken.run("up").expect(0, "Nothing to change")
+    assert taken.ssh("cp2", f"cat {VERSION_RECORD}") == __version__
+
+
+def test_the_backup_and_the_history_of_the_release_are_read(life: Life, taken: Bed) -> None:
+    taken.run("backup", "rehearse", "latest", "--identity", str(life.identity)).expect(0, "proven")
+    taken.run("history").expect(0, "up")
+
+
+def test_reset_removes_what_the_release_installed(life: Life, taken: Bed) -> None:
+    taken.run("reset", "--yes").expect()
     assert installed_state(life.bed) == life.bare

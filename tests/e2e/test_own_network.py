@@ -6,14 +6,12 @@ from ipaddress import IPv4Address, IPv4Network
 
 import yaml
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.lab.spec import standard
-from kbootstrap.model.versions import Version
 from tests.e2e.applications import deploy, everywhere
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.probe import probing
-from tests.e2e.versions import DEFAULT
+from tests.e2e.versions import lab_release
 
 SUBNET = IPv4Network("198.18.51.0/24")
 PODS = IPv4Network("10.250.0.0/16")
@@ -64,7 +62,7 @@ def plugin_files() -> dict[str, str]:
     """A chart with the plugin's DaemonSet, and a manifest with the ConfigMap that it cannot start without."""
     container = {
         "name": "plugin",
-        "image": load_catalogue().release(Version.parse(DEFAULT)).image_reference("pause"),
+        "image": lab_release().image_reference("pause"),
         "command": ["/usr/bin/dash", "-ec", "$(SETUP)"],
         "envFrom": [{"configMapRef": {"name": "plugin"}}],
         "env": [{"name": "HOST", "valueFrom": {"fieldRef": {"fieldPath": "status.hostIP"}}}],

@@ -1,133 +1,168 @@
-"""A cluster from upstream release files and images, with an HTTP proxy as the only internet access."""
+"""Clusters from published files and images: with internet on the hosts, through a proxy, and through mirrors alone."""
 
-import json
-import os
-import shutil
-import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
+from ipaddress import IPv4Network
 from pathlib import Path
+from typing import Any
 
+import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.artifacts.artifact import ArtifactKind
-from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.obtain import get_artifacts
-from kbootstrap.artifacts.source import SourceSettings
-from kbootstrap.artifacts.store.cache import default_cache
-from kbootstrap.model.versions import Version
-from tests.e2e.bed import PROGRAM, Bed
-from tests.e2e.conftest import Shared
+from kbootstrap.lab.spec import Options, standard
+from tests.e2e.bed import Bed
+from tests.e2e.conftest import PREFIX, BedFactory, Shared
 from tests.e2e.observe import pods, running_units
-from tests.e2e.places.configuration import PASSWORD, USER
-from tests.e2e.places.outside import Outside, outside
+from tests.e2e.places.allowlist import not_allowed
+from tests.e2e.places.images import layer
+from tests.e2e.places.internet import Internet, stand_in
+from tests.e2e.places.sites import PASSWORD, USER
+from tests.e2e.versions import lab_release
 
-KUBERNETES = Version.parse("1.36.8")
-UNPINNED = {"cni-plugins": "1.9.99", "crictl": "1.36.99"}
-"""The catalog pins the real archives' digests for its default versions, so the mocks serve other versions."""
+SUBNET = IPv4Network("198.18.40.0/24")
+COREDNS = lab_release().image_reference("coredns")
+SLOW_SECONDS = 2.5
+CONFIG_MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: NAME\n"
 
 
-@pytest.fixture(scope="module")
-def there(shared_cluster: Shared) -> Iterator[tuple[Bed, Outside]]:
-    """Five different hosts, which may have had a cluster before, and the mock servers."""
-    bed = shared_cluster.bare()
-    catalogue = load_catalogue()
-    found = get_artifacts(catalogue.release(KUBERNETES).refs(), SourceSettings(images="depot"), default_cache())
-    release = catalogue.release(KUBERNETES, {name: Version.parse(text) for name, text in UNPINNED.items()})
-    with outside(bed.spec, release, {ref.name: artifact.path for ref, artifact in found.items()}) as opened:
-        yield bed, opened
+@pytest.fixture
+def bare(shared_cluster: Shared) -> Iterator[Bed]:
+    """Five different hosts."""
+    yield shared_cluster.bare()
     shared_cluster.remove()
 
 
-@pytest.fixture(scope="module")
-def bed(there: tuple[Bed, Outside]) -> Bed:
-    """The desired cluster. This machine trusts only the mocks, and its cache is empty."""
-    bed, outside = there
+@pytest.fixture
+def single(beds: BedFactory) -> Iterator[Bed]:
+    """One host, with the packages of an ordinary server."""
+    options = Options(packages=("ca-certificates", "curl", "dbus"))
+    bed = beds(standard(name=f"{PREFIX}net", subnet=SUBNET, options=options, control_planes=1, workers=0))
+    yield bed
+    bed.lab.down()
+
+
+def configured(bed: Bed, internet: Internet, **settings: Any) -> Bed:
+    """Return the bed with more settings, on a new control machine that has only the stand-in."""
     (bed.directory / "password").touch(0o600)
     (bed.directory / "password").write_text(PASSWORD)
-    registries = {
-        "registry.k8s.io": {"mirrors": [outside.registry]},
-        outside.registry.removeprefix("https://"): {
-            "ca_file": str(outside.files.ca),
-            "username": USER,
-            "password_file": "password",
-        },
-        "ghcr.io": {"ca_file": str(outside.files.ca)},
-    }
-    settings = {
-        "proxy": {"http": outside.proxy, "username": USER, "password": {"file": "password"}},
-        "artifacts": {"source": "release", "images": "registry", "versions": UNPINNED},
-        "containerd": {"registries": registries},
-    }
-    cache_of_packages(bed.directory / "cache")
-    environment = {**bed.environment, **trusting(outside, bed.directory / "cache")}
-    bed = replace(bed, settings={**bed.settings, **settings}, environment=environment)
+    bed = replace(bed, settings={**bed.settings, **settings}, environment={**bed.environment, **internet.environment()})
     bed.write({})
     return bed
 
 
-def trusting(outside: Outside, cache: Path) -> dict[str, str]:
-    """Return the environment of a machine that trusts only one CA."""
+def mirror_login(internet: Internet) -> dict[str, Any]:
+    """The mirror's entry in `containerd.registries`."""
+    return {internet.endpoint: {"ca_file": str(internet.ca), "username": USER, "password_file": "password"}}
+
+
+def workloads(internet: Internet) -> dict[str, Any]:
+    """The settings for an add-on, two charts and a manifest by URL."""
+    digest = internet.publish_file("charts.example/notes.yaml", CONFIG_MAP.replace("NAME", "notes").encode())
     return {
-        "SSL_CERT_FILE": str(outside.files.ca),
-        "SSL_CERT_DIR": str(outside.files.directory / "none"),
-        "XDG_CACHE_HOME": str(cache),
+        "addons": {"local-path": {}},
+        "charts": internet.publish_chart("shop", CONFIG_MAP.replace("NAME", "{{ .Release.Name }}")),
+        "manifests": {"notes": {"url": "https://charts.example/notes.yaml", "sha256": digest}},
     }
 
 
-def cache_of_packages(target: Path) -> None:
-    """Seed the new cache with the host packages, which come from this machine's apt sources."""
-    own, new = default_cache().root, target / "kbootstrap" / "artifacts"
-    index = json.loads((own / "index.json").read_text())
-    index["entries"] = {key: entry for key, entry in index["entries"].items() if entry["kind"] == ArtifactKind.PACKAGE}
-    shutil.copytree(own / "packages", new / "packages")
-    (new / "index.json").write_text(json.dumps(index))
-    (new / "sha256").mkdir()
-    for entry in index["entries"].values():
-        (new / "sha256" / entry["sha256"]).symlink_to(own / "sha256" / entry["sha256"])
+def require_workloads(bed: Bed) -> None:
+    bed.kubectl("get configmaps shop-http shop-oci notes")
+    bed.kubectl("--namespace=local-path-storage rollout status deployment/local-path-provisioner --timeout=50s")
 
 
-@pytest.mark.parametrize("way", ["proxy", "mirror"])
-def test_files_are_fetched_through_the_environments_proxy_or_a_mirror(
-    there: tuple[Bed, Outside], tmp_path: Path, way: str
-) -> None:
-    outside = there[1]
-    proxy = outside.proxy.replace("//", f"//{USER}:{PASSWORD}@")
-    environment = {
-        **os.environ,
-        **trusting(outside, tmp_path),
-        "HTTPS_PROXY": proxy,
-        "NO_PROXY": str(there[0].spec.subnet),
-    }
-    wanted = ["runc", "ctr", "flanneld", f"--kubernetes={KUBERNETES}", "--source=release"]
-    if way == "mirror":
-        wanted.append(f"--mirror={outside.mirror.replace('//', f'//{USER}:{PASSWORD}@')}")
-    fetch = [PROGRAM, "artifacts", "fetch", *wanted]
-    done = subprocess.run(fetch, env=environment, capture_output=True, text=True, check=False)
-    assert "3 artifacts" in done.stdout, done.stderr
-    assert PASSWORD not in done.stdout + done.stderr + (tmp_path / "kbootstrap/artifacts/index.json").read_text()
-
-
-def test_up_from_files_and_images_of_the_projects(bed: Bed, there: tuple[Bed, Outside]) -> None:
+def up_without_leaks(bed: Bed) -> None:
     outcome = bed.run("up").expect(0, "is ready")
-    assert PASSWORD not in outcome.text + "".join(path.read_text() for path in bed.directory.glob("state/**/*.jsonl"))
-    served = there[1].served()
-    assert f"cdn.dl.k8s.io/release/v{KUBERNETES}/bin/linux/amd64/kubelet 200" in served
-    assert bed.ready_nodes() == bed.nodes
+    logs = "".join(path.read_text(errors="replace") for path in bed.directory.glob("state/**/*") if path.is_file())
+    assert PASSWORD not in outcome.text + logs
 
 
-def test_a_second_up_changes_nothing(bed: Bed) -> None:
-    units, containers = running_units(bed), pods(bed)
-    bed.run("up").expect(0, "Nothing to change")
-    assert (running_units(bed), pods(bed)) == (units, containers)
+def test_a_proxy_is_the_only_way_out(bare: Bed) -> None:
+    with stand_in(bare.spec.control_machine) as internet:
+        registries = {
+            "registry.k8s.io": {"mirrors": [f"https://{internet.endpoint}"]},
+            "ghcr.io": {"ca_file": str(internet.ca)},
+            **mirror_login(internet),
+        }
+        login = {"username": USER, "password": {"file": "password"}}
+        bed = configured(
+            bare,
+            internet,
+            proxy={"http": f"http://{internet.endpoint}", "no_proxy": [internet.address], **login},
+            artifacts={"source": "release", "images": "registry"},
+            containerd={"registries": registries},
+        )
+        # Without a login, the environment's proxy refuses whatever ignores that of the inventory.
+        refusing = dict.fromkeys(("HTTPS_PROXY", "https_proxy"), f"http://{internet.endpoint}")
+        bed = replace(bed, environment={**bed.environment, **refusing})
+        up_without_leaks(bed)
+        assert "cdn.dl.k8s.io" in internet.hosts_asked(internet.address)
+        assert bed.ready_nodes() == bed.nodes
+
+        units, containers = running_units(bed), pods(bed)
+        bed.run("up").expect(0, "Nothing to change")
+        assert (running_units(bed), pods(bed)) == (units, containers)
+        bed.run("verify").expect()
+
+        shell = layer({"bin/busybox": Path("/bin/busybox").read_bytes()})
+        internet.server.sites.images.add_image("ghcr.io/example/shell:1", [shell], {"User": "nonroot"})
+        bed.kubectl("run shell --image=ghcr.io/example/shell:1 --restart=Never -- /bin/busybox id -un")
+        bed.kubectl("wait pod/shell --for=jsonpath='{.status.phase}'=Succeeded --timeout=60s")
+        assert bed.kubectl("logs shell") == "nonroot"
+        assert "pkg-containers.githubusercontent.com" in internet.hosts_asked()
 
 
-def test_the_cluster_is_healthy(bed: Bed) -> None:
-    bed.run("verify").expect()
+def test_hosts_pull_over_a_slow_link_and_later_need_neither_it_nor_the_cache(single: Bed) -> None:
+    key, identity = pyrage.x25519.Identity.generate(), single.directory / "age.txt"
+    identity.touch(0o600)
+    identity.write_text(f"{key}\n")
+    with stand_in(single.spec.control_machine, 443) as internet:
+        internet.connect_hosts(single)
+        bed = configured(single, internet, backup={"recipients": [str(key.to_public())]}, addons={"local-path": {}})
+        internet.server.delay = SLOW_SECONDS
+        assert any(title.startswith(f"pull image {COREDNS}") for title in bed.plan()["cp1"])
+        bed.run("up").expect(0, "is ready")
+        bed.note(internet.summary())
+        assert {"cdn.registry.k8s.io", "auth.docker.io"} <= internet.hosts_asked(bed.spec.hosts["cp1"].address)
+        assert "cdn.registry.k8s.io" not in internet.hosts_asked(internet.address)
+        assert not not_allowed(internet.hosts_asked())
+
+        internet.stop()
+        configured(bed, internet).require_converged()
+        assert not internet.server.requests
+
+        bed = configured(bed.with_workers(1), internet)
+        bed.run("up").expect(0, "is ready")
+        bed.require_converged()
+        assert len(set(bed.on_all(f"crictl images --quiet {COREDNS}").values())) == 1
+
+        bed.kubectl("create configmap kept")
+        bed.run("backup", "run").expect()
+        bed.kubectl("delete configmap kept")
+        configured(bed, internet).run("backup", "rehearse", "latest", "--identity", str(identity)).expect(0, "proven")
+        configured(bed, internet).run("restore", "--identity", str(identity), "--yes").expect(0, "restored in")
+        bed.kubectl("get configmap kept")
+        assert not internet.hosts_asked(internet.address)
 
 
-def test_an_image_from_behind_the_proxy(bed: Bed, there: tuple[Bed, Outside]) -> None:
-    bed.kubectl("run shell --image=ghcr.io/example/shell:1 --restart=Never -- /bin/busybox id -un")
-    bed.kubectl("wait pod/shell --for=jsonpath='{.status.phase}'=Succeeded --timeout=60s")
-    assert bed.kubectl("logs shell") == "nonroot"
-    assert "ghcr.io/v2/example/shell/manifests/1 200" in there[1].served()
+def test_the_allowlist_covers_a_bundle_with_an_addon_and_charts(single: Bed) -> None:
+    with stand_in() as internet:
+        configured(single, internet, **workloads(internet)).run("bundle", "create", "--out", "all.bundle").expect()
+        single.note(internet.summary())
+        assert {"get.helm.sh", "cdn01.quay.io", "auth.docker.io"} <= internet.hosts_asked()
+        assert not_allowed(internet.hosts_asked()) == {"charts.example"}
+
+
+def test_an_addon_and_charts_through_mirrors_alone(single: Bed) -> None:
+    with stand_in(single.spec.control_machine) as internet:
+        registries = {"_default": {"mirrors": [f"https://{internet.endpoint}"]}, **mirror_login(internet)}
+        mirrors = {"artifacts": {"mirror": internet.mirror}, "containerd": {"registries": registries}}
+        bed = configured(single, internet, **mirrors, **workloads(internet))
+        up_without_leaks(bed)
+        require_workloads(bed)
+        configured(bed, internet).run("bundle", "create", "--out", "all.bundle").expect()
+        bed.note(internet.summary())
+        assert internet.hosts_asked() == internet.hosts_asked(bed.spec.hosts["cp1"].address) == {internet.address}
+
+        internet.stop()
+        bed.require_converged()
+        assert not internet.server.requests

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.versions import lab_release
 
-AGNHOST = load_catalogue().release(load_catalogue().newest()).image_reference("agnhost")
+AGNHOST = lab_release().image_reference("agnhost")
 """An image that `verify` has put on every node."""
 TENANTS = {"shop": {"namespaces": ["shop", "shop-test"]}, "billing": {"namespaces": ["billing"]}}
 NAMESPACES = ("shop", "shop-test", "billing", "default")

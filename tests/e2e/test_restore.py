@@ -12,18 +12,17 @@ from pathlib import Path
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.lab.spec import standard
-from kbootstrap.model.versions import Version
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
+from tests.e2e.versions import lab_release
 
 KEYS = 300
 """Number of objects written before the backup."""
 SUBNET = IPv4Network("198.18.76.0/24")
 PASSWORD = "correct horse"
-IMAGE = load_catalogue().release(Version(1, 36, 4)).image_reference("pause")
+IMAGE = lab_release().image_reference("pause")
 
 
 @dataclass(frozen=True, slots=True)

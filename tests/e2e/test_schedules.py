@@ -5,18 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.drills.catalogue import DRILLS
-from kbootstrap.model.versions import Version
 from kbootstrap.workflows.planning.artifacts import TEST_IMAGE
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import BedFactory, wait_until
 from tests.e2e.drilling import Drilled, drilled_cluster
 from tests.e2e.operations import COMMAND, install_kbootstrap
-from tests.e2e.small_cluster import KUBERNETES
+from tests.e2e.versions import lab_release
 
 HOST = "w2"
 """A host outside the cluster: otherwise a drill could disrupt the machine that must revert its fault."""
@@ -34,7 +32,7 @@ def ctx(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Drilled:
 
 def artifacts() -> list[Path]:
     """The cached artifacts that rehearsals and probes need."""
-    release = load_catalogue().release(Version.parse(KUBERNETES))
+    release = lab_release()
     wanted = [*map(release.ref, REHEARSED), *release.images(TEST_IMAGE)]
     cache = default_cache()
     found = get_artifacts(wanted, SourceSettings(), cache)

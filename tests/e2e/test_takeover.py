@@ -14,9 +14,11 @@ from kbootstrap.workflows.converge.converge import connect_targets
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
-from tests.e2e.releases import FIRST, LATEST, RELEASE_HOSTS, with_release
+from tests.e2e.releases import FIRST, RELEASE_HOSTS, RELEASES, with_release
 
 SUBNET = IPv4Network("198.18.76.0/24")
+FROM_SOURCE = {"artifacts": {"source": "build"}}
+"""By default, these releases leave images to the lab's hosts if this machine reaches the registry."""
 
 
 @pytest.fixture(scope="module")
@@ -32,7 +34,7 @@ def taken(beds: BedFactory, identity: Path) -> Bed:
     """A cluster that the first release created and backed up, with a plan that it saved."""
     bed = beds(standard(name=f"{PREFIX}old", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=3, workers=1))
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
-    settings = {"backup": {"recipients": [str(key.to_public())]}}
+    settings = {**FROM_SOURCE, "backup": {"recipients": [str(key.to_public())]}}
     bed = replace(bed, settings=settings)
     bed.write({})
     released = with_release(bed, FIRST)
@@ -55,11 +57,11 @@ def take_over(bed: Bed) -> None:
     assert seen.unnoticed, seen.problems
 
 
-@pytest.mark.parametrize("release", [FIRST, LATEST])
+@pytest.mark.parametrize("release", RELEASES)
 def test_a_backup_of_each_release_is_restored(beds: BedFactory, identity: Path, release: str) -> None:
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
     spec = standard(name=f"{PREFIX}rel", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=1, workers=0)
-    bed = beds(spec, {"backup": {"recipients": [str(key.to_public())]}})
+    bed = beds(spec, {**FROM_SOURCE, "backup": {"recipients": [str(key.to_public())]}})
     try:
         released = with_release(bed, release)
         released.run("up").expect(0, "is ready")

@@ -3,7 +3,6 @@
 import json
 import ssl
 import subprocess
-import tarfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -19,6 +18,7 @@ import pytest
 import yaml
 
 from kbootstrap.pki.create import create_pki
+from tests.image_archive import read_file
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_apiserver import KUBECONFIG, Apiserver, apiserver
@@ -188,10 +188,7 @@ def installed(apiserver: Apiserver, tmp_path_factory: pytest.TempPathFactory) ->
 
 def _unpack(directory: Path) -> None:
     """Extract the binary from the cached image."""
-    with tarfile.open(program("traefik")) as image:
-        [layer] = (name for name in image.getnames() if name.endswith("/layer.tar"))
-        with tarfile.open(fileobj=image.extractfile(layer)) as files:
-            (directory / "traefik").write_bytes(files.extractfile("traefik").read())
+    (directory / "traefik").write_bytes(read_file(program("traefik"), "traefik"))
     (directory / "traefik").chmod(0o755)
 
 

@@ -1,1 +1,1 @@
-"""Mocks of the internet services that a cluster is installed from, inside a lab's network."""
+"""A stand-in for the internet: it serves the cached artifacts under their published URLs."""
