@@ -18,8 +18,10 @@ from benchmarks.reading import plan_ctx
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.images.assemble import write_image
+from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.artifacts.source import ArtifactJob, SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.binaries import KUBECTL, KUBELET
 from kbootstrap.components.node.images import IMPORT
 from kbootstrap.engine.playbook import Playbook
@@ -27,7 +29,7 @@ from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.settings import Endpoint
 from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.planning.artifacts import ClusterArtifacts, release_of
+from kbootstrap.workflows.planning.artifacts import release_of
 
 PHASES = [
     {"phase": "packages", "components": ["packages"]},
@@ -84,7 +86,7 @@ class Kubeadm:
 
         ssh.run_all(scripts("tools"))
         ssh.run_all(scripts("before"))
-        for image in self._images(found.artifacts):
+        for image in self._images():
             for host in cluster.control_planes:
                 ssh.send(host.name, image, f"{IMPORT} -")
         for host in cluster.hosts:
@@ -123,10 +125,11 @@ class Kubeadm:
         job = ArtifactJob("kubeadm", project, str(self._cluster.kubernetes), ("kubeadm",), "amd64")
         return BuildSource(SourceSettings()).provide(job, work, ignore).files["kubeadm"]
 
-    def _images(self, artifacts: ClusterArtifacts) -> Iterator[Path]:
+    def _images(self) -> Iterator[Path]:
         """Build the images from the same binaries that `up` delivers."""
-        for name in STATIC_PODS:
-            binary, file = artifacts.artifacts["amd64"][name], self.bed.directory / f"{name}.tar"
+        wanted = release_of(self._cluster).refs(*STATIC_PODS)
+        for ref, binary in get_artifacts(wanted, SourceSettings(), default_cache()).items():
+            name, file = ref.name, self.bed.directory / f"{ref.name}.tar"
             image = Image(repository=f"registry.k8s.io/{name}", tag="v{version}", path=f"bin/{name}")
             write_image(file, binary.path, image.reference(binary.ref.version), image, name=name, arch="amd64")
             yield file

@@ -6,12 +6,16 @@ from contextlib import ExitStack, contextmanager
 from benchmarks.bed import Bed
 from benchmarks.contest import Candidate, Comparison
 from benchmarks.openssh import OpenSsh
-from benchmarks.reading import Exchanges, plan_ctx, replay, scripts
+from benchmarks.reading import Exchanges, replay, scripts
 from kbootstrap.artifacts.artifact import Artifact
+from kbootstrap.artifacts.obtain import get_artifacts
+from kbootstrap.artifacts.source import SourceSettings
+from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.engine.delivery import INCOMING, DeliveryMethod, serve_artifacts
 from kbootstrap.engine.script import fetch_from_dir
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_hosts
+from kbootstrap.workflows.planning.artifacts import release_of
 
 READINGS = 10
 """Fact batches per round: one takes some tens of milliseconds."""
@@ -29,7 +33,8 @@ def contests(bed: Bed, exchanges: Exchanges) -> Iterator[list[Comparison]]:
         bed.ssh.kept(bed.first, bed.directory / "control") as ssh,
         ExitStack() as open_,
     ):
-        artifact = max(plan_ctx(cluster, connections).artifacts.all, key=lambda artifact: artifact.size)
+        cached = get_artifacts(release_of(cluster).refs(), SourceSettings(), default_cache())
+        artifact = max(cached.values(), key=lambda artifact: artifact.size)
         yield [
             _facts(bed.first, connections[bed.first], ssh, exchanges),
             _plan(bed, exchanges),
