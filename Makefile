@@ -1,8 +1,11 @@
-# `make demo` and `make test` install what they need, as root on Debian; `make quick` needs only Python 3.11 or newer.
+# `make demo` and `make test` install what they need, as root on Debian or Ubuntu.
+# `make quick` needs only Python 3.11 or newer, and must work with the make 3.81, bash 3.2 and BSD tools of macOS.
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
 MAKEFLAGS += --no-print-directory
+# Where Python may not keep what it compiles, every command and test process compiles all of it again.
+unexport PYTHONDONTWRITEBYTECODE
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -10,13 +13,10 @@ KBOOTSTRAP := $(BIN)/kbootstrap
 INVENTORY := inventories/lab.yml
 # End-to-end tests run what a fresh `pip install .` gives, outside of this checkout.
 INSTALLED := $(HOME)/.cache/kbootstrap/installed$(subst /,-,$(CURDIR))
-# Where Python may not keep what it compiles, every command compiles all of it again, for two seconds.
-SUITES := env --unset=PYTHONPATH --unset=PYTHONDONTWRITEBYTECODE KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap \
-  $(BIN)/python -m tests.run_suites
+SUITES := env --unset=PYTHONPATH KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap $(BIN)/python -m tests.run_suites
 # More processes than CPUs, because many tests wait.
 UNIT := $(BIN)/pytest --numprocesses=4 --dist=worksteal --ignore=tests/unit/contracts tests/unit tests/golden
-FETCH := $(KBOOTSTRAP) artifacts fetch --kubernetes
-KUBERNETES = $(shell sed -n 's/^ *kubernetes: //p' $(INVENTORY))
+FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
 NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
 
 LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux
@@ -27,7 +27,7 @@ TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream lo
 .PHONY: help demo demo-down quick test check unit binaries contracts suites bench lock clean lab-packages test-packages installed
 
 help: ## Show this list
-	@sed -n 's/^\([a-z0-9%-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | sed 's/%/NAME/' | expand -t 20
+	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / { sub("%", "NAME", $$1); printf "  make %-13s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 $(VENV)/.installed: requirements.lock pyproject.toml kbootstrap/__init__.py scripts/make-venv
 	@scripts/make-venv $(VENV)
@@ -44,13 +44,13 @@ installed: test-packages $(VENV)/.installed
 	@scripts/make-installed $(INSTALLED) $(abspath $(BIN))/pip
 
 demo: lab-packages $(VENV)/.installed ## Create an HA cluster on five local test hosts, verify it and run a failover drill
-	@$(FETCH) $(KUBERNETES)
 	@$(KBOOTSTRAP) lab up
+	@$(FETCH)
 	@$(KBOOTSTRAP) up -i $(INVENTORY)
 	@$(KBOOTSTRAP) status -i $(INVENTORY)
 	@$(KBOOTSTRAP) verify -i $(INVENTORY)
 	@$(KBOOTSTRAP) drill run etcd-leader-kill -i $(INVENTORY)
-	@echo "Explore the cluster: ssh -F $${XDG_CACHE_HOME:-~/.cache}/kbootstrap/lab/lab/ssh_config cp1 kubectl get pods -A"
+	@echo "Explore the cluster: ssh -F ~/.cache/kbootstrap/lab/lab/ssh_config cp1 kubectl get pods -A"
 	@echo "To delete the demo, run: make demo-down"
 
 demo-down: $(VENV)/.installed ## Delete the demo hosts
@@ -75,9 +75,9 @@ unit: $(VENV)/.installed ## Run all unit and golden tests
 	@$(UNIT)
 
 binaries: lab-packages $(VENV)/.installed
-	@chrt --idle 0 $(FETCH) $(KUBERNETES)  # what runs beside it comes first
-	@chrt --idle 0 $(FETCH) $(NEWER)
-	@chrt --idle 0 $(FETCH) $(KUBERNETES) helm crane age
+	@chrt --idle 0 $(FETCH)  # what runs beside it comes first
+	@chrt --idle 0 $(FETCH) --kubernetes $(NEWER)
+	@chrt --idle 0 $(FETCH) helm crane age
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
 	@$(BIN)/pytest --numprocesses=auto --dist=worksteal tests/unit/contracts

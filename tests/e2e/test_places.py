@@ -1,5 +1,7 @@
 """Clusters from published files and images: with internet on the hosts, through a proxy, and through mirrors alone."""
 
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 from ipaddress import IPv4Network
@@ -10,7 +12,7 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.bed import Bed
+from tests.e2e.bed import PROGRAM, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, Shared
 from tests.e2e.observe import pods, running_units
 from tests.e2e.places.allowlist import not_allowed
@@ -23,6 +25,11 @@ SUBNET = IPv4Network("198.18.40.0/24")
 COREDNS = lab_release().image_reference("coredns")
 SLOW_SECONDS = 2.5
 CONFIG_MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: NAME\n"
+_COLLECT_WHEELS = """\
+import pathlib, sysconfig
+from kbootstrap.artifacts.bundles.wheels import collect_wheels
+collect_wheels([sysconfig.get_python_version()], ["amd64"], pathlib.Path.cwd())
+"""
 
 
 @pytest.fixture
@@ -39,6 +46,21 @@ def single(beds: BedFactory) -> Iterator[Bed]:
     bed = beds(standard(name=f"{PREFIX}net", subnet=SUBNET, options=options, control_planes=1, workers=0))
     yield bed
     bed.lab.down()
+
+
+@pytest.fixture(scope="module")
+def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The Python packages for a bundle, downloaded in advance: the stand-in has no package index."""
+    work = tmp_path_factory.mktemp("pip")
+    subprocess.run([PROGRAM.with_name("python"), "-c", _COLLECT_WHEELS], cwd=work, check=True, timeout=900)
+    backend = ["download", "--quiet", "--dest=wheels", "hatchling"]  # packs an editable installation
+    subprocess.run([sys.executable, "-m", "pip", *backend], cwd=work, check=True, timeout=300)
+    return work / "wheels"
+
+
+def create_bundle(bed: Bed, wheels: Path) -> None:
+    pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels)}
+    replace(bed, environment={**bed.environment, **pip}).run("bundle", "create", "--out", "all.bundle").expect()
 
 
 def configured(bed: Bed, internet: Internet, **settings: Any) -> Bed:
@@ -144,22 +166,22 @@ def test_hosts_pull_over_a_slow_link_and_later_need_neither_it_nor_the_cache(sin
         assert not internet.hosts_asked(internet.address)
 
 
-def test_the_allowlist_covers_a_bundle_with_an_addon_and_charts(single: Bed) -> None:
+def test_the_allowlist_covers_a_bundle_with_an_addon_and_charts(single: Bed, wheels: Path) -> None:
     with stand_in() as internet:
-        configured(single, internet, **workloads(internet)).run("bundle", "create", "--out", "all.bundle").expect()
+        create_bundle(configured(single, internet, **workloads(internet)), wheels)
         single.note(internet.summary())
         assert {"get.helm.sh", "cdn01.quay.io", "auth.docker.io"} <= internet.hosts_asked()
         assert not_allowed(internet.hosts_asked()) == {"charts.example"}
 
 
-def test_an_addon_and_charts_through_mirrors_alone(single: Bed) -> None:
+def test_an_addon_and_charts_through_mirrors_alone(single: Bed, wheels: Path) -> None:
     with stand_in(single.spec.control_machine) as internet:
         registries = {"_default": {"mirrors": [f"https://{internet.endpoint}"]}, **mirror_login(internet)}
         mirrors = {"artifacts": {"mirror": internet.mirror}, "containerd": {"registries": registries}}
         bed = configured(single, internet, **mirrors, **workloads(internet))
         up_without_leaks(bed)
         require_workloads(bed)
-        configured(bed, internet).run("bundle", "create", "--out", "all.bundle").expect()
+        create_bundle(configured(bed, internet), wheels)
         bed.note(internet.summary())
         assert internet.hosts_asked() == internet.hosts_asked(bed.spec.hosts["cp1"].address) == {internet.address}
 

@@ -1,13 +1,24 @@
 """What all unit tests share."""
 
+import os
 import signal
+import socket
+import sys
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests import any_machine
+
 # How long an example takes says how busy the machine is, not whether the code is right.
 settings.register_profile("any-machine", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("any-machine")
+
+for variable in ("KBOOTSTRAP_MIRROR", "KBOOTSTRAP_REGISTRY_MIRROR", "KBOOTSTRAP_DIGESTS"):
+    os.environ.pop(variable, None)  # they are meant for the downloads of `make test`
+socket.getaddrinfo = any_machine.local_getaddrinfo
+if sys.platform != "linux":
+    sys.addaudithook(any_machine.skip_linux_only)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -20,7 +20,7 @@ def main() -> int:
         internet.server.delay, internet.server.stopped = options.delay, options.stopped
         began, environment = time.monotonic(), {**os.environ, **internet.environment()}
         code = subprocess.run(["env", options.command, *options.arguments], env=environment, check=False).returncode
-        print(f"exit {code} after {time.monotonic() - began:.0f} s; {internet.summary()}", file=sys.stderr)
+        sys.stderr.write(f"exit {code} after {time.monotonic() - began:.0f} s; {internet.summary()}\n")
     return code
 
 

@@ -145,7 +145,10 @@ def stand_in(address: object = "127.0.0.1", port: int = 0) -> Iterator[Internet]
         # Only what kbootstrap pins, so that the other files are verified with their checksum files.
         pins = {url: sha256_of(files / url) for url in load_digests() if (files / url).exists()}
         (directory / "digests.yml").write_text(yaml.safe_dump(pins))
-        (directory / "apt.conf").write_text(f'Acquire::https::Proxy "{os.environ.get("https_proxy") or "DIRECT"}";\n')
+        proxies = {scheme: os.environ.get(f"{scheme}_proxy") or "DIRECT" for scheme in ("http", "https")}
+        (directory / "apt.conf").write_text(
+            "".join(f'Acquire::{key}::Proxy "{url}";\n' for key, url in proxies.items())
+        )
         sites = Sites(files, Images(directory / "images", cached))
         with Server((str(address), port), sites, _create_tls(directory, IPv4Address(address))) as server:
             Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
