@@ -19,7 +19,7 @@ UNIT := $(BIN)/pytest --numprocesses=4 --dist=worksteal --ignore=tests/unit/cont
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
 NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
 
-LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux
+LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux kmod
 BUILD_PACKAGES := git gcc libc6-dev pkg-config libseccomp-dev
 TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream logrotate rclone keepalived shellcheck systemd openssl \
   libcap2-bin tcsh zsh fish busybox-static age jq

@@ -25,7 +25,7 @@ PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", "kube-router", *BAC
 QEMU = ("qemu-system-x86",)
 VAGRANT = (
     *("vagrant", "vagrant-libvirt", "libvirt-daemon", "libvirt-daemon-driver-qemu", "libvirt-clients"),
-    *(*QEMU, "qemu-utils", "dnsmasq-base", "iptables", "passwd"),
+    *(*QEMU, "qemu-utils", "dnsmasq-base", "iptables", "passwd", "genisoimage", "curl"),
 )
 
 

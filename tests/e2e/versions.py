@@ -20,7 +20,7 @@ LAB_VERSIONS: dict[str, str] = _LAB["artifacts"].get("versions", {})
 NEWER = "1.37.3"
 """One minor version above the default."""
 
-PATH = ("1.35.12", "1.36.8", "1.37.2", "1.37.3")
+PATH = ("1.35.12", DEFAULT, "1.37.2", NEWER)
 """An upgrade path of two minor versions and one patch."""
 
 SUBSTITUTES = {"kube-router": "2.10.0", "traefik": "3.6.12", "victoria-logs": "1.52.2", "vlagent": "1.52.2"}
