@@ -24,6 +24,10 @@ _NAME = re.compile(r"^Package: (?P<name>\S+)$", re.MULTILINE)
 _VERSION = re.compile(r"^Version: .*$", re.MULTILINE)
 _UBUNTU_ARCHIVE = re.compile(r"https?://(?:[\w.-]+\.)?(?:archive|security)\.ubuntu\.com/ubuntu\b")
 _UBUNTU_PORTS = re.compile(r"https?://(?:[\w.-]+\.)?ports\.ubuntu\.com/ubuntu-ports\b")
+_WITHOUT_HOOKS = (
+    "#clear APT::Update::Pre-Invoke;\n#clear APT::Update::Post-Invoke;\n#clear APT::Update::Post-Invoke-Success;\n"
+)
+"""These hooks act on this machine: one of Ubuntu's records that its own package lists are current."""
 _DEADLINE = 300.0
 """Timeout in seconds for one apt run; fetching the lists of a Debian release takes 2."""
 _HINT = "the package must be in this machine's package sources: check `apt-get update` and `apt-cache policy`"
@@ -76,7 +80,8 @@ class Apt:
         for directory in ("lists/partial", "archives/partial"):
             (self.home / directory).mkdir(parents=True, exist_ok=True)
         self._write_sources()
-        self._run("apt-get", "update", "-qq", *options)
+        (self.home / "apt.conf").write_text(_WITHOUT_HOOKS)
+        self._run("apt-get", "update", "-qq", "-c", str(self.home / "apt.conf"), *options)
 
     def download(self, debs: Sequence[Deb], target: Path) -> None:
         """Download the packages into `target`; apt verifies them against its signed lists."""

@@ -36,8 +36,6 @@ def vendor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(sources, "read_os_release", lambda: {"VERSION_CODENAME": "bookworm"})
     (tmp_path / "sources.list").write_text(repository(tmp_path / "debian", "main", "Version: 1"))
     (tmp_path / "sources.list.d").mkdir()
-    (tmp_path / "apt.conf").write_text('Dir::Etc::parts "/dev/null";\n')  # without this machine's hooks
-    monkeypatch.setenv("APT_CONFIG", str(tmp_path / "apt.conf"))
     return tmp_path / "sources.list.d/vendor.list"
 
 
@@ -61,6 +59,14 @@ def test_a_third_party_package_is_used_only_if_installable(
 ) -> None:
     vendor.write_text(repository(tmp_path / "vendor", "stable", fields))
     assert versions(cache) == [expected]
+
+
+@pytest.mark.usefixtures("vendor")
+def test_this_machines_hooks_do_not_run(cache: Cache, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "apt.conf").write_text(f'APT::Update::Post-Invoke-Success {{"touch {tmp_path}/stamp";}};')
+    monkeypatch.setenv("APT_CONFIG", str(tmp_path / "apt.conf"))
+    versions(cache)
+    assert not (tmp_path / "stamp").exists()
 
 
 @pytest.mark.usefixtures("vendor")
