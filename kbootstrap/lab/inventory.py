@@ -6,8 +6,7 @@ from kbootstrap.errors import LabError
 from kbootstrap.lab.keys import SSH_PORT, user_dir
 from kbootstrap.lab.spec import HostSpec, LabSpec
 from kbootstrap.model.cluster import Role
-
-_KUBERNETES = "1.36.8"
+from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 
 _SETTINGS = """\
 # These settings are needed only because lab hosts share the kernel of one machine.
@@ -60,7 +59,7 @@ def inventory(spec: LabSpec, *, emulated: bool = False) -> str:
         "apiVersion: kbootstrap/v1\n"
         "cluster:\n"
         f"  name: {spec.name}\n"
-        f"  kubernetes: {_KUBERNETES}\n"
+        f"  kubernetes: {EXAMPLE_VERSION}\n"
         f"  endpoint: {{mode: {mode}, vip: {_addresses(spec, spec.vip)}}}\n"
         "ssh:\n"
         f"  user: {spec.options.login}{sudo}{port}\n"
