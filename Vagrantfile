@@ -7,9 +7,11 @@
 # KBOOTSTRAP_TOPOLOGY   single (default: one control plane, one worker), ha (three and two, a virtual IP),
 #                       load-balancers (three and two, behind two load balancers)
 # KBOOTSTRAP_INVENTORY  the path of an inventory to use instead
-# KBOOTSTRAP_BOX        default: debian/bookworm64, for libvirt and VirtualBox; KBOOTSTRAP_BOX_VERSION: its version
+# KBOOTSTRAP_BOX        the name or URL of a box; KBOOTSTRAP_BOX_VERSION: its version
+#                       default: Debian 12 for libvirt, Ubuntu 22.04 for VirtualBox, from the distributions' servers
 # KBOOTSTRAP_MEMORY, KBOOTSTRAP_CPUS   defaults for hosts that do not set them in `vars`
 
+require "fileutils"
 require "yaml"
 
 INVENTORIES = {
@@ -19,6 +21,8 @@ INVENTORIES = {
 }.freeze
 SSH_CONFIG = File.join(__dir__, ".vagrant", "ssh-config")
 KNOWN_HOSTS = File.join(__dir__, ".vagrant", "known_hosts")
+LIBVIRT_BOX = File.join(__dir__, ".vagrant", "debian-12.box")
+VIRTUALBOX_BOX = "https://cloud-images.ubuntu.com/releases/22.04/release/ubuntu-22.04-server-cloudimg-amd64-vagrant.box"
 
 def inventory_path
   return ENV["KBOOTSTRAP_INVENTORY"] if ENV["KBOOTSTRAP_INVENTORY"]
@@ -56,12 +60,50 @@ def ssh_config(machines)
   "#{hosts.join("\n")}\n"
 end
 
+# Take the boxes from the distributions, since HCP Vagrant's catalog closes at the end of 2026. They keep the catalog's
+# names, so a box that is installed already is used.
+def use_default_boxes(config)
+  config.vm.provider("libvirt") { |_, override| override.vm.box_url = "file://#{LIBVIRT_BOX}" }
+  config.vm.provider "virtualbox" do |_, override|
+    override.vm.box = "ubuntu/jammy64"
+    override.vm.box_url = VIRTUALBOX_BOX
+  end
+  config.trigger.before :up do |trigger|
+    trigger.name = "prepare the box"
+    trigger.ruby { |_env, machine| prepare_box(machine) unless machine.id || machine.box }
+  end
+end
+
+def prepare_box(machine)
+  provider, cpu = machine.provider_name, RbConfig::CONFIG["host_cpu"]
+  if !%i[libvirt virtualbox].include?(provider) || cpu.start_with?("arm", "aarch")
+    raise box_error("There is no default box for #{provider} on #{cpu}: set KBOOTSTRAP_BOX")
+  end
+  return unless provider == :libvirt
+
+  FileUtils.mkdir_p(File.dirname(LIBVIRT_BOX))
+  File.open("#{LIBVIRT_BOX}.lock", File::RDWR | File::CREAT) do |lock|
+    lock.flock(File::LOCK_EX)
+    key = Vagrant.source_root.join("keys", "vagrant.pub").to_s
+    next if File.exist?(LIBVIRT_BOX) || system(File.join(__dir__, "scripts", "vagrant-box"), LIBVIRT_BOX, key)
+
+    raise box_error("scripts/vagrant-box failed: fix the cause, or set KBOOTSTRAP_BOX")
+  end
+end
+
+# Vagrant reports any other kind of error in a trigger as a bug of its own.
+def box_error(message)
+  Class.new(Vagrant::Errors::VagrantError) { error_message("#{message} (docs/how-to/vagrant.md)") }
+end
+
 inventory = YAML.safe_load(File.read(inventory_path), aliases: true)
 groups = inventory["groups"] || {}
 
 Vagrant.configure("2") do |config|
   config.vm.box = ENV.fetch("KBOOTSTRAP_BOX", "debian/bookworm64")
   config.vm.box_version = ENV["KBOOTSTRAP_BOX_VERSION"] if ENV["KBOOTSTRAP_BOX_VERSION"]
+  config.vm.box_check_update = false
+  use_default_boxes(config) unless ENV["KBOOTSTRAP_BOX"] || ENV["KBOOTSTRAP_BOX_VERSION"]
   config.vm.synced_folder ".", "/vagrant", disabled: true
 
   inventory["hosts"].each do |name, host|

@@ -7,7 +7,7 @@ apiVersion: kbootstrap/v1
 cluster:
   name: vagrant
   kubernetes: 1.36.8
-  # endpoint: {vip: 192.168.56.100}   # with three control-plane hosts; one reaches the API through a proxy of its own
+  # endpoint: {vip: 192.168.56.50}   # with three control-plane hosts; one reaches the API through a proxy of its own
 
 # `vagrant up` writes how to log in to each machine, whatever the provider.
 ssh:

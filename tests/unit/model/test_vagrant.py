@@ -1,7 +1,7 @@
 """The Vagrantfile and the inventories that it reads."""
 
 import re
-from ipaddress import IPv4Network
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 import pytest
@@ -12,6 +12,8 @@ ROOT = Path(__file__).parents[3]
 INVENTORIES = dict(re.findall(r'"([a-z-]+)" => "(inventories/[a-z-]+\.yml)"', (ROOT / "Vagrantfile").read_text()))
 HOST_ONLY = IPv4Network("192.168.56.0/21")
 """The addresses that VirtualBox allows for host-only networks by default (since 6.1.28)."""
+DHCP_SERVER = IPv4Address("192.168.56.100")
+"""VirtualBox's; it leases the addresses after its own."""
 LEAST_MEMORY = {"load-balancer": 512, "worker": 1024, "control-plane": 1700}
 
 
@@ -32,3 +34,4 @@ def test_machines_are_found_by_name_and_large_enough(path: str) -> None:
         assert all(memory >= LEAST_MEMORY.get(role, 0) for role in host.roles)
         assert int(str(host.variables["cpus"])) >= (2 if host.is_control_plane else 1)
     assert all(vip in HOST_ONLY for vip in cluster.vips)
+    assert max((*cluster.vips, *(host.address for host in cluster.hosts))) < DHCP_SERVER
