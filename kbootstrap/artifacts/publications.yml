@@ -1,16 +1,16 @@
 # Where the publication of each pinned version was seen: those of catalogue.yml, and the charts of add-ons. A test fails
-# when a pin has no record. After `kbootstrap artifacts check` has found a new pin, record it as `checked`.
+# when a pin has no record. scripts/raise-pins records the projects that it finds as `checked`.
 #
 #   checked   the download server or registry itself confirmed it
 #   in-use    public repositories use this file or image, at the address in the catalogue
 #   indirect  only something related was seen; `where` says what
 #
-# The records below come from stored copies of public repositories, searched on 2026-12-26. None is `checked`.
+# Records that are not `checked` come from stored copies of public repositories, searched in December 2026.
 projects:
   kubernetes:
     1.35.12: &go-module {evidence: indirect, where: "the Go module; the files themselves were not seen"}
     1.36.8: *go-module
-    1.37.3: *go-module
+    1.37.3: {evidence: in-use, where: "install scripts download its kubectl from dl.k8s.io"}
   etcd:
     3.6.18: {evidence: indirect, where: "the Git tag and its changelog; the archive itself was not seen"}
   containerd:
@@ -22,11 +22,7 @@ projects:
   crictl:
     1.36.0: *kubespray
   flannel:
-    0.28.10:
-      evidence: indirect
-      where: >-
-        the Git tag, whose release workflow uploads dist/flannel*, and install guides that download kube-flannel.yml of
-        this release; the archive itself was not seen
+    0.28.10: {evidence: in-use, where: "one build script downloads the amd64 archive and pins its SHA-256"}
   kube-router:
     2.11.2: {evidence: in-use, where: "one project's notes report downloading the archive and checksums.txt"}
   helm:
