@@ -14,6 +14,7 @@ from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.recipes import Project, Recipe, Release
 from kbootstrap.artifacts.releases import CatalogueEntry, ReleaseSet
 from kbootstrap.errors import ArtifactError, InvalidInput, Problem
+from kbootstrap.model.policy.minors import is_next_minor, unsupported_hint
 from kbootstrap.model.sections.settings import Companion
 from kbootstrap.model.versions import Version
 
@@ -25,7 +26,7 @@ class UnknownRelease(ArtifactError):
     """A Kubernetes version is not in the catalog; `known` lists the minor versions that are."""
 
     def __init__(self, version: Version, known: tuple[str, ...]) -> None:
-        super().__init__(f"Kubernetes {version} is not in the catalog", hint=f"use any patch of {', '.join(known)}")
+        super().__init__(f"Kubernetes {version} is not in the catalog", hint=unsupported_hint(version, known))
         self.known = known
 
 
@@ -35,12 +36,16 @@ class Catalogue(Recipe):
     releases: Mapping[str, Release]
     projects: Mapping[str, Project]
 
-    def release(self, version: Version, others: Mapping[Companion, Version] | None = None) -> ReleaseSet:
+    def release(
+        self, version: Version, others: Mapping[Companion, Version] | None = None, *, allow_next_minor: bool = False
+    ) -> ReleaseSet:
         """The component versions for a Kubernetes version; any patch of a known minor version is accepted.
 
-        `others` overrides versions by project name.
+        `others` overrides versions by project name. With `allow_next_minor`, the minor version after the newest gets
+        the newest one's components. Raises UnknownRelease.
         """
-        release = self.releases.get(version.series)
+        untested = allow_next_minor and is_next_minor(version, self.releases)
+        release = self.releases.get((self.newest() if untested else version).series)
         if release is None:
             raise UnknownRelease(version, tuple(self.releases))
         wanted: dict[str, str] = {project: str(other) for project, other in (others or {}).items()}

@@ -13,6 +13,7 @@ from kbootstrap.model.yaml.nodes import Plain
 KUBELET = "KubeletConfiguration"
 KUBE_PROXY = "KubeProxyConfiguration"
 _ITEMS = "*"
+_KEYS = Path(__file__).with_suffix(".txt")
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +33,7 @@ class ConfigKey:
 def configurations() -> Mapping[str, ConfigKey]:
     """Return the tree of valid keys for KubeletConfiguration and for KubeProxyConfiguration, by kind."""
     roots: dict[str, ConfigKey] = {}
-    for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
+    for line in _KEYS.read_text().splitlines():
         if line.startswith((KUBELET, KUBE_PROXY)):
             path, kind, *releases = line.split()
             *parents, name = path.split(".")
@@ -41,6 +42,11 @@ def configurations() -> Mapping[str, ConfigKey]:
                 siblings = siblings[parent].children
             siblings[name] = ConfigKey(kind, tuple(releases), {})
     return roots
+
+
+def described_releases() -> list[str]:
+    """Return the Kubernetes minor releases whose keys are known."""
+    return _KEYS.read_text().partition("# Releases:")[2].partition("\n")[0].split()
 
 
 def typed_as(kind: str) -> BeforeValidator:

@@ -289,6 +289,9 @@ class Artifacts(Section):
     versions: dict[Companion, ReleasedVersion] = Field(
         {}, description="overrides for the versions tested with this Kubernetes version, e.g. etcd: 3.6.15"
     )
+    allow_next_minor: bool = Field(
+        False, description="accept the Kubernetes minor version after the newest supported one, although it is untested"
+    )
     delivery: Annotated[Literal["auto", "depot", "tunnel", "push"], renamed_value("depot", "http")] = Field(
         "auto", description="http: from this machine; tunnel: HTTP through an SSH tunnel; push: upload over SSH"
     )

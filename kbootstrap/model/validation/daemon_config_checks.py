@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.sections.daemon_configs import KUBE_PROXY, KUBELET, ConfigKey, configurations
+from kbootstrap.model.sections.daemon_configs import KUBE_PROXY, KUBELET, ConfigKey, configurations, described_releases
 from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.schema_errors import did_you_mean
 from kbootstrap.model.yaml.document import Location
@@ -31,7 +31,7 @@ def check_keys_and_types(cluster: Cluster) -> Iterator[Issue]:
         ("kubelet", KUBELET, settings.kubelet.config),
         ("kube_proxy", KUBE_PROXY, settings.kube_proxy.config),
     ):
-        if config:
+        if config and cluster.kubernetes.series in described_releases():
             yield from _check((section, "config"), config, configurations()[kind], cluster.kubernetes.series)
 
 

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterator
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.inventory import Inventory
+from kbootstrap.model.policy.minors import UNTESTED, is_next_minor, unsupported_hint
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.model.sections.runtimes import RUNC, RUNC_SHIM
 from kbootstrap.model.validation.issue import Issue
@@ -115,6 +116,10 @@ def check_unused(inventory: Inventory, cluster: Cluster) -> Iterator[Issue]:
 
 def check_version(cluster: Cluster, known: Collection[str] | None) -> Iterator[Issue]:
     """Check that the Kubernetes version belongs to a known minor release, such as `1.36`. None allows any."""
-    if known is not None and cluster.kubernetes.series not in known and not cluster.settings.managed_by:
-        hint = f"supported: any patch of {', '.join(known)}"
-        yield Issue(("cluster", "kubernetes"), f"Kubernetes {cluster.kubernetes} is not supported", hint)
+    version, where = cluster.kubernetes, ("cluster", "kubernetes")
+    if known is None or version.series in known or cluster.settings.managed_by:
+        return
+    if cluster.settings.artifacts.allow_next_minor and is_next_minor(version, known):
+        yield Issue(where, UNTESTED.format(version=version), warning=True)
+    else:
+        yield Issue(where, f"Kubernetes {version} is not supported", unsupported_hint(version, known))

@@ -52,6 +52,8 @@ def cluster_obstacles(cluster: Cluster) -> Iterator[Obstacle]:
         yield Obstacle("kubespray's etcd, DNS and proxies cannot be taken over", "keep operating it with kubespray")
     if cluster.kubernetes.series not in releases:
         remedy = f"upgrade it with kubeadm to one of {', '.join(releases)}"
+        if cluster.kubernetes > load_catalogue().newest():
+            remedy = "upgrade kbootstrap (docs/how-to/upgrade-kbootstrap.md)"
         yield Obstacle(f"kbootstrap does not install Kubernetes {cluster.kubernetes}", remedy)
     if cluster.etcd_members != cluster.control_planes:
         yield Obstacle("etcd is external", "only an etcd on the control-plane hosts can be taken over")

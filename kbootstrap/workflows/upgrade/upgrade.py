@@ -17,7 +17,7 @@ from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, DeprecatedRequests
 from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.policy import skew
+from kbootstrap.model.policy import minors, skew
 from kbootstrap.model.sections.addons import incompatible_addons
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.edit import text_with_version
@@ -192,6 +192,8 @@ def _prepare(hosts: Targets, options: UpgradeOptions, emit: Sink) -> tuple[Rollo
         emit(Note(NO_DRAIN_WARNING, level="warning"))
     target = replace(cluster, kubernetes=path.target, inventory=text_with_version(cluster.inventory, path.target))
     plan_ctx = build_plan(target, changing, looks, builtin_playbook(path.playbook), Path(), emit, peers=connections)
+    if path.target != cluster.kubernetes and minors.is_next_minor(path.target, load_catalogue().releases):
+        emit(Note(minors.UNTESTED.format(version=path.target), level="warning"))
     versions = {**versions, **_absent_versions(hosts, seen)}
     skipped = {
         host.name: min({*versions.get(host.name, {}).values()} - {path.target}, default=None)
