@@ -122,6 +122,7 @@ class Debian(Distro):
     package_manager = "apt-get"
     repair_command = "apt-get --fix-broken install"
     takes_debs = True
+    has_needrestart = True
 
     nginx_user = "www-data"
     nginx_stream_module = "modules/ngx_stream_module.so"
@@ -165,7 +166,9 @@ patiently apt-get check -qq 2>/dev/null ||
 copy=$(mktemp -d -p /var/tmp kbootstrap.XXXXXX)
 trap 'rm -rf "$copy"' EXIT; trap 'exit 1' HUP INT PIPE TERM
 chmod 755 "$copy"; cp -a {LISTS} "$copy/lists"
-apt-get {options} update -qq --error-on=any"""
+# These hooks would record that the host's own lists were refreshed. Only a file can clear a list.
+printf '#clear APT::Update::%s;\\n' Post-Invoke Post-Invoke-Success >"$copy/apt.conf"
+apt-get -c "$copy/apt.conf" {options} update -qq --error-on=any"""
         else:
             options = ""
             refresh = f"""\

@@ -57,6 +57,7 @@ class Distro(ABC):
     nobody_group: str
     has_selinux: bool = False
     has_network_manager: bool = False
+    has_needrestart: bool = False
     conflicting_units: Mapping[str, str] = MappingProxyType({})
     """Units that are known to break Kubernetes, each with what it does."""
 

@@ -256,7 +256,9 @@ def _certificates(found: "Status") -> Iterator[str]:
 def _updates(found: "Status") -> Iterator[str]:
     """Yield a line for each finding about OS updates, with its hosts. None of them makes the cluster unhealthy."""
     findings = [finding for host, updates in found.updates.items() for finding in _update_findings(host, updates)]
-    findings += [("! reboot needed (`kbootstrap reboot --only-needed`)", host) for host in found.reboot_reasons]
+    findings += [
+        ("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host) for host in found.reboot_reasons
+    ]
     for what, same in grouped(findings, itemgetter(0)).items():
         yield escape(f"{what}: {named(host for _, host in same)}")
 
@@ -271,7 +273,8 @@ def _update_findings(host: str, updates: "Updates") -> Iterator[tuple[str, str]]
     elif updates.has_old_lists:
         yield "? old package lists (`kbootstrap patch --plan`)", f"{host} ({format_duration(updates.list_age or 0)})"
     elif not (fixes or updates.held):
-        yield "no security updates", host
+        age = f" (as of {format_duration(updates.list_age)} ago)" if updates.list_age else ""
+        yield "no security updates", host + age
     if fixes:
         yield "! security updates (`kbootstrap patch`)", f"{host} ({fixes})"
     if updates.held:

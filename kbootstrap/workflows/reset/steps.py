@@ -18,6 +18,7 @@ from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.endpoint.handover import TABLE as HANDOVER_TABLE
 from kbootstrap.components.endpoint.keepalived import MASQUERADE_TABLE
 from kbootstrap.components.footprint import ALL_UNITS
+from kbootstrap.components.host import needrestart
 from kbootstrap.components.host import system as host_files
 from kbootstrap.components.host.distro import NETWORK_MANAGER_FILE, RELOAD_NETWORK_MANAGER, RESTORE_SELINUX
 from kbootstrap.components.host.hosts_file import host_entries
@@ -321,6 +322,11 @@ def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
             "remove NetworkManager's settings",
             f"rm {NETWORK_MANAGER_FILE}\n{RELOAD_NETWORK_MANAGER}",
             f"ls {NETWORK_MANAGER_FILE}",
+        ),
+        _run_if_found(
+            "remove the exemptions from needrestart",
+            f"rm {needrestart.CONFIG}\nrmdir {_joined(needrestart.CONFIG.parents[:2])} 2>/dev/null || true",
+            f"ls {needrestart.CONFIG}",
         ),
         RESET_CPU_WEIGHT,
         RESTORE_SELINUX,

@@ -88,6 +88,18 @@ def test_a_dry_run_finds_the_security_updates_and_changes_nothing(outdated: Host
     assert outdated.files() == before
 
 
+@pytest.mark.parametrize("hook", ["Post-Invoke", "Post-Invoke-Success"])
+def test_a_dry_run_does_not_make_the_lists_look_fresh(host: Host, hook: str) -> None:
+    host.publish("old", host.package("some"))
+    stamp = host.root / "stamp"
+    with (host.root / "apt.conf").open("a") as settings:
+        settings.write(f'APT::Update::{hook} {{"touch {stamp}";}};\n')  # as Ubuntu does
+    host.find(dry_run=True)
+    assert not stamp.exists()
+    host.find()
+    assert stamp.exists()
+
+
 def test_status_reads_the_lists_as_they_are(outdated: Host) -> None:
     assert outdated.status() == Updates(error="no package lists")
     outdated.find()

@@ -90,7 +90,7 @@ def test_an_air_gapped_host_gets_updates_from_a_bundle(tmp_path: Path, monkeypat
 @pytest.mark.parametrize(
     ("found", "lines"),
     [
-        (Updates(list_age=60), ["no security updates: w1"]),
+        (Updates(list_age=2 * 86400), ["no security updates: w1 (as of 2 d"]),
         (Updates((FIX,), ("pinned",), list_age=60), ["security updates (`kbootstrap patch`): w1 (1)", "held back"]),
         (Updates(list_age=12 * 86400), ["old package lists (`kbootstrap patch --plan`): w1 (12 d"]),
         (Updates(error="no package lists"), ["? no package lists"]),
@@ -101,5 +101,6 @@ def test_status_says_what_is_pending_or_unknown(found: Updates, lines: Sequence[
     text = io.StringIO()
     show_status(replace(status(), updates={"w1": found}, reboot_reasons={"cp1": ("new kernel",)}), Output(text))
     shown = " ".join(text.getvalue().split())
-    assert all(line in shown for line in (*lines, "reboot needed (`kbootstrap reboot --only-needed`): cp1")), shown
-    assert ("no security updates" in shown) == (found == Updates(list_age=60))
+    assert all(line in shown for line in lines), shown
+    assert "reboot needed (`kbootstrap patch`, or `reboot --only-needed`): cp1" in shown
+    assert ("no security updates" in shown) == (found == Updates(list_age=2 * 86400))
