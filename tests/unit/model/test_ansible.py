@@ -13,6 +13,7 @@ import pytest
 import typer
 import yaml
 
+from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.cli.commands.inventory import register
 from kbootstrap.errors import CommandFailed, InvalidInput
 
@@ -194,8 +195,8 @@ READ_BY_ANSIBLE = {
     ),
     "a version that nobody has": (
         MASTER + "[all:vars]\nkube_version=v1.9.3\n",
-        {"cluster": {"kubernetes": "1.37.1"}},
-        "Kubernetes v1.9.3 cannot be installed: using 1.37.1",
+        {"cluster": {"kubernetes": str(load_catalogue().newest())}},
+        f"Kubernetes v1.9.3 cannot be installed: using {load_catalogue().newest()}",
     ),
     "an encrypted user": (
         "masters:\n  hosts:\n    m:\n      ansible_host: 192.0.2.1\n"
