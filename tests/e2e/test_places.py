@@ -23,6 +23,8 @@ from tests.e2e.versions import lab_release
 
 SUBNET = IPv4Network("198.18.40.0/24")
 COREDNS = lab_release().image_reference("coredns")
+PAUSE = lab_release().image_reference("pause")
+IDENTITY = "--identity=age.txt"
 SLOW_SECONDS = 2.5
 CONFIG_MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: NAME\n"
 _COLLECT_WHEELS = """\
@@ -72,6 +74,14 @@ def configured(bed: Bed, internet: Internet, **settings: Any) -> Bed:
     return bed
 
 
+def backups(bed: Bed) -> dict[str, Any]:
+    """Create a key, and return the settings for backups that IDENTITY decrypts."""
+    key = pyrage.x25519.Identity.generate()
+    (bed.directory / "age.txt").touch(0o600)
+    (bed.directory / "age.txt").write_text(f"{key}\n")
+    return {"recipients": [str(key.to_public())]}
+
+
 def mirror_login(internet: Internet) -> dict[str, Any]:
     """The mirror's entry in `containerd.registries`."""
     return {internet.endpoint: {"ca_file": str(internet.ca), "username": USER, "password_file": "password"}}
@@ -98,7 +108,7 @@ def up_without_leaks(bed: Bed) -> None:
     assert PASSWORD not in outcome.text + logs
 
 
-def test_a_proxy_is_the_only_way_out(bare: Bed) -> None:
+def test_a_cluster_behind_a_proxy(bare: Bed) -> None:
     with stand_in(bare.spec.control_machine) as internet:
         registries = {
             "registry.k8s.io": {"mirrors": [f"https://{internet.endpoint}"]},
@@ -134,18 +144,15 @@ def test_a_proxy_is_the_only_way_out(bare: Bed) -> None:
 
 
 def test_hosts_pull_over_a_slow_link_and_later_need_neither_it_nor_the_cache(single: Bed) -> None:
-    key, identity = pyrage.x25519.Identity.generate(), single.directory / "age.txt"
-    identity.touch(0o600)
-    identity.write_text(f"{key}\n")
     with stand_in(single.spec.control_machine, 443) as internet:
         internet.connect_hosts(single)
-        bed = configured(single, internet, backup={"recipients": [str(key.to_public())]}, addons={"local-path": {}})
+        bed = configured(single, internet, backup=backups(single), addons={"local-path": {}})
         internet.server.delay = SLOW_SECONDS
         assert any(title.startswith(f"pull image {COREDNS}") for title in bed.plan()["cp1"])
         bed.run("up").expect(0, "is ready")
         bed.note(internet.summary())
         assert {"cdn.registry.k8s.io", "auth.docker.io"} <= internet.hosts_asked(bed.spec.hosts["cp1"].address)
-        assert "cdn.registry.k8s.io" not in internet.hosts_asked(internet.address)
+        assert "auth.docker.io" not in internet.hosts_asked(internet.address)
         assert not not_allowed(internet.hosts_asked())
 
         internet.stop()
@@ -157,11 +164,15 @@ def test_hosts_pull_over_a_slow_link_and_later_need_neither_it_nor_the_cache(sin
         bed.require_converged()
         assert len(set(bed.on_all(f"crictl images --quiet {COREDNS}").values())) == 1
 
+        bed.ssh("w1", f"ctr --namespace=k8s.io images remove {PAUSE}")
+        configured(bed, internet).run("up").expect(0, "is ready")
+        assert PAUSE in bed.ssh("w1", "ctr --namespace=k8s.io images list --quiet").split()
+
         bed.kubectl("create configmap kept")
         bed.run("backup", "run").expect()
         bed.kubectl("delete configmap kept")
-        configured(bed, internet).run("backup", "rehearse", "latest", "--identity", str(identity)).expect(0, "proven")
-        configured(bed, internet).run("restore", "--identity", str(identity), "--yes").expect(0, "restored in")
+        configured(bed, internet).run("backup", "rehearse", "latest", IDENTITY).expect(0, "proven")
+        configured(bed, internet).run("restore", IDENTITY, "--yes").expect(0, "restored in")
         bed.kubectl("get configmap kept")
         assert not internet.hosts_asked(internet.address)
 
@@ -178,7 +189,7 @@ def test_an_addon_and_charts_through_mirrors_alone(single: Bed, wheels: Path) ->
     with stand_in(single.spec.control_machine) as internet:
         registries = {"_default": {"mirrors": [f"https://{internet.endpoint}"]}, **mirror_login(internet)}
         mirrors = {"artifacts": {"mirror": internet.mirror}, "containerd": {"registries": registries}}
-        bed = configured(single, internet, **mirrors, **workloads(internet))
+        bed = configured(single, internet, backup=backups(single), **mirrors, **workloads(internet))
         up_without_leaks(bed)
         require_workloads(bed)
         create_bundle(configured(bed, internet), wheels)
@@ -188,3 +199,6 @@ def test_an_addon_and_charts_through_mirrors_alone(single: Bed, wheels: Path) ->
         internet.stop()
         bed.require_converged()
         assert not internet.server.requests
+        bed.run("backup", "run").expect()
+        configured(bed, internet).run("restore", IDENTITY, "--yes").expect(0, "restored in", "stay as etcd has them")
+        require_workloads(bed)

@@ -56,7 +56,7 @@ class Internet:
         return self.directory / "ca.pem"
 
     def environment(self) -> dict[str, str]:
-        """The variables of a control machine with an empty cache and no Go, whose only way out is the stand-in.
+        """The variables of a control machine with an empty cache and no Go, whose internet is the stand-in.
 
         Only apt still reaches its sources.
         """
