@@ -30,8 +30,9 @@ from kbootstrap.components.endpoint.keepalived import keepalived
 from kbootstrap.components.endpoint.lvs import lvs, vip_cleanup
 from kbootstrap.components.endpoint.nginx import nginx
 from kbootstrap.components.endpoint.upstreams import apiserver_upstreams
-from kbootstrap.components.footprint import cleanup
+from kbootstrap.components.footprint import ALL_UNITS, cleanup
 from kbootstrap.components.host.firewall import firewall, firewall_cleanup
+from kbootstrap.components.host.needrestart import exempt_services
 from kbootstrap.components.host.packages import packages
 from kbootstrap.components.host.system import host, reboot
 from kbootstrap.components.monitoring.agents import monitoring_agents
@@ -55,7 +56,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "firewall": firewall,
         "firewall-cleanup": firewall_cleanup,
         "pki": key_files,
-        "packages": packages,
+        "packages": lambda ctx: [*exempt_services(ctx, ALL_UNITS), *packages(ctx)],
         "etcd": member,
         "etcd-alarms": disarm_alarms,
         "etcd-defrag": scheduled_defrag,

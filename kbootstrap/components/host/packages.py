@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.host import apparmor, needrestart
+from kbootstrap.components.host import apparmor
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.distros.distro import Distro
@@ -65,8 +65,6 @@ def packages(ctx: HostContext) -> list[Step]:
     if services:
         disabled = "".join(f"disable {unit}\n" for unit in services.values())
         steps += [Directory(PRESET.parent), File(PRESET, disabled.encode())]
-    if ctx.distro.has_needrestart:
-        steps += needrestart.exempt_services()
     return [*steps, Packages(wanted, ctx.packages, services, environment, ctx.distro), _START_DBUS]
 
 
