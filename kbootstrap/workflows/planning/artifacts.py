@@ -70,7 +70,8 @@ def release_of(cluster: Cluster) -> ReleaseSet:
     """
     catalogue = load_catalogue()
     version = catalogue.newest() if cluster.settings.managed_by else cluster.kubernetes
-    return catalogue.release(version, cluster.settings.artifacts.versions)
+    settings = cluster.settings.artifacts
+    return catalogue.release(version, settings.versions, allow_next_minor=settings.allow_next_minor)
 
 
 def with_artifact_settings(cluster: Cluster, **overrides: object) -> Cluster:
