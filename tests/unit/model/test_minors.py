@@ -1,12 +1,14 @@
 """A Kubernetes version outside the catalog is refused with a next step; the next minor version can be tried."""
 
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from kbootstrap.artifacts.catalogue import UnknownRelease, load_catalogue
 from kbootstrap.model.versions import Version
+from kbootstrap.workflows.planning.artifacts import release_of
 from tests.unit.model.inventories import BASE, InventoryLoader
 
 NEWEST = load_catalogue().newest()
@@ -43,3 +45,10 @@ def test_nothing_is_claimed_about_the_keys_of_an_untested_kubelet(tmp_path: Path
     loader = InventoryLoader(tmp_path)
     loader.load(f"{BASE.replace('1.36.4', str(NEXT))}{OPT_IN}kubelet: {{config: {{newKey: 1}}}}", known=[NEWEST.series])
     assert ["untested" in note.text for note in loader.notes] == [True]
+
+
+def test_the_setting_covers_the_target_of_an_upgrade(tmp_path: Path) -> None:
+    loader = InventoryLoader(tmp_path)
+    assert release_of(replace(loader.load(BASE + OPT_IN), kubernetes=NEXT)).kubernetes == str(NEXT)
+    with pytest.raises(UnknownRelease):
+        release_of(replace(loader.load(BASE), kubernetes=NEXT))
