@@ -24,7 +24,8 @@ BUILD_PACKAGES := git gcc libc6-dev pkg-config libseccomp-dev
 TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream logrotate rclone keepalived shellcheck systemd openssl \
   libcap2-bin tcsh zsh fish busybox-static age jq
 
-.PHONY: help demo demo-down quick test check unit binaries contracts suites bench lock clean lab-packages test-packages installed
+.PHONY: help demo demo-down quick test check unit binaries contracts suites bench lock clean lab-packages test-packages installed \
+  check-when-idle test-stages
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / { sub("%", "NAME", $$1); printf "  make %-13s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -60,7 +61,14 @@ quick: $(VENV)/.installed ## Run lint, type and layer checks, golden and fast un
 	@$(MAKE) --jobs=2 check unit UNIT='$(UNIT) -m "not slow"'
 
 test: test-packages $(VENV)/.installed ## Run the checks, all unit and contract tests, and the cluster lifecycle suite (as root)
-	@$(MAKE) --jobs=4 check unit binaries installed
+	@$(MAKE) --jobs=4 check-when-idle test-stages
+
+# The checks have no deadlines, so they use the CPU time that waiting tests leave.
+check-when-idle:
+	@chrt --idle 0 $(MAKE) check
+
+test-stages:
+	@$(MAKE) unit binaries installed
 	@$(MAKE) contracts
 	@$(SUITES) lifecycle
 
@@ -80,7 +88,7 @@ binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH) helm crane age
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
-	@$(BIN)/pytest --numprocesses=auto --dist=worksteal tests/unit/contracts
+	@GOGC=400 $(BIN)/pytest --numprocesses=4 --dist=worksteal tests/unit/contracts
 
 suites: $(VENV)/.installed ## List the end-to-end suites
 	@$(SUITES)

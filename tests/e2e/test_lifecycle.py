@@ -166,6 +166,7 @@ def test_dry_runs_change_nothing(life: Life, internet: Internet) -> None:
         ("backup prune", 0, "would be deleted"),
     ):
         bed.run(*command.split(), "--dry-run").expect(code, text)
+    assert not internet.server.requests
     with internet.reachable():
         upgrade = bed.run("upgrade", "--to", NEWER, "--force", "--delete-emptydir-data", "--dry-run")
         upgrade.expect(CHANGES, "Drain w1, evicting")

@@ -1,5 +1,6 @@
 """What all unit tests share."""
 
+import gc
 import os
 import signal
 import socket
@@ -13,6 +14,8 @@ from tests import any_machine
 # How long an example takes says how busy the machine is, not whether the code is right.
 settings.register_profile("any-machine", deadline=None, derandomize=True, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("any-machine")
+
+gc.set_threshold(100_000)  # with the default, garbage collection takes a sixth of the time
 
 for variable in ("KBOOTSTRAP_MIRROR", "KBOOTSTRAP_REGISTRY_MIRROR", "KBOOTSTRAP_DIGESTS"):
     os.environ.pop(variable, None)  # they are meant for the downloads of `make test`
