@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import shutil
 import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -17,6 +18,7 @@ import yaml
 from kbootstrap.artifacts.artifact import ArtifactKind
 from kbootstrap.artifacts.catalogue import load_digests
 from kbootstrap.artifacts.store.cache import default_cache, sha256_of
+from kbootstrap.artifacts.store.index import Index
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from tests.e2e.bed import Bed
@@ -58,13 +60,10 @@ class Internet:
     def environment(self) -> dict[str, str]:
         """The variables of a control machine with an empty cache and no Go, whose internet is the stand-in.
 
-        Only apt still reaches its sources.
+        OS packages are the exception: the cache has the user's, and apt still reaches its sources.
         """
         home = Path(mkdtemp(dir=self.directory))
-        lists, cache = default_cache().root / "apt", home / "kbootstrap/artifacts"
-        for directory in (lists, cache):
-            directory.mkdir(parents=True, exist_ok=True)
-        (cache / "apt").symlink_to(lists)  # saves an `apt-get update`
+        _share_packages(home / "kbootstrap/artifacts")
         proxy = f"http://{USER}:{PASSWORD}@{self.endpoint}"
         return {
             "XDG_CACHE_HOME": str(home),
@@ -157,6 +156,21 @@ def stand_in(address: object = "127.0.0.1", port: int = 0) -> Iterator[Internet]
             finally:
                 server.stopped = True  # for connections that are still open
                 server.shutdown()
+
+
+def _share_packages(cache: Path) -> None:
+    """Create a cache with links to the user's OS packages and package lists, which take long to get."""
+    own = default_cache().root
+    (cache / "sha256").mkdir(parents=True)
+    for name in ("apt", "packages"):
+        (own / name).mkdir(parents=True, exist_ok=True)
+    (cache / "apt").symlink_to(own / "apt")
+    shutil.copytree(own / "packages", cache / "packages")
+    packages = {key: one for key, one in Index(own / "index.json").read().items() if one.kind == ArtifactKind.PACKAGE}
+    for digest in {package.sha256 for package in packages.values()}:
+        (cache / "sha256" / digest).symlink_to(own / "sha256" / digest)
+    with Index(cache / "index.json").change() as entries:
+        entries.update(packages)
 
 
 def _create_tls(directory: Path, address: IPv4Address) -> ssl.SSLContext:

@@ -81,7 +81,7 @@ def test_a_pin_holds_against_a_matching_checksum_file(internet: Internet, tmp_pa
     refused = fetch(environment, "loopback")
     assert refused.code != 0
     assert f"instead of {'f' * 64}" in refused.text
-    assert not cache_of(environment).contents()
+    assert "loopback" not in {file.artifact.ref.name for file in cache_of(environment).contents()}
 
 
 @pytest.mark.parametrize("way", ["proxy", "mirror"])
