@@ -207,7 +207,8 @@ class Lab:
                 raise LabError(
                     f"{', '.join(failed)} {'powered off' if off else f'did not answer SSH within {boot_timeout:g} s'}",
                     output=_console_tail(self._host(state, failed[0]).console),
-                    hint=f"`kbootstrap lab status --name {self.name}` shows which hosts are running",
+                    hint=f"`kbootstrap lab status --name {self.name}` shows which hosts are running"
+                    + ("" if off else "; on a slow machine, run `lab up` again to wait longer"),
                 )
 
     @contextmanager
