@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from threading import Lock
 
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import InvalidInput, KbootstrapError
+from kbootstrap.errors import ArtifactError, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
@@ -45,6 +45,8 @@ class Scope:
     minimum_days: int = MINIMUM_DAYS
     left_out: tuple[str, ...] = ()
     """Sentences that explain what is not verified."""
+    needs_image: bool = True
+    """Whether it is a failure, and not a skip, if no source has the image of the live checks."""
 
 
 def scope(
@@ -145,11 +147,14 @@ def verify(
         executor = stack.enter_context(ThreadPoolExecutor(MAX_SESSIONS, thread_name_prefix="verify"))
         sessions = [executor.submit(pool.run, spec, connections, collect) for spec in _session_specs(base, scope)]
         if scope.live:
-            sessions.append(executor.submit(_run_live_checks, base, pool, connections, image, collect))
+            sessions.append(executor.submit(_run_live_checks, base, pool, connections, image, collect, scope))
         _wait(sessions, pool)
     for name, error in pool.lost.copy().items():  # a command of a killed session may still be under way
         collect(failed(name, "ssh", "the host stays reachable until all tests have ended", Reason.of(error)))
-    return Report(cluster.name, _sort_outcomes(cluster, outcomes), time.monotonic() - began, scope.left_out)
+    left_out = scope.left_out
+    if any((one.subject, one.suite, one.verdict) == (LIVE, "image", OutcomeStatus.SKIPPED) for one in outcomes):
+        left_out += ("Live checks are skipped: their image is unavailable. `kbootstrap verify` shows why.",)
+    return Report(cluster.name, _sort_outcomes(cluster, outcomes), time.monotonic() - began, left_out)
 
 
 def _session_specs(base: SessionSpec, scope: Scope) -> Iterator[SessionSpec]:
@@ -169,12 +174,15 @@ def _run_live_checks(
     connections: Mapping[str, Connection],
     provide_image: Callable[[], AbstractContextManager[Image]],
     on_outcome: Callable[[Outcome], None],
+    scope: Scope,
 ) -> None:
     try:
         with provide_image() as image:
             problems = _deliver_image(image, {node.name: connections.get(node.name) for node in spec.cluster.nodes})
     except KbootstrapError as error:
-        on_outcome(failed(LIVE, "image", "the image of the live checks is available", Reason.of(error)))
+        outcome = failed(LIVE, "image", "the image of the live checks is available", Reason.of(error))
+        is_failure = scope.needs_image or not isinstance(error, ArtifactError)
+        on_outcome(outcome if is_failure else replace(outcome, verdict=OutcomeStatus.SKIPPED))
         return
     pool.run(replace(spec, image=image.reference, image_problems=problems), connections, on_outcome)
 

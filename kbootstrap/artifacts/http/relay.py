@@ -44,7 +44,7 @@ def pull_through_mirrors(name: ImageName, settings: SourceSettings, pull: Callab
                 with _relay(client) as relayed:
                     return pull(relayed)
             except (RequestError, KbootstrapError) as failure:
-                failures.append(f"{server.address}: {failure}")
+                failures.append(str(failure) if server.host in str(failure) else f"{server.host}: {failure}")
     try:
         return pull(name)
     except KbootstrapError as error:

@@ -76,7 +76,8 @@ def run_verification(cluster: "Cluster", *, json_: bool) -> bool:
 
     verification.prepare()
     with show_progress(Output(stderr=True), f"verify {cluster.name}") as emit:
-        report = verification.verify_cluster(cluster, verification.scope(cluster, ()), emit)
+        scope = replace(verification.scope(cluster, ()), needs_image=False)  # the operation needed no network
+        report = verification.verify_cluster(cluster, scope, emit)
     _show(report, json_=json_, verbose=False)
     return report.ok
 

@@ -21,12 +21,10 @@ from kbootstrap.workflows.archives.archive import read_listing
 from kbootstrap.workflows.archives.errors import BackupMissing
 from kbootstrap.workflows.archives.manifest import Listing
 from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.download import CHUNK, CHUNK_SECONDS, download
 from kbootstrap.workflows.hosts.parallel import on_all
 
 LATEST = "latest"
-_CHUNK = 32 * 2**20
-"""Bytes fetched from a host per command: half of a connection's output limit."""
-_CHUNK_SECONDS = 600.0
 
 
 class Source(Protocol):
@@ -110,21 +108,13 @@ class HostDirectory:
         return self.connection.run(f"ls -1 {quote(self.path)} 2>/dev/null || true").text.split()
 
     def fetch(self, name: str, target: Path) -> None:
-        path = quote(self.path / name)
-        size = self.connection.run(f"stat --format=%s {path} 2>/dev/null || true").text
-        if not size.isdigit():
-            return
-        with target.open("wb") as file:
-            for number in range(-(-int(size) // _CHUNK)):
-                chunk = f"dd if={path} bs={_CHUNK} skip={number} count=1 iflag=fullblock status=none"
-                done = self.connection.run(chunk, timeout=_CHUNK_SECONDS).require(f"{name} cannot be read")
-                file.write(done.stdout)
+        download(self.connection, self.path / name, target)
 
     def write(self, name: str, content: bytes) -> None:
         """Store a record, `ID.KIND.json`. The host's backup script, if installed, puts it beside every copy of `ID`."""
         backup_id, _, kind = name.removesuffix(".json").rpartition(".")
         note = f"[ -x {SCRIPT} ] && {SCRIPT} note {quote(backup_id)} {quote(kind)}"
-        if not self.connection.run(note, stdin=content, timeout=_CHUNK_SECONDS).ok:
+        if not self.connection.run(note, stdin=content, timeout=CHUNK_SECONDS).ok:
             self.connection.put(content, str(self.path / name))
 
     def segments(self) -> Mapping[str, int]:
@@ -137,14 +127,14 @@ class HostDirectory:
         batches: dict[int, list[str]] = {}
         total = 0
         for name, size in sizes.items():
-            if size > _CHUNK // 2:
+            if size > CHUNK // 2:
                 HostDirectory(self.connection, self.path / CHANGES).fetch(name, directory / name)
             else:
                 total += size + 4 * tarfile.BLOCKSIZE
-                batches.setdefault(total // _CHUNK, []).append(name)
+                batches.setdefault(total // CHUNK, []).append(name)
         command = f"tar --create --ignore-failed-read --directory={quote(self.path / CHANGES)} --files-from=-"
         for names in batches.values():
-            done = self.connection.run(command, stdin="\n".join(names).encode(), timeout=_CHUNK_SECONDS)
+            done = self.connection.run(command, stdin="\n".join(names).encode(), timeout=CHUNK_SECONDS)
             with tarfile.open(fileobj=BytesIO(done.require("the recorded changes cannot be read").stdout)) as tar:
                 for member in tar:
                     if member.name in sizes and (content := tar.extractfile(member)):

@@ -99,7 +99,7 @@ def _from_trusted_hosts(hosts: InstalledArtifacts, arch: str, missing: Files) ->
     for name, installed in _installed(hosts, dict.fromkeys(hosts.trusted(arch), missing)).items():
         for ref in [ref for ref in installed if ref not in found]:
             sha256 = installed[ref].sha256
-            file = hosts.cache.find_digest(ref, sha256) or hosts.copy(name, f"cat {quote(missing[ref])}", ref)
+            file = hosts.cache.find_digest(ref, sha256) or hosts.copy(name, missing[ref], ref)
             if file and file.sha256 == sha256:
                 found[ref] = replace(file, origin=f"the file that {name} has: {file.origin}")
             elif file:

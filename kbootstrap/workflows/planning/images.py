@@ -1,6 +1,5 @@
 """Decide where each node's system images come from."""
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -133,11 +132,9 @@ class ImageChooser:
         return None
 
     def _exported(self, name: ImageName, arch: str) -> Artifact | None:
-        command = f"{self.listing.ctr} --namespace k8s.io images export --local - {shlex.quote(str(name))}"
         holders = self._trusted_holders(name, arch)
-        return next(
-            filter(None, (self.hosts.copy(host, command, self._ref(name), str(name)) for host in holders)), None
-        )
+        archives = (self.hosts.export(host, self.listing.ctr, self._ref(name), str(name)) for host in holders)
+        return next(filter(None, archives), None)
 
     def _unable_to_pull(self, name: ImageName, nodes: Sequence[str]) -> list[str]:
         """Return the nodes that reach no server with the image. All images are tested at once, to wait only once."""

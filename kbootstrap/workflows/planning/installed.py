@@ -1,20 +1,26 @@
 """The artifacts that the hosts already have, as a source for other hosts."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.http.failures import translate_os_errors
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache, default_cache, sha256_of
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.hosts.download import download
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning.artifacts import source_settings
+
+_EXPORT_SECONDS = 300.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,28 +56,42 @@ class InstalledArtifacts:
         """An artifact that a host has and keeps. It is not delivered, so the cache need not have its file."""
         return Artifact(ref, sha256, 0, self.cache.path_of(sha256), reference)
 
-    def copy(self, host: str, command: str, ref: ArtifactRef, reference: str | None = None) -> Artifact | None:
-        """Cache the file that a command prints on a host. Return None, with a warning, if the command fails.
+    def copy(self, host: str, path: PurePosixPath, ref: ArtifactRef, reference: str | None = None) -> Artifact | None:
+        """Cache a host's file. Return None, with a warning, if that fails.
 
         No source looks up its key, so that it is never run on this machine or installed in another cluster.
         """
-        settings, subject = source_settings(self.cluster), f"{ref} from {host}"
+        with (
+            self._copying(host, ref),
+            translate_os_errors(str(ref), self.cache.root),
+            self.cache.work_directory("copy", source_settings(self.cluster).lock_deadline, lambda: None) as work,
+        ):
+            file, origin = work / "file", f"copied from {host} of {self.cluster.name}"
+            if not download(self.connections[host], path, file):
+                raise CommandFailed(f"{path} does not exist")
+            return self.cache.add(f"host {sha256_of(file)}", ref, file, reference=reference, made_from=origin)
+        return None
+
+    def export(self, host: str, ctr: str, ref: ArtifactRef, reference: str) -> Artifact | None:
+        """Cache an image of a host's containerd, like `copy`."""
+        connection = self.connections[host]
+        with self._copying(host, ref):
+            file = PurePosixPath(connection.run("mktemp -p /var/tmp kbootstrap.XXXXXX").require().text)
+            try:
+                command = f"{ctr} --namespace k8s.io images export --local {quote(file)} {quote(reference)}"
+                connection.run(command, timeout=_EXPORT_SECONDS * connection.scale).require()
+                return self.copy(host, file, ref, reference)
+            finally:
+                connection.run(f"rm -f {quote(file)}")
+        return None
+
+    @contextmanager
+    def _copying(self, host: str, ref: ArtifactRef) -> Iterator[None]:
+        """Show progress, and turn a failure into a warning: another source may have the artifact."""
+        subject = f"{ref} from {host}"
         self.emit(Progress(subject, 0, None, "steps"))
         try:
-            result = self.connections[host].run(command, timeout=settings.download_deadline)
+            yield
         except KbootstrapError as error:
-            self.emit(Note(f"{ref} cannot be copied from it: {error.message}", host, "warning"))
-            return None
-        finally:
-            self.emit(Progress(subject, 1, 1, "steps"))
-        if not result.ok:
-            self.emit(Note(f"{ref} cannot be copied from it: {result.errors}", host, "warning"))
-            return None
-        with (
-            translate_os_errors(str(ref), self.cache.root),
-            self.cache.work_directory("copy", settings.lock_deadline, lambda: None) as work,
-        ):
-            file = work / "file"
-            file.write_bytes(result.stdout)
-            origin = f"copied from {host} of {self.cluster.name}"
-            return self.cache.add(f"host {sha256_of(file)}", ref, file, reference=reference, made_from=origin)
+            self.emit(Note(f"{ref} cannot be copied from it: {error.output or error.message}", host, "warning"))
+        self.emit(Progress(subject, 1, 1, "steps"))

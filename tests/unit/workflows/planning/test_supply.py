@@ -19,6 +19,7 @@ from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.binaries import NOT_DELIVERED, DeliveredFile, DeliveredState
 from kbootstrap.steps.delivery import ArtifactFile
+from kbootstrap.transport.capture import OUTPUT_LIMIT
 from kbootstrap.workflows.planning import installed, supply
 from kbootstrap.workflows.planning.artifacts import architecture_of, release_of
 from kbootstrap.workflows.planning.binaries import binaries_of, files_of
@@ -49,8 +50,10 @@ class Site:
     def install(self, host, image=PULLED, content="installed"):
         for ref, path in files_of(binaries_of(CLUSTER, CLUSTER.host(host)), RELEASE).items():
             self.files[host][path] = DeliveredFile(digest(f"{content} {ref.name}"), 0o755)
-            self.connections[host].expect(f"cat {path}", f"{content} {ref.name}")
-        self.connections[host].expect(re.compile(".* images export .*"), f"exported by {host}")
+            self.connections[host].expect(re.compile(f"dd if={path} .*"), f"{content} {ref.name}")
+        self.connections[host].expect(re.compile("stat .*"), "1")
+        self.connections[host].expect(re.compile("mktemp .*|.* images export .*|rm -f /var/tmp/x"), "/var/tmp/x")
+        self.connections[host].expect(re.compile("dd if=/var/tmp/x .*"), f"exported by {host}")
         self.images[host] = dict.fromkeys((PAUSE, COREDNS), Imported(image, pinned=bool(image)))
 
     def read_facts(self, connection, facts):
@@ -157,6 +160,15 @@ def test_a_new_worker_gets_what_the_control_plane_runs(site):
     assert site.attempts == []
 
 
+def test_a_file_above_the_output_limit_is_copied_in_chunks(site):
+    site.connections["cp1"].expect(re.compile("stat .*/kubelet .*"), str(OUTPUT_LIMIT + 1))
+    for number, chunk in enumerate(("installed", " ", "kubelet")):
+        site.connections["cp1"].expect(re.compile(f"dd if=.*/kubelet .* skip={number} .*"), chunk)
+    site.install("cp1")
+    site.supply("w1")
+    assert site.content("w1", "kubelet") == "installed kubelet"
+
+
 def test_nothing_is_taken_from_a_worker(site):
     site.install("w1", digest("planted"), "planted")
     site.supply()
@@ -164,7 +176,7 @@ def test_nothing_is_taken_from_a_worker(site):
 
 
 def test_a_damaged_copy_is_not_passed_on(site):
-    site.connections["cp1"].expect(re.compile("cat .*/runc"), "damaged")
+    site.connections["cp1"].expect(re.compile("dd if=.*/runc .*"), "damaged")
     site.install("cp1")
     site.supply("w1")
     assert site.content("w1", "runc") == "download runc amd64"
