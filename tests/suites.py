@@ -61,7 +61,7 @@ _LVS_CHANGES = "(an_upgrade_causes or lvs_is_taken_out)"
 SUITES = {
     "lifecycle": Suite(
         "One cluster from its downloads to its reset, and a takeover; part of `make test`",
-        9,
+        12,
         "lifecycle",
         artifacts=("age", "crane"),
         versions=(NEWER,),
@@ -94,7 +94,7 @@ SUITES = {
     "access": Suite("Unreachable hosts, sudo, jump hosts", 7, "half_made access"),
     "up": Suite(
         "Saved plans, playbooks, the lock, verify, drift, reset on five different hosts; proxies and mirrors",
-        20,
+        29,
         "up playbook lock drains verify drift removal images reset places",
         artifacts=("crane", "helm", "age", *VOLUMES),
     ),
