@@ -88,7 +88,7 @@ binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH) helm crane age
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
-	@GOGC=400 $(BIN)/pytest --numprocesses=4 --dist=worksteal tests/unit/contracts
+	@GOGC=400 $(BIN)/pytest --numprocesses=auto --dist=worksteal tests/unit/contracts
 
 suites: $(VENV)/.installed ## List the end-to-end suites
 	@$(SUITES)

@@ -15,7 +15,7 @@ _LINUX_PATH = re.compile(r"/proc(/|$)|/sys/|/dev/full|/etc/os-release")
 
 def local_getaddrinfo(host: str | None, *arguments: Any, **options: Any) -> Any:
     """Resolve like a machine without DNS."""
-    if re.search(r"\.[a-z]+\.?$", str(host)) and host != socket.gethostname():
+    if re.search(r"\w\.[a-z]+\.?$", str(host)) and host != socket.gethostname():
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
     return _getaddrinfo(host, *arguments, **options)
 

@@ -40,4 +40,5 @@ def test_every_curl_call_disables_the_proxy() -> None:
     ]
     unsafe = [f"{file}: {line.strip()}" for file, line in calls if not safe.search(line) and "Healthy when" not in line]
     # An OIDC issuer is outside the cluster, and must be requested through the apiserver's proxy.
-    assert [call.partition(":")[0] for call in unsafe] == [str(ROOT / "facts/installed/issuers.py")]
+    outside = ("facts/installed/issuers.py", "facts/network/registries.py")  # they use the inventory's proxy
+    assert sorted(call.partition(":")[0] for call in unsafe) == [str(ROOT / name) for name in outside]
