@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import Origin
 from kbootstrap.components.binaries import Binaries
@@ -30,6 +30,18 @@ from kbootstrap.workflows.planning.images import ImageChooser
 from kbootstrap.workflows.planning.installed import InstalledArtifacts
 
 
+class _HostArtifacts(dict[str, Artifact]):
+    """A host's artifacts by name. Other roles' binaries are fetched on demand, since a user's playbook may use them."""
+
+    def __init__(self, chosen: Mapping[str, Artifact], hosts: InstalledArtifacts, host: str) -> None:
+        super().__init__(chosen)
+        self._hosts, self._arch = hosts, hosts.architectures[host]
+
+    def __missing__(self, name: str) -> Artifact:
+        hosts, ref = self._hosts, release_of(self._hosts.cluster).ref(name)
+        return self.setdefault(name, get_artifacts([ref], hosts.settings(self._arch), hosts.cache, hosts.emit)[ref])
+
+
 def fetch_cluster_artifacts(
     hosts: InstalledArtifacts,
     facts: Mapping[str, Facts],
@@ -47,7 +59,7 @@ def fetch_cluster_artifacts(
     if cluster.first_control_plane.name in files:
         files[cluster.first_control_plane.name] |= files_of(tools, release)
     hosts.read({name: (*map(DeliveredState, own.values()), ImportedImages()) for name, own in files.items()})
-    artifacts = choose_binaries(hosts, files)
+    artifacts = {name: _HostArtifacts(chosen, hosts, name) for name, chosen in choose_binaries(hosts, files).items()}
     wanted: dict[ImageName, ArtifactRef | None] = dict.fromkeys(chart_images)
     for name in (*NODE_IMAGES, *images_of_addons(cluster.settings.addons)):
         wanted[ImageName.parse(release.image_reference(name))] = release.ref(name)

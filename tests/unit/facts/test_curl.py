@@ -39,6 +39,6 @@ def test_every_curl_call_disables_the_proxy() -> None:
         (file, line) for file in SOURCES for line in file.read_text().splitlines() if re.search(r"curl -\w*-?", line)
     ]
     unsafe = [f"{file}: {line.strip()}" for file, line in calls if not safe.search(line) and "Healthy when" not in line]
-    # An OIDC issuer is outside the cluster, and must be requested through the apiserver's proxy.
-    outside = ("facts/installed/issuers.py", "facts/network/registries.py")  # they use the inventory's proxy
+    # OIDC issuers and registries are outside the cluster, and must be requested through the inventory's proxy.
+    outside = ("facts/installed/issuers.py", "facts/network/registries.py")
     assert sorted(call.partition(":")[0] for call in unsafe) == [str(ROOT / name) for name in outside]

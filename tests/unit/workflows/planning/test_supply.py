@@ -247,6 +247,12 @@ def test_the_test_image_is_pulled_ahead_but_never_built_or_required(site, availa
     assert [one.artifact.ref.name for one in site.cache.contents()] == cached
 
 
+def test_a_playbook_may_deliver_the_binaries_of_another_role(site):
+    site.supply("w1")
+    ctx = replace(contexts.ctx(CLUSTER, "w1"), artifacts=site.chosen.artifacts["w1"])
+    assert COMPONENTS["control-plane-binaries"](ctx)[0].artifact in site.chosen.all
+
+
 def test_an_unsupported_architecture_is_named():
     with pytest.raises(ArtifactError, match=r"w1: .* riscv64"):
         architecture_of("w1", "riscv64")
