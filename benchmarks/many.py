@@ -18,6 +18,7 @@ INVENTORY = """\
 apiVersion: kbootstrap/v1
 cluster: {name: many, kubernetes: 1.36.8, endpoint: {mode: vip, vip: 198.18.255.1}}
 network: {hosts: [198.18.0.0/16], pods: 10.128.0.0/13}
+artifacts: {versions: {containerd: 2.3.7}}
 groups:
   control: {hosts: ["cp*"], roles: [control-plane]}
   workers: {hosts: ["w*"], roles: [worker]}

@@ -34,7 +34,7 @@ def discover(bed: Bed) -> dict[str, Any]:
 def add_lab_settings(bed: Bed) -> None:
     """Add what only lab hosts need, and their power switches."""
     lab = yaml.safe_load(inventory(bed.spec))
-    bed.change({key: lab[key] for key in ("containerd", "systemd", "power", "drills")})
+    bed.change({key: lab[key] for key in ("artifacts", "containerd", "systemd", "power", "drills")})
 
 
 def weak_points(bed: Bed) -> list[str]:

@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
-from tests.e2e.releases import LATEST, RELEASE_HOSTS, with_release
+from tests.e2e.releases import RELEASE_HOSTS, with_release
 from tests.e2e.test_registry import COPIED_SECONDS, PASSWORD, crane, push, registry
 
 TAG = "/var/lib/kube-registry/images/docker/registry/v2/repositories/{}/_manifests/tags/1/current/link"
@@ -18,7 +18,7 @@ COPIES = "kube-registry-copies.service"
 
 @pytest.fixture(scope="module")
 def bed(beds: BedFactory) -> Bed:
-    """A cluster of the latest release, with an image and a backup."""
+    """A cluster of the last release that installed the distribution's packages, with an image and a backup."""
     spec = standard(name=f"{PREFIX}pin", subnet=IPv4Network("198.18.193.0/24"), options=RELEASE_HOSTS, workers=0)
     bed, key = beds(spec), pyrage.x25519.Identity.generate()
     for name, text in {"ci": PASSWORD, "backup.key": key}.items():
@@ -26,7 +26,7 @@ def bed(beds: BedFactory) -> Bed:
         (bed.directory / name).write_text(f"{text}\n")
     backup = {"recipients": [str(key.to_public())], "targets": {"disk": {"type": "local", "path": "/srv"}}}
     bed.change({"registry": {"users": {"ci": {"file": "./ci"}}}, "backup": backup})
-    released = with_release(bed, LATEST)
+    released = with_release(bed, "eadd81e")
     released.run("up").expect(0, "is ready")
     push(bed, "before:1")
     released.run("backup", "run").expect()

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from kbootstrap.lab.qemu import accelerator
 from tests.e2e.bed import PROGRAM, Outcome
+from tests.e2e.versions import LAB_VERSIONS
 from tests.vagrant import overrides
 from tests.vagrant.box import NAME, Box
 from tests.vagrant.sandbox import Sandbox
@@ -93,6 +94,7 @@ def make(directory: Path, sandbox: Sandbox, box: Box, note: Note) -> Project:
     (directory / "inventories").mkdir()
     for original in (ROOT / "inventories").glob("vagrant*.yml"):
         text = original.read_text().replace(_INVENTORIES_NETWORK, NETWORK)
+        text += f"artifacts: {{versions: {LAB_VERSIONS}}}\n"
         if emulated:
             text = (text if original.name == _SMALLEST else text.replace("cpus: 2", "cpus: 1")) + _EMULATED
         (directory / "inventories" / original.name).write_text(text)
