@@ -2,7 +2,9 @@
 
 import subprocess
 import time
+import timeit
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
@@ -122,15 +124,15 @@ def test_secrets_do_not_show() -> None:
 
 
 def test_fifty_certificates_are_quick() -> None:
-    begin = time.process_time()
-    for _ in range(50):
-        issue_certificate(PKI.kubernetes, SERVER, NOW, 365)
-    assert time.process_time() - begin < 0.1
+    issue = partial(issue_certificate, PKI.kubernetes, SERVER, NOW, 365)
+    assert timeit.timeit(issue, timer=time.process_time, number=50) < 0.1
 
 
 def test_checking_fifteen_is_quick() -> None:
     certificate, key = issue_certificate(PKI.kubernetes, SERVER, NOW, 365)
-    begin = time.process_time()
-    for _ in range(15):
+
+    def check() -> None:
         assert not reissue_reasons(SERVER, certificate, key, PKI.kubernetes, NOW, timedelta(days=60))
-    assert time.process_time() - begin < 0.02
+
+    # timeit leaves out the collection of other tests' garbage.
+    assert timeit.timeit(check, timer=time.process_time, number=15) < 0.02
