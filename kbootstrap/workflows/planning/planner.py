@@ -213,7 +213,9 @@ def build_plan(
     )
     seen = on_all_streamed(
         host_steps_by_name,
-        lambda name, own: _gather_step_facts(connections[name], facts[name], installed.facts[name], own),
+        lambda name, own: _gather_step_facts(
+            connections[name], _reusable(facts[name]).merged(installed.facts[name]), own
+        ),
     )
     plan = leaders_last(make_plan(playbook, steps, seen, batch_groups(cluster)), connections)
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
@@ -249,8 +251,11 @@ def _cluster_pki(cluster: Cluster, facts: Mapping[str, Facts], existing: Pki | N
     return pki
 
 
-def _gather_step_facts(connection: Connection, first: Facts, of_artifacts: Facts, steps: HostSteps) -> Facts:
-    known = Facts({fact: first[fact] for fact in REUSED_FACTS if fact in first}).merged(of_artifacts)
+def _reusable(initial: Facts) -> Facts:
+    return Facts({fact: initial[fact] for fact in REUSED_FACTS if fact in initial})
+
+
+def _gather_step_facts(connection: Connection, known: Facts, steps: HostSteps) -> Facts:
     seen = known.merged(read_facts(connection, [fact for fact in needed_facts(steps) if fact not in known]))
     while more := follow_up_facts(steps, seen):
         seen = seen.merged(read_facts(connection, more))

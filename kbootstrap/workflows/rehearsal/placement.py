@@ -29,9 +29,11 @@ class NotRunnableHere(CommandFailed):
 
 
 @contextmanager
-def scratch_here(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> Iterator[Equipped]:
-    """Open a scratch environment on this machine. Raises NotRunnableHere."""
-    binaries = _local_binaries(cluster, wanted, emit)
+def scratch_here(
+    cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink, *, may_build: bool = False
+) -> Iterator[Equipped]:
+    """Open a scratch environment on this machine. A host is quicker than a build. Raises NotRunnableHere."""
+    binaries = _local_binaries(cluster, wanted, emit, may_build)
     with private_dir() as directory:
         scratch = LocalScratch(directory)
         if reason := why_not_runnable(scratch, binaries["etcdutl"]):
@@ -75,8 +77,8 @@ def _installed_binaries(host: Connection, wanted: Sequence[ArtifactRef]) -> dict
     return {name: Path(fact.path) for name, fact in states.items() if seen[fact].sha256}
 
 
-def _local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[str, Path]:
-    """Fetch binaries for this machine. Only `source: build` builds one: a host is likely to have it."""
+def _local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink, may_build: bool) -> dict[str, Path]:
+    """Fetch binaries for this machine. One that upstream does not publish is used if it is cached, but not built."""
     system, arch = local_platform()
     unpublished = [ref for ref in wanted if jobs_for([ref], arch, system)[0].download is None]
     try:
@@ -84,7 +86,7 @@ def _local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink)
     except ArtifactError:
         raise NotRunnableHere(f"{', '.join(map(str, unpublished))} is not published for {system}/{arch}") from None
     try:
-        settings = replace(source_settings(cluster), may_build=False)
+        settings = replace(source_settings(cluster), may_build=may_build)
         found |= get_local_binaries([ref for ref in wanted if ref not in found], settings, default_cache(), emit)
     except ArtifactError as error:
         raise NotRunnableHere(error.message) from error

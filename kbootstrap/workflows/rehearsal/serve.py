@@ -1,7 +1,7 @@
 """Serve a backup from a scratch etcd and API server, on this machine or on a host."""
 
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -104,7 +104,13 @@ def _open_scratch(stack: ExitStack, cluster: Cluster, on: str | None, manifest: 
         try:
             return stack.enter_context(scratch_here(cluster, wanted, emit))
         except NotRunnableHere as error:
-            connection = _fallback_host(stack, cluster, error.message, emit)
+            reason = error.message
+        try:
+            connection = _fallback_host(stack, cluster, reason, emit)
+        except CommandFailed:
+            with suppress(NotRunnableHere):
+                return stack.enter_context(scratch_here(cluster, wanted, emit, may_build=True))
+            raise
     elif hosts := [host for host in cluster.hosts if host.name == on]:
         connection = stack.enter_context(connect_hosts(cluster, hosts))[on]
     else:

@@ -21,6 +21,7 @@ import pytest
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.changes import HostChanges, parse_segment
 from kbootstrap.model.cluster import Cluster, Host, Role
+from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
@@ -34,7 +35,9 @@ from tests.e2e.conftest import wait_until
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.contracts.cached import program
 
-CLUSTER = Cluster("demo", Version.parse("1.36.4"), (Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.ETCD})),))
+CLUSTER = Cluster(
+    "demo", Version.parse(EXAMPLE_VERSION), (Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.ETCD})),)
+)
 PKI = create_pki("demo", datetime.now(UTC), 1)
 SYSTEMCTL = '#!/bin/sh\n"$WORLD/etcd-backup" run >>"$WORLD/runs" 2>&1 &\n'
 wait = partial(wait_until, seconds=40)

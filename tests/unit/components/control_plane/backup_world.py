@@ -10,6 +10,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE, BackupScript
+from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.render.renderer import render
 from kbootstrap.resources import directory
 
@@ -196,7 +197,7 @@ def make_world(tmp_path: Path) -> World:
     program = BackupScript(
         cluster="demo",
         host="cp1",
-        kubernetes="1.36.4",
+        kubernetes=EXAMPLE_VERSION,
         keep=("last=2", "hourly=0", "daily=0", "weekly=0", "monthly=0"),
         keys=(str(at / "inventory.yml")[1:], "not/there"),
         metrics=str(at / "metrics"),

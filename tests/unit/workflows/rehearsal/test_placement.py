@@ -127,3 +127,18 @@ def test_only_a_control_plane_host_is_the_fallback(stack: ExitStack, monkeypatch
     down |= dict.fromkeys(("cp1", "cp2"), Unreachable("no route"))
     with pytest.raises(CommandFailed, match="not here, and no control-plane host can be reached"):
         serve._fallback_host(stack, CLUSTER, "not here", ignore)
+
+
+def test_binaries_are_built_only_if_no_host_can_read_the_backup(
+    stack: ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def here(*_: object, may_build: bool = False) -> object:
+        if not may_build:
+            raise NotRunnableHere("no download")
+        return nullcontext("built here")
+
+    monkeypatch.setattr(serve, "scratch_here", here)
+    monkeypatch.setattr(serve, "scratch_on", lambda *_: nullcontext("on a host"))
+    monkeypatch.setattr(serve, "_fallback_host", Mock(side_effect=[FakeConnection(), CommandFailed("no host")]))
+    places = [serve._open_scratch(stack, CLUSTER, None, Mock(db_bytes=1), ignore) for _ in range(2)]
+    assert places == ["on a host", "built here"]
