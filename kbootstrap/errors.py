@@ -1,14 +1,41 @@
 """User-facing errors: what happened, where, with which command, and what to do next."""
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Self
+
+Command = tuple[str, ...]
+"""The arguments of a kbootstrap command, without the program's name and the inventory."""
+
+
+class Advice(str):
+    """A next step as text, with the commands that it names as data. The first command is the one to try first.
+
+    Each `{}` in the text stands for a command: `Advice("{} joins it", "up")`. A string is split at its spaces.
+    """
+
+    commands: tuple[Command, ...]
+
+    def __new__(cls, text: str, *commands: str | Sequence[str]) -> Self:
+        parsed = tuple(tuple(one.split() if isinstance(one, str) else one) for one in commands)
+        first, *rest = text.split("{}", len(parsed))
+        shown = (f"`kbootstrap {shlex.join(one)}`{after}" for one, after in zip(parsed, rest, strict=True))
+        advice = super().__new__(cls, first + "".join(shown))
+        advice.commands = parsed
+        return advice
+
+
+def advised_commands(hint: str | None) -> tuple[Command, ...]:
+    """Return the commands of a hint; none for plain text."""
+    return hint.commands if isinstance(hint, Advice) else ()
 
 
 class KbootstrapError(Exception):
     """Base class of all expected errors. The CLI exits with `exit_code`.
 
     `message` states what happened and `host` where. `command` and `output` are what ran and what it printed (never a
-    secret). `hint` suggests a next step.
+    secret). `hint` suggests a next step. `code` is a stable name for the cause.
     """
 
     exit_code = 1
@@ -21,6 +48,7 @@ class KbootstrapError(Exception):
         command: str | None = None,
         output: str | None = None,
         hint: str | None = None,
+        code: str | None = None,
     ) -> None:
         super().__init__(message)
         self.message = message
@@ -28,6 +56,7 @@ class KbootstrapError(Exception):
         self.command = command
         self.output = output
         self.hint = hint
+        self.code = code
 
     def __str__(self) -> str:
         return f"{self.host}: {self.message}" if self.host else self.message
@@ -74,8 +103,10 @@ class PreflightFailed(KbootstrapError):
 
     exit_code = 5
 
-    def __init__(self, message: str, problems: Sequence[Problem] = (), *, hint: str | None = None) -> None:
-        super().__init__(message, hint=hint)
+    def __init__(
+        self, message: str, problems: Sequence[Problem] = (), *, hint: str | None = None, code: str | None = None
+    ) -> None:
+        super().__init__(message, hint=hint, code=code)
         self.problems = tuple(problems)
 
 
