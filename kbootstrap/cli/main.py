@@ -29,6 +29,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "reboot": ("reboot",),
     "node": ("node",),
     "status": ("status",),
+    "resume": ("resume",),
     "pages": ("open",),
     "certs": ("certs",),
     "rotate": ("rotate",),
@@ -85,7 +86,7 @@ def build_app(wanted: str = "") -> typer.Typer:
     ) -> None:
         apply_common_options(quiet=quiet, debug=debug, no_color=no_color)
 
-    needs_all = wanted in ("help", "completion")
+    needs_all = wanted in ("help", "completion", "resume")
     modules = [name for name, commands in MODULES.items() if wanted in commands and not needs_all]
     for name in modules or MODULES:
         importlib.import_module(f"kbootstrap.cli.commands.{name}").register(app)

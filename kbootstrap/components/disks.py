@@ -21,6 +21,7 @@ from kbootstrap.facts.installed.disks import STAGE, DataPlacement, Placement
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint, quote
 
@@ -202,12 +203,12 @@ trap 'exit 1' HUP PIPE TERM"""
         checks, moves = ([item.command(action) for item in self.items] for action in ("movable", "move"))
         paths = [f"{item.directory.on(item.now.disk)} -> {item.directory.on(item.disk)}" for item in self.items]
         return Change(
-            # The quorum checks recognize an etcd restart by the unit's name.
             title=f"move the data of {' and '.join(item.directory.daemon for item in self.items)}",
             script="\n".join((*checks, start, self.stop, *moves)),
             fingerprint=fingerprint("move-data", *paths),
             diff="\n".join(paths),
             disrupts=True,
+            effects=frozenset(Restarts(item.directory.daemon) for item in self.items),
             extra_seconds=COPY_SECONDS * len(self.items),
         )
 

@@ -12,6 +12,7 @@ from typing import Any
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.grouping import grouped
+from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import Change, FollowUpStep, ServingStep, Step
 
 HostSteps = Mapping[str, Sequence[Step]]
@@ -85,6 +86,10 @@ class Plan:
         """The digests of all artifacts that the hosts will fetch."""
         return frozenset(sha256 for task in self.tasks for change in task.changes for sha256 in change.artifact_digests)
 
+    def hosts_with(self, effect: Effect) -> list[str]:
+        """Return the hosts on which a change has this effect, in order."""
+        return [*dict.fromkeys(task.host for task in self.tasks for change in task.changes if effect in change.effects)]
+
     def phase(self, name: str) -> Phase:
         """Return the playbook's phase with this name. Raises StopIteration."""
         return next(phase for phase in self.playbook.phases if phase.phase == name)
@@ -108,6 +113,18 @@ class Plan:
     @cached_property
     def _by_host(self) -> Mapping[str, Sequence[Task]]:
         return grouped(self.tasks, attrgetter("host"))
+
+
+def joined(plans: Sequence[Plan]) -> Plan:
+    """Return one plan with the tasks of all, to display and inspect."""
+    if len(plans) == 1:
+        return plans[0]
+    phases = {phase.phase: phase for plan in plans for phase in plan.playbook.phases}
+    return Plan(
+        Playbook.model_construct(name="joined", phases=tuple(phases.values())),
+        tuple(task for plan in plans for task in plan.tasks),
+        tuple(dict.fromkeys(loss for plan in plans for loss in plan.skipped_losses)),
+    )
 
 
 def host_steps(playbook: Playbook, steps: Callable[[Phase], Sequence[Step] | None]) -> HostSteps:

@@ -18,6 +18,7 @@ from typing import Any, Protocol
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.pki.paths import PKI
+from kbootstrap.steps.effects import Effect
 
 Paths = AbstractSet[PurePosixPath]
 
@@ -34,7 +35,8 @@ class Change:
 
     `script` is POSIX shell, runs as root with `set -eu`, and must be safe to rerun after an interruption. It may
     contain secrets: it is sent over stdin and never shown. `fingerprint` identifies the resulting state, excluding
-    secret content, so equal plans have equal fingerprints even if each generates a new key.
+    secret content, so equal plans have equal fingerprints even if each generates a new key. The change of
+    a Python action has no script.
     """
 
     title: str
@@ -46,6 +48,7 @@ class Change:
     """SHA-256 digests of the artifacts that the script fetches."""
     disrupts: bool = False
     """Whether the change interrupts a running service."""
+    effects: frozenset[Effect] = frozenset()
     ends_outage: bool = False
     """Whether clients are refused until the change is applied, even if the service is running."""
     reboots: bool = False

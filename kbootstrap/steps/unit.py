@@ -8,6 +8,7 @@ from typing import Any, Literal
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.facts.system.units import STAMPS, UnitState, UnitStatus, inputs_digest
+from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint, quote
 
 STARTS_AT_BOOT = ("enabled", "alias", "static", "indirect", "generated")
@@ -58,6 +59,7 @@ class Unit(ServingStep):
             fingerprint=fingerprint("unit", self.name, *self.inputs),
             diff=", ".join(reasons),
             disrupts=action == "restart",
+            effects=frozenset({Restarts(self.name)} if action == "restart" else ()),
         )
 
     def _outdated(self, now: UnitStatus, touched: Paths) -> Sequence[str]:

@@ -22,12 +22,12 @@ from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
 from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
 from kbootstrap.workflows.converge.apply import Run, journaled_run, locked_run
 from kbootstrap.workflows.converge.dry_run import Preview, require_unlocked
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.guards.balancers import out_of_balancers
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.etcd import RETRY_HINT
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
 
 CATCH_UP_SECONDS = 15
 """The age of the revision at which history is cut. Watches and paginated lists fail if they are further behind."""

@@ -26,7 +26,7 @@ from kbootstrap.lab.lab import _State
 from kbootstrap.model.cluster import PasswordSource, Ssh, Taint
 from kbootstrap.render.renderer import render_text
 from kbootstrap.workflows.archives.manifest import Listing
-from kbootstrap.workflows.restore.record import RestoreRecord
+from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from tests.golden.json_outputs import OUTPUTS
 from tests.unit.workflows import looks
 

@@ -8,6 +8,7 @@ from typing import Annotated, Any, get_type_hints
 
 import typer
 
+from kbootstrap.cli.arguments.invocation import ARGUMENTS, portable_arguments
 from kbootstrap.cli.terminal.output import QUIET
 from kbootstrap.transport.log import enable_debug
 
@@ -70,13 +71,17 @@ def apply_common_options(*, quiet: bool, debug: bool, no_color: bool) -> None:
 
 
 def _with_common_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    own = signature(command)
+    has_context = "context" in own.parameters
+
     @wraps(command)
     def run(*, quiet: bool, debug: bool, no_color: bool, **values: Any) -> Any:  # noqa: ANN401 - as the command
         apply_common_options(quiet=quiet, debug=debug, no_color=no_color)
+        ARGUMENTS.set(portable_arguments(values["context"] if has_context else values.pop("context"), values))
         return command(**values)
 
-    own = signature(command)
-    kinds = {"quiet": Quiet, "debug": Debug, "no_color": NoColor}
+    kinds: dict[str, object] = {"quiet": Quiet, "debug": Debug, "no_color": NoColor}
+    kinds |= {} if has_context else {"context": typer.Context}
     common = [Parameter(name, Parameter.KEYWORD_ONLY, default=False, annotation=kind) for name, kind in kinds.items()]
     # Typer reads these; they override what `wraps` copied.
     run.__signature__ = own.replace(parameters=[*own.parameters.values(), *common])  # type: ignore[attr-defined]

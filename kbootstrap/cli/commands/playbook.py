@@ -9,9 +9,9 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.screen import Screen, show_plan
-from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.commands.screen import Screen, plan_operation, show_plan
 from kbootstrap.cli.terminal.output import Output
+from kbootstrap.workflows.operation.request import Kind, Request
 
 File = Annotated[Path, typer.Argument(help="Playbook file.")]
 
@@ -31,14 +31,12 @@ def plan(
 ) -> int:
     """Show what a playbook would change."""
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
 
     cluster = source.apply_to(options.load(inventory))
-    playbook = load_playbook(file, cluster)
-    with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
-        found = workflow.plan(
-            cluster, workflow.PlaybookRequest(playbook, file.absolute().parent, tuple(limit or ())), emit
-        )
+    goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
+    found = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), goal)).plan
     show_plan(found, Output(), diffs=True)
     return CHANGES_PENDING if found.changes else 0
 
@@ -58,7 +56,7 @@ def run(
 ) -> int:
     """Run a playbook."""
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.converge.dry_run import preview  # noqa: PLC0415
+    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415
 
@@ -66,9 +64,8 @@ def run(
     goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     allowed = AllowedLosses(force, delete_emptydir_data)
-    confirm = screen.loss_confirmation(allowed=allow_data_loss, yes=yes)
-    apply = preview if dry_run else workflow.converge
-    return screen.run(
-        f"playbook run {file} on {cluster.name}",
-        lambda emit: apply(cluster, goal, emit, command=f"playbook run {file}", allowed=allowed, confirm=confirm),
+    operation = Converge(Request(Kind.PLAYBOOK, f"playbook run {file}"), goal)
+    title = f"playbook run {file} on {cluster.name}"
+    return screen.report(
+        screen.operate(title, cluster, operation, yes=yes, allow_data_loss=allow_data_loss, allowed=allowed)
     )

@@ -4,18 +4,20 @@ import json
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
 import typer
 from rich.markup import escape, render
 
+from kbootstrap.cli.arguments.invocation import ARGUMENTS, RESUMED
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING
+from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.timing import Timings, timed_progress
 from kbootstrap.engine.plan import Plan
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, ignore
 
 
 def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
@@ -40,9 +42,13 @@ def loss_prompt(console: Output, *, allowed: bool, interactive: bool) -> Callabl
 
 
 if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.converge.dry_run import Preview
     from kbootstrap.workflows.converge.losses import Confirm
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
     from kbootstrap.workflows.guards.drain_checks import Evictions
+    from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
+    from kbootstrap.workflows.operation.run import Run
 
 DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 SKIPPED = "Skipped to avoid data loss; apply with `kbootstrap up --allow-data-loss`:"
@@ -55,6 +61,8 @@ class Screen:
         self.dry_run, self.verbose, self.json_ = dry_run, verbose, json_
         self.console = Output()
         self.timings = Timings()
+        self.seconds = 0.0
+        """The duration of the last operation, after its prompt."""
         self._summary: list[str] = []
 
     def print(self, text: str) -> None:
@@ -75,6 +83,72 @@ class Screen:
             )
         with display as (emit, _):
             yield emit
+
+    def operate(
+        self,
+        title: str,
+        cluster: "Cluster",
+        operation: "Operation",
+        *,
+        yes: bool = False,
+        show: "Callable[[Run, Proposal], None] | None" = None,
+        allow_data_loss: bool = False,
+        allowed: "AllowedLosses | None" = None,
+    ) -> "Outcome":
+        """Run an operation, or its dry run, with its progress and prompts. `show` prints its proposal before those."""
+        from kbootstrap.workflows.guards.blockers import NO_LOSSES  # noqa: PLC0415 - heavy; not for --help
+        from kbootstrap.workflows.operation.proposal import Prompt  # noqa: PLC0415
+        from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415
+        from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+
+        began, resumed = time.monotonic(), RESUMED.get()
+        RESUMED.set("")
+
+        def review(run: "Run", proposal: "Proposal") -> None:
+            nonlocal began
+            prompt = Prompt.NONE if yes or self.dry_run else proposal.prompt
+            if show is None and prompt == Prompt.NONE:
+                return
+            display.close()
+            if show is not None:
+                show(run, proposal)
+            if prompt == Prompt.CLUSTER_NAME:
+                self.confirm_name(run.identity.name)
+            elif prompt == Prompt.YES_NO or (prompt == Prompt.ON_TERMINAL and self._is_terminal()):
+                self._show_summary()
+                typer.confirm("Continue?", abort=True, err=self.json_)
+            began = time.monotonic()
+            sinks.append(ignore if self.dry_run else display.enter_context(self.progress(title)))
+
+        with ExitStack() as display:
+            sinks = [display.enter_context(self.progress(title))]
+            operator = Operator(
+                emit=lambda event: sinks[-1](event),  # noqa: PLW0108 - the display is replaced after a prompt
+                mode=Mode.DRY_RUN if self.dry_run else Mode.APPLY,
+                arguments=ARGUMENTS.get(),
+                resumed=resumed,
+                review=review,
+                accept_losses=self.loss_confirmation(allowed=allow_data_loss, yes=yes),
+                allowed=allowed or NO_LOSSES,
+            )
+            try:
+                return run_operation(cluster, operation, operator)
+            finally:
+                self.seconds = time.monotonic() - began
+
+    def report(self, outcome: "Outcome", **details: object) -> int:
+        """Print the result of `operate`, and return the exit code. `details` are more keys for a dry run's JSON."""
+        if self.dry_run:
+            return self.show_preview(outcome.plan, outcome.evictions, **details)
+        show_outcome(outcome.plan, self.timings, self.seconds, self.console, json_=self.json_)
+        return 0
+
+    def _is_terminal(self) -> bool:
+        return not self.json_ and bool(sys.stdin) and sys.stdin.isatty() and self.console.file.isatty()
+
+    def _show_summary(self) -> None:
+        for line in self._summary:  # with --json, nobody has seen the plan yet
+            typer.echo(line, err=True)
 
     def run(
         self,
@@ -116,11 +190,19 @@ class Screen:
 
     def confirm_name(self, name: str) -> None:
         """Prompt for the cluster's name. Raises Abort if it does not match."""
-        for line in self._summary:  # with --json, nobody has seen the plan yet
-            typer.echo(line, err=True)
+        self._show_summary()
         question = f"Type the cluster's name ({name}) to continue"
         if typer.prompt(question, default="", show_default=False, err=self.json_) != name:
             raise typer.Abort
+
+
+def plan_operation(cluster: "Cluster", operation: "Operation") -> "Outcome":
+    """Plan an operation, with progress on standard error. Obstacles that may pass are only warnings."""
+    from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+
+    with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
+        return run_operation(cluster, operation, Operator(emit, Mode.PLAN))
 
 
 def show_evictions(evictions: "Evictions", console: Output) -> None:

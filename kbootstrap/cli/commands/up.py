@@ -1,7 +1,6 @@
 """The `plan` and `up` commands: preview the changes that the inventory requires, and apply them."""
 
 import json
-from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -12,9 +11,17 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.screen import Screen, plan_value, show_plan
-from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.commands.screen import Screen, plan_operation, plan_value, show_plan
 from kbootstrap.cli.terminal.output import Output
+from kbootstrap.workflows.operation.request import Kind, Request
+
+RenameFrom = Annotated[
+    str,
+    typer.Option(
+        "--rename-from", metavar="NAME", help="Rename the cluster that the hosts know by this name.", show_default=False
+    ),
+]
+Revert = Annotated[bool, typer.Option("--revert", help="Accept an inventory that is older than the cluster.")]
 
 
 def register(app: typer.Typer) -> None:
@@ -27,16 +34,19 @@ def plan(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     out: Annotated[Path | None, typer.Option("--out", help="Save the plan to this file, for `up --plan`.")] = None,
     limit: options.Limit = None,
+    rename_from: RenameFrom = "",
+    revert: Revert = False,
     diffs: Annotated[bool, typer.Option("--diff/--no-diff", help="Show a diff for each change.")] = True,
     json_: options.Json = False,
 ) -> int:
     """Show what `up` would change on each host (dry run)."""
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
 
     cluster = source.apply_to(options.load(inventory))
-    with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
-        found = workflow.plan(cluster, workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ())), emit)
+    goal = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
+    found = plan_operation(cluster, Converge(Request(Kind.UP, renamed_from=rename_from, reverts=revert), goal)).plan
     saved = workflow.to_saved_plan(cluster, found)
     if out is not None:
         options.write(out, saved.to_json() + "\n")
@@ -54,6 +64,8 @@ def up(
         Path | None, typer.Option("--plan", help="Apply exactly this saved plan, or refuse if it is stale.")
     ] = None,
     limit: options.Limit = None,
+    rename_from: RenameFrom = "",
+    revert: Revert = False,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     dry_run: options.DryRunOnly = False,
@@ -67,7 +79,7 @@ def up(
     Installs a new cluster, resumes a partial installation, or corrects drift.
     """
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.converge.dry_run import preview  # noqa: PLC0415
+    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415
     from kbootstrap.workflows.status.ready import require_healthy_after  # noqa: PLC0415
@@ -77,12 +89,12 @@ def up(
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     goal = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
     allowed = AllowedLosses(force, delete_emptydir_data)
-    confirm = screen.loss_confirmation(allowed=allow_data_loss, yes=yes)
-    apply = preview if dry_run else partial(workflow.converge, around=require_healthy_after)
-    code = screen.run(
-        f"up {cluster.name}",
-        lambda emit: apply(cluster, goal, emit, approved=approved, command="up", allowed=allowed, confirm=confirm),
+    request = Request(Kind.UP, renamed_from=rename_from, reverts=revert)
+    operation = Converge(request, goal, approved, require_healthy_after)
+    outcome = screen.operate(
+        f"up {cluster.name}", cluster, operation, yes=yes, allow_data_loss=allow_data_loss, allowed=allowed
     )
+    code = screen.report(outcome)
     if not (dry_run or limit):
         screen.print(f"Cluster [bold]{escape(cluster.name)}[/] is ready.")
     return code

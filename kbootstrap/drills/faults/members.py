@@ -20,7 +20,7 @@ from kbootstrap.engine.lock import new_owner
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.workflows.archives.opening import BackupSelection
 from kbootstrap.workflows.backups import program
-from kbootstrap.workflows.restore.record import IN_PROGRESS
+from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
 from kbootstrap.workflows.restore.recover import RecoverOptions, prepare_recovery, recover
 from kbootstrap.workflows.restore.restore import RestoreOptions, prepare_restore, restore
 

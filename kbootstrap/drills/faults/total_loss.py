@@ -26,7 +26,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import IDLE_RATE
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
 from kbootstrap.workflows.backups.targets import target_sources
-from kbootstrap.workflows.restore.record import IN_PROGRESS
+from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
 from kbootstrap.workflows.restore.restore import RestoreOptions, prepare_restore, restore
 
 WRITE_RATE = 50.0

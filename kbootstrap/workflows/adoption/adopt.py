@@ -36,9 +36,9 @@ from kbootstrap.workflows.adoption.survey import IS_DONE, Survey, survey
 from kbootstrap.workflows.backups.overview import list_backups
 from kbootstrap.workflows.converge.apply import Run, execute_plan, journaled_run
 from kbootstrap.workflows.converge.dry_run import start_run
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable, require_all
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan, gather_initial_facts
 from kbootstrap.workflows.status.diagnosis import degraded
 from kbootstrap.workflows.status.problem import HealthProblem

@@ -23,7 +23,7 @@ from kbootstrap.workflows.archives.sources import (
     fetch_backup,
     open_sources,
 )
-from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.hosts.phases import reported_phase
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,9 +10,9 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
 
 _NOT_FOUND = 127
 _LOG_PREFIX = "volume-backup: "

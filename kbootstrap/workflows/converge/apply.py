@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 from typing import Protocol
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
@@ -20,12 +21,13 @@ from kbootstrap.engine.journal import (
 )
 from kbootstrap.engine.lock import LockOwner, hold_lock
 from kbootstrap.engine.plan import Plan, Task
-from kbootstrap.engine.runner import Runner
+from kbootstrap.engine.runner import Checks, Guards, Runner, wait_for_check
 from kbootstrap.engine.version_record import RECORD_VERSION
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.converge.baseline import updating_baseline
 from kbootstrap.workflows.converge.inventory_copy import storing_inventory
 from kbootstrap.workflows.converge.losses import ALLOW_DATA_LOSS, Confirm, confirm_losses, decline
@@ -34,6 +36,11 @@ from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.guards.turns import is_turn, takes_turns, turn, with_unfinished_turns
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation import run as runs
+from kbootstrap.workflows.operation.admission import RESTORES
+from kbootstrap.workflows.operation.proposal import Stage
+from kbootstrap.workflows.operation.recorder import claim_hosts
+from kbootstrap.workflows.operation.request import Kind, Request
 from kbootstrap.workflows.planning.planner import PlanContext
 
 
@@ -68,8 +75,51 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
     """
     plan_ctx = replace(plan_ctx, plan=confirm_losses(plan_ctx.plan, run.confirm))
     command = run.owner.command.partition(" ")[0]
-    if has_turns := takes_turns(cluster, command):
+    if takes_turns(cluster, command):
         plan_ctx = replace(plan_ctx, plan=with_unfinished_turns(plan_ctx.plan, connections))
+    new = runs.Run(cluster, connections, Request(Kind.UP), run.owner, run.emit, allowed=run.allowed, stop=run.stop)
+    new.skipped_guards = run.skipped_guards
+    with journaled_run(connections, plan_ctx.plan, run):
+        return _apply(new, cluster, connections, plan_ctx, command)
+
+
+def playbook_stage(run: runs.Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
+    """Return the stage that applies a playbook's plan for `cluster`, with its guards and checks."""
+    plan, command = plan_ctx.plan, run.request.kind.command
+    reached = {**run.connections, **{name: peer for name, peer in run.peers.items() if plan.tasks_on(name)}}
+    connections = {host.name: reached[host.name] for host in cluster.hosts if host.name in reached}
+
+    def apply(confirmed: Plan) -> None:
+        _apply(run, cluster, connections, replace(plan_ctx, plan=confirmed), command)
+        if any("rbac" in phase.components for phase in plan.playbook.phases):
+            sync_records(cluster, connections, run.emit, restored=run.request.kind in RESTORES)
+
+    return Stage(with_unfinished_turns(plan, connections) if takes_turns(cluster, command) else plan, apply)
+
+
+def apply_late_plan(run: runs.Run, cluster: Cluster, plan_ctx: PlanContext) -> Plan:
+    """Apply a plan that was made during the run. Nobody has confirmed it, so its changes that lose data are skipped."""
+    stage = playbook_stage(run, cluster, plan_ctx)
+    plan = confirm_losses(stage.plan, decline)
+    claim_hosts(run, {task.host: run.connections[task.host] for task in plan.tasks if task.changes})
+    stage.apply(plan)
+    return plan
+
+
+def script_stage(run: runs.Run, plan: Plan, checks: Checks = lambda _: (), guards: Guards = lambda _: ()) -> Stage:
+    """Return the stage that applies a plan whose scripts need no artifacts."""
+
+    def apply(confirmed: Plan) -> None:
+        scale = run.cluster.settings.timeouts.scale
+        Runner(confirmed, run.connections, lambda _host, _digests: "", checks, run.emit, guards, scale, run.stop).run()
+
+    return Stage(plan, apply)
+
+
+def _apply(
+    run: runs.Run, cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext, command: str
+) -> Plan:
+    has_turns = takes_turns(cluster, command)
     addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
     settings = cluster.settings.artifacts
     hosts = tuple(host for host in cluster.hosts if host.name in plan_ctx.contexts)
@@ -79,7 +129,9 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
         return applicable_checks(scope, (*plan_ctx.plan.phase(task.phase).checks, *gates(plan_ctx.plan, task)))
 
     def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
-        ctx = GuardContext(cluster, cluster.host(task.host), connections, run.owner.run, run.emit, run.allowed)
+        ctx = GuardContext(
+            cluster, cluster.host(task.host), connections, run.owner.run, run.emit, run.allowed, run.memory
+        )
         held = [GUARDS[name](ctx) for name in plan_ctx.plan.phase(task.phase).guards if name not in run.skipped_guards]
         return [turn(ctx, command, run.stop), *held] if has_turns and is_turn(plan_ctx.plan, task) else held
 
@@ -87,7 +139,6 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
     delivered = [artifact for artifact in plan_ctx.artifacts.all if artifact.sha256 in digests]
     with (
         serve_artifacts(delivered, addresses, settings.delivery, settings.servers) as deliver,
-        journaled_run(connections, plan_ctx.plan, run),
         storing_inventory(cluster, connections, plan_ctx.plan.playbook, run.emit),
         updating_baseline(connections, plan_ctx),
     ):
@@ -104,6 +155,16 @@ def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_c
     for loss in plan_ctx.plan.skipped_losses:
         run.emit(Note(f"skipped, requires `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
     return plan_ctx.plan
+
+
+def require_initial_checks(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan) -> None:
+    """Wait for the health checks that precede the plan's first change or rolling phase. Raises CheckFailed."""
+    changing = {task.phase for task in plan.tasks if task.changes}
+    hosts = tuple(host for host in cluster.hosts if plan.tasks_on(host.name))
+    for phase in takewhile(lambda phase: not (phase.rolling or phase.phase in changing), plan.playbook.phases):
+        for host in plan.hosts(phase) if phase.always else ():
+            for check in applicable_checks(CheckContext(cluster, cluster.host(host), hosts), phase.checks):
+                wait_for_check(check, host, connections, cluster.settings.timeouts.scale)
 
 
 def applicable_checks(scope: CheckContext, names: Sequence[str]) -> list[Check]:

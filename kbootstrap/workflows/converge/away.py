@@ -13,6 +13,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import Maintenance, newest_record
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
+from kbootstrap.steps.effects import Restarts
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.maintenance import read_record
@@ -78,7 +79,7 @@ def require_quorum_without_away(cluster: Cluster, plan: Plan) -> None:
         task.host
         for task in plan.tasks
         for change in task.changes
-        if task.host in members and (change.reboots or (change.disrupts and etcd.UNIT in change.title))
+        if task.host in members and (change.reboots or Restarts(etcd.UNIT) in change.effects)
     )
     if away and interrupted and len(members) - len(away) - 1 < quorum(len(members)):
         raise PreflightFailed(

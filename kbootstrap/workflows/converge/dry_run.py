@@ -3,19 +3,16 @@
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
-from itertools import takewhile
 
-from kbootstrap.checks.catalogue import CheckContext
 from kbootstrap.engine.lock import LockOwner, locked_error, new_owner, parse_owner_file
 from kbootstrap.engine.plan import Plan
-from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.runs import OWNER_FILE, LockOwnerFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import Run, applicable_checks, locked_run
+from kbootstrap.workflows.converge.apply import Run, locked_run, require_initial_checks
 from kbootstrap.workflows.converge.away import connect_in_service, require_quorum_without_away
 from kbootstrap.workflows.converge.converge import (
     BeforeHook,
@@ -93,13 +90,3 @@ def require_unlocked(connections: Mapping[str, Connection]) -> None:
     for host, note in notes.items():
         if note is not None:
             raise locked_error(host, note[1])
-
-
-def require_initial_checks(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan) -> None:
-    """Wait for the health checks that precede the plan's first change or rolling phase. Raises CheckFailed."""
-    changing = {task.phase for task in plan.tasks if task.changes}
-    hosts = tuple(host for host in cluster.hosts if plan.tasks_on(host.name))
-    for phase in takewhile(lambda phase: not (phase.rolling or phase.phase in changing), plan.playbook.phases):
-        for host in plan.hosts(phase) if phase.always else ():
-            for check in applicable_checks(CheckContext(cluster, cluster.host(host), hosts), phase.checks):
-                wait_for_check(check, host, connections, cluster.settings.timeouts.scale)

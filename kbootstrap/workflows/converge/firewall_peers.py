@@ -17,6 +17,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.away import Targets
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.run import Run
 
 
 @contextmanager
@@ -32,6 +33,18 @@ def connect_firewall_peers(hosts: Targets, playbook: Playbook, emit: Sink) -> It
         for name in (host.name for host in peers if host.name not in reached):
             emit(Note("is unreachable: its firewall admits new hosts only after an `up` on it", name, "warning"))
         yield {host.name: reached[host.name] for host in peers if host.name in reached}
+
+
+def firewall_peers(cluster: Cluster, playbook: Playbook, limit: Sequence[str]) -> list[str]:
+    """Return the hosts with a managed firewall that the limit neither selects nor excludes."""
+    return [host.name for host in _peers(cluster, limit)] if _phase(playbook) else []
+
+
+def warn_of_absent_peers(run: Run, playbook: Playbook) -> None:
+    """Warn of the firewall peers that the run could not connect."""
+    for name in firewall_peers(run.cluster, playbook, run.limit):
+        if name not in run.peers:
+            run.emit(Note("is unreachable: its firewall admits new hosts only after an `up` on it", name, "warning"))
 
 
 def with_admissions(cluster: Cluster, plan: Plan, peers: Mapping[str, Connection]) -> Plan:

@@ -13,6 +13,7 @@ from kbootstrap.facts.kubernetes.nodes import ApiState, NodeState
 from kbootstrap.grouping import NAMED
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
+from kbootstrap.steps.effects import Restarts
 from kbootstrap.workflows.converge.member_hints import readd_hint, removal_hint, role_change_hint
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, STATUS, member_list, members
 
@@ -57,9 +58,7 @@ def require_known_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sin
 def require_quorum_on_restart(cluster: Cluster, seen: Mapping[str, Facts], plan: Plan) -> None:
     """Raise PreflightFailed if an etcd restart would make the quorum depend on members outside the inventory."""
     voters, unknown = _members(cluster, seen)
-    restarting = sorted(
-        {task.host for task in plan.tasks for change in task.changes if change.disrupts and etcd.UNIT in change.title}
-    )
+    restarting = sorted(plan.hosts_with(Restarts(etcd.UNIT)))
     if unknown and restarting and len(voters) - len(unknown) - 1 < quorum(len(voters)):
         names = " ".join(member.host for member in unknown)
         raise PreflightFailed(

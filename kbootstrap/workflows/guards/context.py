@@ -1,7 +1,7 @@
 """The context of a guard: the host that is about to be changed, and the rest of the cluster."""
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping, MutableMapping
+from dataclasses import dataclass, field
 
 from tenacity import Retrying, retry_if_exception_type, stop_after_delay, wait_fixed
 
@@ -23,6 +23,8 @@ class GuardContext:
     emit: Sink
     allowed: AllowedLosses = NO_LOSSES
     """The data that a drain may delete permanently."""
+    memory: MutableMapping[str, str] = field(default_factory=dict)
+    """What is stored here outlives the run, until its operation ends."""
 
     @property
     def scale(self) -> float:

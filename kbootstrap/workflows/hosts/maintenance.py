@@ -4,6 +4,7 @@ import json
 from collections.abc import Collection, Mapping
 
 from kbootstrap.errors import PreflightFailed
+from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import (
     MAINTENANCE,
     RECORD_FILE,
@@ -22,6 +23,11 @@ from kbootstrap.workflows.hosts.parallel import on_all
 def read_record(cluster: Cluster, connections: Mapping[str, Connection]) -> MaintenanceRecord:
     """Return the record. Raises PreflightFailed if all its copies are damaged."""
     seen = gather_facts_over(cluster, _holders(cluster, connections), lambda _host: (MAINTENANCE,)).seen
+    return readable_record(seen)
+
+
+def readable_record(seen: Mapping[str, Facts]) -> MaintenanceRecord:
+    """Return the newest copy of the record in the hosts' facts. Raises PreflightFailed if all are damaged."""
     record = newest_record(seen.values())
     if not record.serial and (damaged := [name for name, facts in seen.items() if facts[MAINTENANCE] is None]):
         raise PreflightFailed(

@@ -7,7 +7,7 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.hosts.phases import reported_phase
 
 _DELETE_PODS = (
     "delete pods --all-namespaces --force --grace-period=0 --ignore-not-found --field-selector=spec.nodeName="

@@ -26,7 +26,6 @@ from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.apply import journaled_run
 from kbootstrap.workflows.converge.away import connect_in_service
 from kbootstrap.workflows.converge.dry_run import Preview, start_run
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.guards.balancers import is_apiserver_ready, out_of_balancers, return_to_proxies
 from kbootstrap.workflows.guards.blockers import AllowedLosses
 from kbootstrap.workflows.guards.context import GuardContext
@@ -36,6 +35,7 @@ from kbootstrap.workflows.guards.lvs import out_of_lvs
 from kbootstrap.workflows.guards.vips import any_can_take_vip, vips_moved
 from kbootstrap.workflows.hosts.etcd import members, query_members, read_members
 from kbootstrap.workflows.hosts.maintenance import read_record, record_maintenance
+from kbootstrap.workflows.hosts.phases import reported_phase
 
 PHASE = "drain"
 

@@ -18,13 +18,13 @@ from kbootstrap.workflows.converge.apply import execute_plan, journaled_run
 from kbootstrap.workflows.converge.away import connect_in_service
 from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.converge.dry_run import Preview, start_run
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.guards.balancers import return_to_proxies
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.guards.drain import uncordon_drained
 from kbootstrap.workflows.guards.lvs import return_to_lvs
 from kbootstrap.workflows.hosts.maintenance import end_maintenance, record_maintenance
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.nodes.drain import named_host
 
 PHASE = "resume"

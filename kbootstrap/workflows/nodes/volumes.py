@@ -13,7 +13,7 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.hosts.phases import reported_phase
 
 DELETION_SECONDS = 120
 """The timeout to delete a claim. No scheduled pod may use it, and a new controller-manager may need to be elected."""

@@ -14,7 +14,7 @@ from http import HTTPStatus
 
 from kbootstrap.events import ChangeMade, Note, Sink
 from kbootstrap.probes.api import ApiError, Object
-from kbootstrap.workflows.converge.phases import HERE
+from kbootstrap.workflows.hosts.phases import HERE
 from kbootstrap.workflows.objects import kinds
 from kbootstrap.workflows.objects.api import USER, Key, Listing, ObjectApi, version_of
 from kbootstrap.workflows.objects.plan import UNFINISHED, ObjectStep, is_default_account, is_unfinished, owner_keys

@@ -21,7 +21,7 @@ from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.private import private_dir
 from kbootstrap.probes.api import ApiError
 from kbootstrap.workflows.archives.opening import OpenBackup
-from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.objects.api import Key, Listing, ObjectApi
 from kbootstrap.workflows.objects.kinds import TRANSIENT
 from kbootstrap.workflows.objects.scope import Scope

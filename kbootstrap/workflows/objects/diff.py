@@ -11,8 +11,8 @@ from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.api import Object
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.objects import kinds
 from kbootstrap.workflows.objects.api import Key, Listing, cluster_api
 from kbootstrap.workflows.objects.backup import describe_unreadable, read_backup

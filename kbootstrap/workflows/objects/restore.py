@@ -14,8 +14,8 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
 from kbootstrap.workflows.converge.apply import Run, journaled_run
 from kbootstrap.workflows.converge.dry_run import start_run
-from kbootstrap.workflows.converge.phases import HERE, reported_phase
 from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.phases import HERE, reported_phase
 from kbootstrap.workflows.objects.api import Listing, ObjectApi, cluster_api
 from kbootstrap.workflows.objects.apply import PHASE, RETRY_SECONDS, apply_steps
 from kbootstrap.workflows.objects.backup import describe_unreadable, read_backup

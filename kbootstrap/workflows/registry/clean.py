@@ -22,9 +22,9 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.dry_run import require_unlocked
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable, require_all
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.registry.manifests import LISTING, parse_listing, untagged_images
 
 COLLECT_SECONDS = 3600.0

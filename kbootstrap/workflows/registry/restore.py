@@ -5,8 +5,8 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_hosts
+from kbootstrap.workflows.hosts.phases import reported_phase
 
 SECONDS = 12 * 3600.0
 """Enough for half a terabyte at 12 MB/s."""

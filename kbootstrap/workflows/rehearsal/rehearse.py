@@ -24,8 +24,8 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.errors import BackupUnusable, WrongCluster, WrongKey
 from kbootstrap.workflows.archives.opening import BackupSelection, OpenBackup, decrypt_backup, find_backup
 from kbootstrap.workflows.archives.sources import FetchedBackup
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.rehearsal.apiserver import read_objects
 from kbootstrap.workflows.rehearsal.etcd import (
     COMMAND_SECONDS,

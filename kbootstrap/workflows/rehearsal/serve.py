@@ -19,8 +19,8 @@ from kbootstrap.workflows.archives.backup_keys import backup_pki
 from kbootstrap.workflows.archives.errors import Unproven
 from kbootstrap.workflows.archives.manifest import Manifest
 from kbootstrap.workflows.archives.opening import OpenBackup
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.rehearsal.apiserver import Api, start_apiserver
 from kbootstrap.workflows.rehearsal.etcd import (
     ETCD_BINARIES,

@@ -11,14 +11,14 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.ca import Pki
 from kbootstrap.workflows.archives.archive import Archive
 from kbootstrap.workflows.archives.opening import OpenBackup
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.access import connect_hosts
+from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.hosts.restore_record import BUMP_REVISION
 from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.rehearsal.etcd import ETCD_BINARIES, READ_SECONDS, Member, require_snapshot, start_member
 from kbootstrap.workflows.rehearsal.placement import Equipped, NotRunnableHere, scratch_here, scratch_on
 from kbootstrap.workflows.rehearsal.replay import replay
 from kbootstrap.workflows.rehearsal.scratch import ScratchEnvironment
-from kbootstrap.workflows.restore.record import BUMP_REVISION
 from kbootstrap.workflows.restore.validation import (
     SPARE_BYTES,
 )

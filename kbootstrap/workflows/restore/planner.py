@@ -11,8 +11,8 @@ from kbootstrap.pki.ca import Pki
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import Run
+from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan
-from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.steps import PHASES
 
 

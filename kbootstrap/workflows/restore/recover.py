@@ -31,11 +31,12 @@ from kbootstrap.workflows.converge.apply import Run, execute_plan
 from kbootstrap.workflows.converge.converge import gather_and_preflight
 from kbootstrap.workflows.converge.dry_run import start_run
 from kbootstrap.workflows.converge.member_hints import recover_command
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import require_restorable_version
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from kbootstrap.workflows.nodes.deletion import delete_nodes
 from kbootstrap.workflows.nodes.remaining import cluster_without
 from kbootstrap.workflows.planning.artifacts import release_of
@@ -47,7 +48,6 @@ from kbootstrap.workflows.restore import survivors
 from kbootstrap.workflows.restore.liveness import require_lost, require_no_quorum
 from kbootstrap.workflows.restore.newer_backups import newer_backups
 from kbootstrap.workflows.restore.planner import plan_restore
-from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.restore import (
     delete_leader_leases,
     finish,

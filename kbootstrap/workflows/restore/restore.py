@@ -38,12 +38,13 @@ from kbootstrap.workflows.archives.sources import LATEST
 from kbootstrap.workflows.converge.apply import Run, execute_plan
 from kbootstrap.workflows.converge.converge import gather_and_preflight
 from kbootstrap.workflows.converge.dry_run import start_run
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import require_restorable_version
 from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
 from kbootstrap.workflows.hosts.maintenance import end_maintenance
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from kbootstrap.workflows.nodes.deletion import delete_nodes
 from kbootstrap.workflows.nodes.remaining import cluster_without
 from kbootstrap.workflows.planning.artifacts import release_of
@@ -51,7 +52,6 @@ from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gath
 from kbootstrap.workflows.restore.database import backup_volumes, check_snapshot, with_changes
 from kbootstrap.workflows.restore.keys import describe_keys, restored_keys
 from kbootstrap.workflows.restore.planner import plan_restore
-from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.steps import FINISHED, SNAPSHOT, STAGE
 from kbootstrap.workflows.restore.validation import (
     ETCD_FACTS,

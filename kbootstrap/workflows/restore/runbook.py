@@ -10,8 +10,8 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render_in
 from kbootstrap.resources import directory
+from kbootstrap.workflows.hosts.restore_record import BUMP_REVISION
 from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.restore.record import BUMP_REVISION
 
 
 def runbook(cluster: Cluster, inventory: Path) -> str:

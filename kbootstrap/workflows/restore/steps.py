@@ -17,8 +17,8 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step, quote, write_file
 from kbootstrap.steps.unit import Unit
+from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RestoreRecord
 from kbootstrap.workflows.rehearsal.replay import APISERVER_LEASES
-from kbootstrap.workflows.restore.record import DONE, IN_PROGRESS, RestoreRecord
 
 STAGE = STATE_DIR / "restore"
 SNAPSHOT = STAGE / "etcd.db"

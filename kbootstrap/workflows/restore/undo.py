@@ -18,9 +18,9 @@ from kbootstrap.workflows.converge.apply import Run, execute_plan
 from kbootstrap.workflows.converge.dry_run import start_run
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.hosts.access import connect_hosts
+from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
 from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
 from kbootstrap.workflows.restore.planner import plan_restore
-from kbootstrap.workflows.restore.record import DONE, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
 from kbootstrap.workflows.restore.restore import delete_leader_leases, finish, restart_system_workloads, start_cluster
 from kbootstrap.workflows.restore.steps import UNDONE
 

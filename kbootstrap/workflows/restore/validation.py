@@ -20,7 +20,13 @@ from kbootstrap.workflows.archives.errors import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest
 from kbootstrap.workflows.hosts.etcd import HAS_DATA
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.restore.record import BUMP_REVISION, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
+from kbootstrap.workflows.hosts.restore_record import (
+    BUMP_REVISION,
+    IN_PROGRESS,
+    RECORD_FACTS,
+    RestoreRecord,
+    read_record,
+)
 from kbootstrap.workflows.restore.steps import STAGE
 
 SPARE_BYTES = 256 * 2**20

@@ -7,7 +7,7 @@ from kbootstrap.errors import Locked
 from kbootstrap.events import Sink
 from kbootstrap.workflows.backups.operations import take_backups
 from kbootstrap.workflows.backups.program import RUN_SECONDS
-from kbootstrap.workflows.converge.phases import reported_phase
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.rotation.api import Hosts
 
 BUSY_SECONDS = 900

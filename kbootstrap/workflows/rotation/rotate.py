@@ -24,10 +24,10 @@ from kbootstrap.steps.step import write_file
 from kbootstrap.workflows.converge.apply import Run, execute_plan, journaled_run
 from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.converge.dry_run import start_run
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.etcd_maintenance import Maintenance, run_maintenance
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.rotation import dependents
 from kbootstrap.workflows.rotation.api import Hosts
 from kbootstrap.workflows.rotation.backups import back_up

@@ -104,6 +104,12 @@ def persistent_failures(cluster: Cluster, connections: Mapping[str, Connection])
     return broken(_poll_status(cluster, connections, broken, RETRY_SECONDS))
 
 
+def require_working(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> None:
+    """Wait until the cluster has no failure, and warn of those that remain."""
+    for problem in persistent_failures(cluster, connections):
+        emit(Note(str(problem), level="warning"))
+
+
 def _poll_status(
     cluster: Cluster,
     connections: Mapping[str, Connection],

@@ -24,7 +24,7 @@ from kbootstrap.model.yaml.edit import text_with_version
 from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.spec import RATE
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import execute_plan, locked_run
+from kbootstrap.workflows.converge.apply import execute_plan, locked_run, require_initial_checks
 from kbootstrap.workflows.converge.away import (
     Targets,
     connect_in_service,
@@ -32,7 +32,7 @@ from kbootstrap.workflows.converge.away import (
     require_quorum_without_away,
 )
 from kbootstrap.workflows.converge.converge import gather_and_preflight
-from kbootstrap.workflows.converge.dry_run import require_initial_checks, require_unlocked
+from kbootstrap.workflows.converge.dry_run import require_unlocked
 from kbootstrap.workflows.converge.etcd_move import require_no_move
 from kbootstrap.workflows.converge.immutable import require_immutable_unchanged
 from kbootstrap.workflows.converge.playbooks import builtin_playbook

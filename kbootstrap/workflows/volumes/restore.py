@@ -20,8 +20,8 @@ from kbootstrap.workflows.archives.age import decrypt
 from kbootstrap.workflows.archives.opening import BackupSelection
 from kbootstrap.workflows.archives.sources import LATEST
 from kbootstrap.workflows.backups.targets import TargetDirectory, target_sources
-from kbootstrap.workflows.converge.phases import reported_phase
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.volumes.index import VolumeBackup, read_volume_backups
 
 PROVISIONER = ("pv.kubernetes.io/provisioned-by", "rancher.io/local-path")

@@ -39,10 +39,10 @@ from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath
 from kbootstrap.workflows.guards import blockers
 from kbootstrap.workflows.hosts import access, leaders
+from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from kbootstrap.workflows.nodes import assessment, preview, resume
 from kbootstrap.workflows.reset import reset
 from kbootstrap.workflows.restore import database, planner, restore, undo
-from kbootstrap.workflows.restore.record import RestoreRecord
 from kbootstrap.workflows.restore.validation import Loss
 from kbootstrap.workflows.upgrade import upgrade
 from tests.fakes import FakeConnection, UndeclaredCommand

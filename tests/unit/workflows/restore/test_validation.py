@@ -15,8 +15,8 @@ from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.archives.errors import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest
+from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RestoreRecord
 from kbootstrap.workflows.nodes.remaining import cluster_without
-from kbootstrap.workflows.restore.record import DONE, IN_PROGRESS, RestoreRecord
 from kbootstrap.workflows.restore.validation import (
     SPACES,
     STATUS,

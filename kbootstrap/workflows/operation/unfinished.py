@@ -1,0 +1,92 @@
+"""Find a cluster's unfinished operations: in their record, and in what releases without that record have left."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from kbootstrap.engine.journal import parse_entries
+from kbootstrap.errors import PkiUnusable
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
+from kbootstrap.facts.system.paths import ABSENT, PathState
+from kbootstrap.model.cluster import Host
+from kbootstrap.pki import paths
+from kbootstrap.pki.rotation_record import newest_record
+from kbootstrap.workflows.history import merge_runs
+from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS, read_record
+from kbootstrap.workflows.operation.admission import RESTORES
+from kbootstrap.workflows.operation.record import RECORD, Unfinished, current_record, holds_record
+from kbootstrap.workflows.operation.request import Kind
+
+_JOURNAL = LastLines(HOST_JOURNAL, 50)
+_ROTATION = PathState(paths.ROTATION)
+
+_NOT_FROM_JOURNAL = frozenset({Kind.ROTATE, Kind.RESET, *RESTORES})
+"""Rotations and restores have their own state. `node remove` journaled a `reset`, which must never be resumed."""
+
+
+def operation_facts(host: Host) -> Sequence[Fact[Any]]:
+    """Return the facts that `unfinished_operations` needs from a host."""
+    return (RECORD, _JOURNAL, _ROTATION, PathState(IN_PROGRESS)) if holds_record(host) else ()
+
+
+def unfinished_operations(seen: Mapping[str, Facts]) -> tuple[Unfinished, ...]:
+    """Return the operations that have begun and not ended, in the reverse of the order in which to resume them."""
+    holders = [facts for facts in seen.values() if RECORD in facts]
+    record = current_record(holders)
+    found = [*(record.operations if record else _from_journal(holders))]
+    for one in committed_operations(seen):
+        if not any(is_same_work(one, other) for other in found):
+            found.insert(len(found) if one.kind in RESTORES else 0, one)
+    return tuple(found)
+
+
+def is_same_work(one: Unfinished, other: Unfinished) -> bool:
+    """Whether two operations work on the same state of the hosts."""
+    return one.kind == other.kind or {one.kind, other.kind} <= RESTORES
+
+
+def committed_operations(seen: Mapping[str, Facts]) -> Iterator[Unfinished]:
+    """Yield the rotation and the restore that the hosts' own state shows. These cannot be abandoned."""
+    holders = [facts for facts in seen.values() if RECORD in facts]
+    with suppress(PkiUnusable):  # each run that needs the keys reports it
+        rotation = newest_record({paths.ROTATION: facts.get(_ROTATION, ABSENT).content} for facts in holders)
+        if rotation.in_progress and rotation.started:
+            since = rotation.started.isoformat(timespec="seconds")
+            arguments, progress = ("rotate", rotation.name), f"at the stage {rotation.stage}"
+            yield Unfinished(kind=Kind.ROTATE, arguments=arguments, run=since, since=since, progress=progress)
+    if restores := [record for facts in holders if (record := read_record(facts, IN_PROGRESS))]:
+        last = max(restores, key=lambda record: record.began)
+        yield Unfinished(
+            kind=Kind.RECOVER if last.survivor else Kind.RESTORE,
+            arguments=("recover",) if last.survivor else ("restore", *last.arguments.split()),
+            run=last.run,
+            since=last.began,
+            rollback=("restore", "--undo"),
+        )
+
+
+def _from_journal(holders: Sequence[Facts]) -> Iterator[Unfinished]:
+    """Yield the last run, drills aside, if it did not succeed."""
+    entries = (entry for facts in holders for entry in parse_entries(facts[_JOURNAL]))
+    runs = [run for run in merge_runs(entries) if not run.drill]
+    if not runs or (last := runs[-1]).outcome == "ok":
+        return
+    words = tuple(last.command.split())
+    kinds = [kind for kind in Kind if words[:1] == (kind.command,) and {*kind.split()} <= {*words}]
+    kind = max(kinds, key=len, default=None)
+    if kind is None or kind in _NOT_FROM_JOURNAL or not kind.is_recorded:
+        return
+    upgrade = re.fullmatch(r"upgrade (\S+) -> (\S+)", last.command)
+    yield Unfinished(
+        kind=kind,
+        arguments=("upgrade", "--to", upgrade[2]) if upgrade else words,
+        run=last.run,
+        who=last.who,
+        since=last.at,
+        hosts=tuple(word for word in words[2:] if kind.command == "node" and not word.startswith("-")),
+        target=upgrade[2] if upgrade else "",
+        rollback=("upgrade", "--to", upgrade[1]) if upgrade else (),
+        error=last.error,
+    )

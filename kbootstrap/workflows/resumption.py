@@ -1,0 +1,45 @@
+"""`resume`: find the operation to continue, or abandon it."""
+
+from dataclasses import dataclass
+
+from kbootstrap.errors import PreflightFailed
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.hosts.access import require_all
+from kbootstrap.workflows.operation.admission import way_on
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal
+from kbootstrap.workflows.operation.record import RECORD, Unfinished, holds_record
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.operation.unfinished import committed_operations, is_same_work
+
+
+@dataclass(slots=True)
+class Resumption:
+    """Reads the unfinished operations into `found`. With `abandon`, it takes the newest out of the record."""
+
+    abandon: bool = False
+    found: tuple[Unfinished, ...] = ()
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.ABANDON)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        names = [host.name for host in cluster.hosts]
+        return Needs(tuple(host.name for host in cluster.hosts if holds_record(host)), names, names)
+
+    def propose(self, run: Run) -> Proposal:
+        if not any(RECORD in facts for facts in run.records.values()):
+            require_all(run.unreachable)
+        self.found = run.unfinished
+        if not (self.abandon and self.found):
+            return Proposal(())
+        newest = self.found[-1]
+        if any(is_same_work(newest, one) for one in committed_operations(run.records)):
+            raise PreflightFailed(
+                f"{newest.description}; the cluster cannot stay as it is, so nothing was changed",
+                hint=way_on(self.found),
+                code="operation-committed",
+            )
+        run.taken_over = (newest,)
+        return Proposal((), Prompt.ON_TERMINAL)
