@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from typing import Self
 
 Command = tuple[str, ...]
@@ -13,6 +13,7 @@ class Advice(str):
     """A next step as text, with the commands that it names as data. The first command is the one to try first.
 
     Each `{}` in the text stands for a command: `Advice("{} joins it", "up")`. A string is split at its spaces.
+    `+` keeps the commands of both sides, whereas an f-string loses them.
     """
 
     commands: tuple[Command, ...]
@@ -25,6 +26,14 @@ class Advice(str):
         advice.commands = parsed
         return advice
 
+    def __add__(self, other: str) -> "Advice":
+        joined = Advice(f"{self}{other}")
+        joined.commands = (*self.commands, *advised_commands(other))
+        return joined
+
+    def __radd__(self, other: str) -> "Advice":
+        return Advice(other) + self
+
 
 def advised_commands(hint: str | None) -> tuple[Command, ...]:
     """Return the commands of a hint; none for plain text."""
@@ -35,10 +44,13 @@ class KbootstrapError(Exception):
     """Base class of all expected errors. The CLI exits with `exit_code`.
 
     `message` states what happened and `host` where. `command` and `output` are what ran and what it printed (never a
-    secret). `hint` suggests a next step. `code` is a stable name for the cause.
+    secret). `hint` suggests a next step. `code` is a stable name for the cause, listed in
+    docs/reference/findings.md; each class has a default.
     """
 
     exit_code = 1
+    code = "failed"
+    problems: tuple["Problem", ...] = ()
 
     def __init__(
         self,
@@ -56,7 +68,13 @@ class KbootstrapError(Exception):
         self.command = command
         self.output = output
         self.hint = hint
-        self.code = code
+        self.code = code or self.code
+
+    @property
+    def commands(self) -> tuple[Command, ...]:
+        """The advised commands: the error's own, then those of its problems."""
+        of_problems = (command for problem in self.problems for command in problem.commands)
+        return tuple(dict.fromkeys((*advised_commands(self.hint), *of_problems)))
 
     def __str__(self) -> str:
         return f"{self.host}: {self.message}" if self.host else self.message
@@ -64,8 +82,9 @@ class KbootstrapError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """One problem in user input, with its location (1-based line and column).
+    """A finding about the user's input, a host or the cluster, with the next step in `hint`.
 
+    `line` and `column` are 1-based.
     `excerpt` is the source line with a caret under the column. It is omitted if it might reveal a secret.
     """
 
@@ -75,6 +94,42 @@ class Problem:
     column: int | None = None
     hint: str | None = None
     excerpt: str | None = None
+    _: KW_ONLY
+    code: str | None = None
+    """A stable name, listed in docs/reference/findings.md. Without one, the code of its error applies."""
+    where: str = ""
+    """The host, or the part of the cluster, that has the problem."""
+    location: Sequence[str | int] = ()
+    """The keys that lead to the setting that has the problem."""
+    warning: bool = False
+
+    @classmethod
+    def of(cls, where: str, code: str, message: str, hint: str | None, *, warning: bool = False) -> Self:
+        """Create a problem of a host or of a part of the cluster."""
+        return cls(message, hint=hint, code=code, where=where, warning=warning)
+
+    @classmethod
+    def at(cls, location: Sequence[str | int], message: str, hint: str | None = None, *, warning: bool = False) -> Self:
+        """Create a problem of the inventory's value at `location`."""
+        return cls(message, hint=hint, code="invalid-setting", location=location, warning=warning)
+
+    @property
+    def text(self) -> str:
+        """The message, after the host or the part of the cluster that it is about."""
+        return f"{self.where}: {self.message}" if self.where else self.message
+
+    @property
+    def commands(self) -> tuple[Command, ...]:
+        return advised_commands(self.hint)
+
+    @property
+    def fatal(self) -> bool:
+        return not self.warning
+
+    @property
+    def topic(self) -> str:
+        """The first word of the code, by which `preflight` groups its findings."""
+        return (self.code or "").partition("-")[0]
 
     @property
     def place(self) -> str:
@@ -86,9 +141,12 @@ class InvalidInput(KbootstrapError):
     """An inventory or playbook is invalid. Holds all problems found, not just the first."""
 
     exit_code = 3
+    code = "invalid-input"
 
-    def __init__(self, message: str, problems: Sequence[Problem] = (), *, hint: str | None = None) -> None:
-        super().__init__(message, hint=hint)
+    def __init__(
+        self, message: str, problems: Sequence[Problem] = (), *, hint: str | None = None, code: str | None = None
+    ) -> None:
+        super().__init__(message, hint=hint, code=code)
         self.problems = tuple(problems)
 
 
@@ -96,12 +154,14 @@ class Unreachable(KbootstrapError):
     """Connecting or logging in to a host failed: network, host key, credentials or sudo."""
 
     exit_code = 4
+    code = "host-unreachable"
 
 
 class PreflightFailed(KbootstrapError):
     """The hosts do not meet the operation's requirements; `problems` lists every reason. No host was changed."""
 
     exit_code = 5
+    code = "refused"
 
     def __init__(
         self, message: str, problems: Sequence[Problem] = (), *, hint: str | None = None, code: str | None = None
@@ -116,21 +176,27 @@ class PkiUnusable(PreflightFailed):
     No host was changed. The CAs and keys are not regenerated, because an existing cluster would reject new ones.
     """
 
+    code = "pki-unusable"
+
 
 class Locked(KbootstrapError):
     """Another kbootstrap run holds the cluster's lock because it is changing the cluster."""
 
     exit_code = 6
+    code = "locked"
 
 
 class CheckFailed(KbootstrapError):
     """A host or the cluster did not reach a required state before the deadline, or a verification failed."""
 
     exit_code = 7
+    code = "check-failed"
 
 
 class Unhealthy(CheckFailed):
     """The cluster is unhealthy at the end of a run. Holds all problems."""
+
+    code = "unhealthy"
 
     def __init__(self, message: str, problems: Sequence[Problem]) -> None:
         super().__init__(message)
@@ -141,20 +207,26 @@ class ArtifactError(KbootstrapError):
     """A binary, image or package is unavailable or does not match its digest."""
 
     exit_code = 8
+    code = "artifact-unavailable"
 
 
 class CommandFailed(KbootstrapError):
     """A remote or local command failed."""
 
+    code = "command-failed"
+
 
 class LabError(KbootstrapError):
     """The lab's test hosts cannot be created, found or removed."""
+
+    code = "lab-failed"
 
 
 class Unexpected(KbootstrapError):
     """A bug in kbootstrap or in one of its dependencies."""
 
     exit_code = 70  # EX_SOFTWARE from sysexits.h
+    code = "internal-error"
 
 
 class HostsFailed(KbootstrapError):
@@ -165,3 +237,10 @@ class HostsFailed(KbootstrapError):
         self.failures = tuple(failures)
         if self.failures:
             self.exit_code = max(failure.exit_code for failure in self.failures)
+        if len({failure.code for failure in self.failures}) == 1:
+            self.code = self.failures[0].code
+
+    @property
+    def commands(self) -> tuple[Command, ...]:
+        of_hosts = (command for failure in self.failures for command in failure.commands)
+        return tuple(dict.fromkeys((*super().commands, *of_hosts)))

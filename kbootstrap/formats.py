@@ -4,7 +4,7 @@ External names never change. Each table maps a class, by its path in this packag
 keeps a name after its attribute was renamed. Classes are named as text, so that importing this module stays cheap.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import is_dataclass
 from functools import cache
 from types import NoneType, UnionType
@@ -97,14 +97,13 @@ JSON_FIELDS = {
     "workflows.certificates.check.CheckedCertificate": "host path purpose days_left issuer faults",
     "workflows.history.PastRun": "run at who command outcome changes seconds error",
     "workflows.hosts.gather.ReadFailure": "why=reason hint",
-    "workflows.preflight.finding.PreflightFinding": "host topic message hint stops=fatal",
     "workflows.rehearsal.rehearse.Rehearsal": (
         "id at by ok seconds revision keys hash_compared objects error replayed replay_compared"
     ),
     "workflows.status.balancing.Forwarding": "host address server",
     "workflows.status.balancing.UnusedApiServer": "server state reason hosts",
     "workflows.status.runtime.HostRuntime": (
-        "restarts unhealthy disabled faults dns vrrp bad_credentials drifted issuers"
+        "restarts unhealthy disabled faults=fault_messages dns vrrp bad_credentials drifted issuers"
     ),
     "workflows.status.runtime.Runtime": "hosts missing_objects diverged",
     "workflows.status.status.Endpoint": "address answered=responded failed seconds",
@@ -116,9 +115,15 @@ JSON_FIELDS = {
         "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates renewal non_members "
         "foreign_nodes runtime maintenance updates reboot_reasons other_vips"
     ),
-    "workflows.status.problem.HealthProblem": "where what next=advice",
 }
 """The keys of every class that is written as JSON, in order. Other attributes are not written."""
+
+PROBLEM_FIELDS = {
+    "error": "message=text file line column hint code commands",
+    "preflight": "host=where topic message hint stops=fatal code commands",
+    "status": "where what=message next=hint code commands",
+}
+"""The keys of a Problem in each kind of output."""
 
 TEMPLATE_ALIASES = {
     "model.cluster.Cluster": "dns_address=dns_addresses.0 service_address=service_addresses.0",
@@ -159,6 +164,12 @@ def to_value(value: object) -> Any:  # noqa: ANN401 - any JSON value
     if isinstance(value, Mapping):
         return {key: to_value(item) for key, item in value.items()}
     return [to_value(item) for item in value] if isinstance(value, list | tuple) else value
+
+
+def problems_value(problems: Iterable[object], output: str) -> list[dict[str, Any]]:
+    """Return Problems as JSON values, with the keys of an output in PROBLEM_FIELDS."""
+    fields = _parse(PROBLEM_FIELDS[output])
+    return [{key: to_value(getattr(problem, name)) for key, name in fields.items()} for problem in problems]
 
 
 def from_value(cls: type[T], value: object) -> T:

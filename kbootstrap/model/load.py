@@ -15,7 +15,6 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.resolve import PathResolver, resolve, route_jumps
 from kbootstrap.model.validation.consistency import check_consistency
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.local_checks import check_local_files, check_repository_files, check_supplied_cas
 from kbootstrap.model.validation.schema_errors import explain
 from kbootstrap.model.validation.text_checks import check_text
@@ -115,10 +114,10 @@ def _drop(value: dict[str, Any], location: Location, *, only_itself: bool) -> No
         inner.pop(location[-1], None)
 
 
-def _errors(issues: Iterable[Issue], document: Document, emit: Sink) -> Iterator[Problem]:
+def _errors(issues: Iterable[Problem], document: Document, emit: Sink) -> Iterator[Problem]:
     """Yield the issues that are errors, as Problems located in the inventory file; send warnings to `emit`."""
     for issue in issues:
-        problem = document.problem(issue.location, issue.message, issue.hint)
+        problem = replace(document.problem(issue.location, issue.message, issue.hint), code=issue.code)
         if issue.warning:
             hint = f" ({problem.hint})" if problem.hint else ""
             emit(Note(f"{problem.place}: {problem.message}{hint}", level="warning"))

@@ -90,9 +90,7 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
 def _health(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[Outcome, ...]:
     """Run the health checks of `status`. Return a failed outcome per problem, with its advice, or one that passed."""
     began = time.monotonic()
-    findings = [
-        Reason(f"{issue.where}: {issue.what}", hint=issue.advice) for issue in persistent_failures(cluster, connections)
-    ]
+    findings = [Reason(issue.text, hint=issue.hint) for issue in persistent_failures(cluster, connections)]
     passed = Outcome(
         CLUSTER, "health", "test_health", "`status` finds no failure", OutcomeStatus.PASSED, time.monotonic() - began
     )

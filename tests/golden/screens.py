@@ -31,6 +31,7 @@ from kbootstrap.cli.terminal.timing import Timings, _Span
 from kbootstrap.drills.reports import terminal, trends
 from kbootstrap.drills.results.history import Rates, histories
 from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.lab.lab import HostStatus
 from kbootstrap.model.versions import Version
@@ -43,7 +44,6 @@ from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
 from kbootstrap.workflows.history import PastRun
 from kbootstrap.workflows.hosts.gather import ReadFailure
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.report import HostReport, PreflightReport
 from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.upgrade.upgrade import Rollout
@@ -198,22 +198,20 @@ def _plan(console: Output) -> None:
 def _preflight(console: Output) -> None:
     identity = looks.identity(looks.cluster().hosts[0])
     swap = ("swap is on, and the kubelet does not start", "swapoff --all, and take it out of /etc/fstab")
-    clock = PreflightFinding("cp2", "clock", "its clock is 4.2 s behind", "start chrony", fatal=False)
+    clock = Problem.of("cp2", "clock-skew", "its clock is 4.2 s behind", "start chrony", warning=True)
     found = (
         HostReport("cp1", identity, ()),
-        HostReport("cp2", identity, (PreflightFinding("cp2", "resources", *swap), clock)),
-        HostReport("cp3", identity, (PreflightFinding("cp3", "resources", *swap),)),
-        HostReport("w1", None, (PreflightFinding("w1", "access", "no route to host", "is it on?"),)),
+        HostReport("cp2", identity, (Problem.of("cp2", "resources-swap", *swap), clock)),
+        HostReport("cp3", identity, (Problem.of("cp3", "resources-swap", *swap),)),
+        HostReport("w1", None, (Problem.of("w1", "access-failed", "no route to host", "is it on?"),)),
     )
     preflight.show(long(PreflightReport(found, 3.2)), console)
 
 
 def _preflight_of_many(console: Output) -> None:
     identity = looks.identity(looks.cluster().hosts[0])
-    swap = ("resources", "swap is on, and the kubelet does not start", "swapoff --all")
-    found = (
-        HostReport(f"w{n}", identity, (PreflightFinding(f"w{n}", *swap),) if n > 900 else ()) for n in range(1, 1001)
-    )
+    swap = ("resources-swap", "swap is on, and the kubelet does not start", "swapoff --all")
+    found = (HostReport(f"w{n}", identity, (Problem.of(f"w{n}", *swap),) if n > 900 else ()) for n in range(1, 1001))
     preflight.show(long(PreflightReport(tuple(found), 32.0)), console)
 
 

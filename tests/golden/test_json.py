@@ -60,7 +60,10 @@ def field_types(cls: type) -> dict[str, Any]:
     if issubclass(cls, BaseModel) and cls not in map(resolve, JSON_FIELDS):
         return {field.alias or name: field.annotation for name, field in cls.model_fields.items()}
     hints = get_type_hints(cls)
-    return {key: hints[attribute] for key, attribute in json_fields(cls).items()}
+    return {
+        key: hints.get(name) or get_type_hints(getattr(cls, name).fget)["return"]
+        for key, name in json_fields(cls).items()
+    }
 
 
 def describe(hint: Any, formats: set[str]) -> str:

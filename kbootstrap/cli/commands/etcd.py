@@ -12,7 +12,7 @@ from kbootstrap.cli.commands.status import show_problems
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput
-from kbootstrap.formats import to_value
+from kbootstrap.formats import problems_value, to_value
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.table import Column, Table
 
@@ -41,7 +41,12 @@ def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: opti
         found = read_status(cluster)
     problems, quota = etcd_problems(found, cluster.settings), quota_bytes(cluster)
     if json_:
-        value = {"healthy": not problems, "problems": problems, "members": found.members, "disks": found.disks}
+        value = {
+            "healthy": not problems,
+            "problems": problems_value(problems, "status"),
+            "members": found.members,
+            "disks": found.disks,
+        }
         typer.echo(json.dumps({**to_value(value), "quota_bytes": quota}))
     else:
         console = Output()

@@ -10,10 +10,11 @@ from rich.markup import escape
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.terminal.failures import code_label
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import PreflightFailed
-from kbootstrap.formats import to_value
+from kbootstrap.formats import problems_value
 from kbootstrap.grouping import MOST_LINES, grouped, named
 from kbootstrap.table import Cell, Column, Table
 
@@ -89,12 +90,13 @@ def _machine_cells(host: "HostReport") -> tuple[str, str, str, str]:
 def _print_findings(report: "PreflightReport", console: Output, *, brief: bool) -> None:
     """Print the findings, grouping identical ones across hosts."""
     findings = (finding for host in report.hosts for finding in host.findings)
-    groups = grouped(findings, lambda finding: (not finding.fatal, finding.message, finding.hint))
+    groups = grouped(findings, lambda finding: (finding.warning, finding.message, finding.hint))
     for (passes, message, hint), same in sorted(groups.items(), key=lambda group: group[0][0]):
-        hosts = [finding.host for finding in same]
+        hosts = [finding.where for finding in same]
+        where = named(hosts) if brief else ", ".join(hosts)
         mark = "[yellow]![/]" if passes else "[red]✗[/]"
-        console.print(f"{mark} [bold]{escape(named(hosts) if brief else ', '.join(hosts))}[/]: {escape(message)}")
-        console.print(f"    [dim]{escape(hint)}[/]")
+        console.print(f"{mark} [bold]{escape(where)}[/]: {escape(message)}{code_label(same[0].code)}")
+        console.print(f"    [dim]{escape(hint or '')}[/]")
     verdict = "failed" if report.errors else "passed"
     console.print(
         f"{pluralize(len(report.hosts), 'host')}: {verdict}, {pluralize(report.errors, 'error')}, "
@@ -109,7 +111,7 @@ def _value(report: "PreflightReport") -> dict[str, object]:
         "warnings": report.warnings,
         "seconds": round(report.seconds, 3),
         "hosts": [
-            {"host": host.host, "identity": _identity(host), "findings": to_value(host.findings)}
+            {"host": host.host, "identity": _identity(host), "findings": problems_value(host.findings, "preflight")}
             for host in report.hosts
         ],
     }

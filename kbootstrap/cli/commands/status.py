@@ -17,17 +17,17 @@ from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.commands import status_summary
 from kbootstrap.cli.commands.backup_changes import describe_period, describe_recorders
 from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.terminal.failures import code_label
 from kbootstrap.cli.terminal.formatting import BAD, GOOD, UNKNOWN, format_duration, pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import CheckFailed
-from kbootstrap.formats import to_value
+from kbootstrap.errors import CheckFailed, Problem
+from kbootstrap.formats import problems_value, to_value
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.addons import is_service
 
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
     from kbootstrap.facts.system.updates import Updates
-    from kbootstrap.workflows.status.problem import HealthProblem
     from kbootstrap.workflows.status.status import DaemonStatus, Status
 
 INDENT = 15
@@ -56,8 +56,8 @@ def status(
     if json_:
         value = {
             "healthy": not problems,
-            "problems": to_value(problems),
-            "weak_points": to_value(weak),
+            "problems": problems_value(problems, "status"),
+            "weak_points": problems_value(weak, "status"),
             "status": to_value(found),
             "drills": [_drill_value(result) for result in drilled],
             "recovery_point": _recovery_point(found),
@@ -127,19 +127,19 @@ def _wrap(text: Text, width: int) -> Iterator[Text]:
         yield line
 
 
-def show_problems(problems: "list[HealthProblem]", console: Output) -> None:
+def show_problems(problems: list[Problem], console: Output) -> None:
     """Print the problems and their next steps."""
     if not problems:
         console.print("[green]healthy[/]")
     _show_list("[bold red]problems:[/]", BAD, problems, console)
 
 
-def _show_list(heading: str, mark: str, problems: "list[HealthProblem]", console: Output) -> None:
+def _show_list(heading: str, mark: str, problems: list[Problem], console: Output) -> None:
     if problems:
         console.print(heading)
     for problem in problems:
-        console.print(f"  {mark} [bold]{escape(problem.where)}[/]: {escape(problem.what)}")
-        console.print(f"    [dim]next: {escape(problem.advice)}[/]")
+        console.print(f"  {mark} [bold]{escape(problem.where)}[/]: {escape(problem.message)}{code_label(problem.code)}")
+        console.print(f"    [dim]next: {escape(problem.hint or '')}[/]")
 
 
 def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:

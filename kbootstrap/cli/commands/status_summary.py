@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 from rich.markup import escape
 
 from kbootstrap.cli.terminal.formatting import BAD, GOOD, UNKNOWN, pluralize
+from kbootstrap.errors import Problem
 from kbootstrap.grouping import MOST_LINES, grouped, named
 
 if TYPE_CHECKING:
     from kbootstrap.facts.kubernetes.nodes import NodeState
-    from kbootstrap.workflows.status.problem import HealthProblem
     from kbootstrap.workflows.status.status import Status
 
 
@@ -58,19 +58,19 @@ def unreachable(found: "Status") -> Iterator[str]:
         yield f"{BAD} {escape(named(names))}: {escape(reason)}"
 
 
-def merge_problems(problems: "Iterable[HealthProblem]", hosts: Collection[str]) -> "list[HealthProblem]":
+def merge_problems(problems: Iterable[Problem], hosts: Collection[str]) -> list[Problem]:
     """Merge identical problems across hosts, with HOST in place of each host's name."""
     known = set(hosts)
 
-    def without_host(problem: "HealthProblem") -> tuple[str, str, str]:
+    def without_host(problem: Problem) -> tuple[str, str, str]:
         if problem.where not in known:
-            return problem.where, problem.what, problem.advice
+            return problem.where, problem.message, problem.hint or ""
         name = re.compile(rf"(?<![\w.-]){re.escape(problem.where)}(?![\w.-])")
-        return "", name.sub("HOST", problem.what), name.sub("HOST", problem.advice)
+        return "", name.sub("HOST", problem.message), name.sub("HOST", problem.hint or "")
 
     return [
         same[0]
         if len(same) == 1
-        else replace(same[0], where=named(problem.where for problem in same), what=what, advice=next_)
+        else replace(same[0], where=named(problem.where for problem in same), message=what, hint=next_)
         for (_, what, next_), same in grouped(problems, without_host).items()
     ]

@@ -18,7 +18,7 @@ from kbootstrap.cli.terminal.crash import versions
 from kbootstrap.cli.terminal.formatting import BAD
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
-from kbootstrap.formats import to_value
+from kbootstrap.formats import problems_value, to_value
 from kbootstrap.transport.masking import mask
 
 if TYPE_CHECKING:
@@ -78,7 +78,7 @@ def _status_files(cluster: "Cluster", status: "Status") -> dict[str, str]:
     problems, text = diagnose(status, cluster.settings), io.StringIO()
     show_status(status, Output(text), wide=True)
     show_problems(problems, Output(text))
-    value = {"healthy": not problems, "problems": to_value(problems), "status": to_value(status)}
+    value = {"healthy": not problems, "problems": problems_value(problems, "status"), "status": to_value(status)}
     # Each string is masked on its own, which keeps the JSON valid.
     masked = re.sub(_JSON_STRING, lambda match: json.dumps(mask(json.loads(match[0]))), json.dumps(value, default=str))
     return {"status.txt": mask(text.getvalue()), "status.json": masked}

@@ -2,12 +2,13 @@
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 
 from rich.markup import escape
 
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import HostsFailed, InvalidInput, KbootstrapError, PreflightFailed, Problem, Unhealthy
-from kbootstrap.formats import type_name
+from kbootstrap.formats import problems_value, type_name
 
 SHOWN_OUTPUT_LINES = 40
 
@@ -23,13 +24,17 @@ def failure_as_json(error: KbootstrapError) -> str:
     return json.dumps({"error": _value(error)})
 
 
+def code_label(code: str | None) -> str:
+    """Return the markup that shows a code after its message."""
+    return f" [dim]{escape(f'[{code}]')}[/]" if code else ""
+
+
 def _lines(error: KbootstrapError) -> Iterator[str]:
-    yield f"[bold red]error:[/] {escape(str(error))}"
+    yield f"[bold red]error:[/] {escape(str(error))}{code_label(error.code)}"
     if isinstance(error, HostsFailed):
         for failure in error.failures:
             yield from (f"  {line}" for line in _lines(failure))
-    problems = error.problems if isinstance(error, InvalidInput | PreflightFailed | Unhealthy) else ()
-    for number, problem in enumerate(problems, 1):
+    for number, problem in enumerate(error.problems, 1):
         yield from _problem_lines(number, problem)
     if error.command:
         yield f"  [dim]command:[/] {escape(error.command)}"
@@ -37,13 +42,13 @@ def _lines(error: KbootstrapError) -> Iterator[str]:
         lines = error.output.strip().splitlines()
         yield "  [dim]output:[/]"
         yield from (f"    {escape(line)}" for line in lines[-SHOWN_OUTPUT_LINES:])
-    if error.hint and error.hint not in [problem.hint for problem in problems]:
+    if error.hint and error.hint not in [problem.hint for problem in error.problems]:
         yield f"  [bold]next:[/] {escape(error.hint)}"
 
 
 def _problem_lines(number: int, problem: Problem) -> Iterator[str]:
     place = f"{problem.place}: " if problem.place else ""
-    yield f"  {number}. {escape(place)}{escape(problem.message)}"
+    yield f"  {number}. {escape(place)}{escape(problem.text)}{code_label(problem.code)}"
     if problem.excerpt:
         yield from (f"     [dim]{escape(line)}[/]" for line in problem.excerpt.splitlines())
     if problem.hint:
@@ -59,18 +64,12 @@ def _value(error: KbootstrapError) -> dict[str, object]:
         "output": error.output,
         "hint": error.hint,
         "exit_code": error.exit_code,
+        "code": error.code,
+        "commands": error.commands,
     }
     if isinstance(error, HostsFailed):
         value["failures"] = [_value(failure) for failure in error.failures]
     if isinstance(error, InvalidInput | PreflightFailed | Unhealthy):
-        value["problems"] = [
-            {
-                "message": problem.message,
-                "file": problem.file,
-                "line": problem.line,
-                "column": problem.column,
-                "hint": problem.hint,
-            }
-            for problem in error.problems
-        ]
+        coded = (replace(problem, code=problem.code or error.code) for problem in error.problems)
+        value["problems"] = problems_value(coded, "error")
     return value

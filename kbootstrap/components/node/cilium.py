@@ -14,7 +14,7 @@ from kbootstrap.facts.kubernetes.api import KUBELET_CONF, REQUEST_TIMEOUT, TRIES
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.fault import Repair, RuntimeFault
+from kbootstrap.steps.fault import Repair, RepairableProblem
 from kbootstrap.steps.step import quote
 
 NODE_LABEL = "kbootstrap.io/cni"
@@ -85,10 +85,10 @@ _INVARIANTS = {
 FACTS = tuple(_INVARIANTS)
 
 
-def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
+def host_faults(facts: Facts) -> Iterator[RepairableProblem]:
     """Yield one fault for all that the agent's restart would restore."""
     if lost := [problem for invariant, problem in _INVARIANTS.items() if not facts[invariant]]:
-        yield RuntimeFault("; ".join(lost), repair=_RESTART_AGENT)
+        yield RepairableProblem("; ".join(lost), repair=_RESTART_AGENT)
 
 
 def label_node(name: str) -> str:

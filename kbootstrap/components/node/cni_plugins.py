@@ -15,7 +15,7 @@ from kbootstrap.facts.fact import Fact, Facts, scaled
 from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
-from kbootstrap.steps.fault import RuntimeFault
+from kbootstrap.steps.fault import RepairableProblem
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 CNI_BIN = PurePosixPath("/opt/cni/bin")
@@ -82,7 +82,7 @@ def install_plugins(ctx: HostContext) -> Iterator[Step]:
     yield CNI_PLUGINS.activate(ctx)
 
 
-def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
+def host_faults(facts: Facts) -> Iterator[RepairableProblem]:
     """Yield one fault for all plugins that do not run. `CniPlugin` repairs it."""
     if broken := [str(path) for path in PATHS if not facts[_works(path)]]:
-        yield RuntimeFault(f"CNI plugins are missing or do not run: {', '.join(broken)}")
+        yield RepairableProblem(f"CNI plugins are missing or do not run: {', '.join(broken)}")

@@ -11,7 +11,7 @@ from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.steps.fault import RuntimeFault
+from kbootstrap.steps.fault import RepairableProblem
 
 _FORWARDING = (SysctlValue("net.ipv4.ip_forward"), SysctlValue("net.bridge.bridge-nf-call-iptables"))
 _FORWARDING6 = SysctlValue("net.ipv6.conf.all.forwarding")
@@ -22,7 +22,7 @@ _PROXY_RULES = tuple(
             f"nft list chain {ip} kube-proxy nat-prerouting | grep -q 'jump services' ||"
             f" {ip}tables -w -t nat -S PREROUTING | grep -q KUBE-SERVICES"
         ),
-        RuntimeFault(f"kube-proxy's rules are missing: {services} do not work here", (kube_proxy.UNIT,)),
+        RepairableProblem(f"kube-proxy's rules are missing: {services} do not work here", restarts=(kube_proxy.UNIT,)),
     )
     for ip, services in (("ip", "Services"), ("ip6", "IPv6 Services"))
 )
@@ -38,7 +38,7 @@ def data_path_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 
 def data_path_faults(
     cluster: Cluster, seen: Mapping[str, Facts], nodes: Sequence[NodeState] | None
-) -> dict[str, tuple[RuntimeFault, ...]]:
+) -> dict[str, tuple[RepairableProblem, ...]]:
     """The pod networking faults of each node in `seen`. `nodes` are the API's Nodes; None if it did not respond."""
     by_name = {node.name: node for node in nodes or ()}
     leased = (node for node in nodes or () if node.has_flannel_lease)
@@ -57,20 +57,20 @@ def _forwarding(cluster: Cluster) -> tuple[SysctlValue, ...]:
     return (*_FORWARDING, _FORWARDING6) if cluster.settings.network.is_dual_stack else _FORWARDING
 
 
-def _proxy_rules(cluster: Cluster) -> Mapping[Succeeds, RuntimeFault]:
+def _proxy_rules(cluster: Cluster) -> Mapping[Succeeds, RepairableProblem]:
     families = len(cluster.settings.network.pod_cidrs)
     return dict(_PROXY_RULES[:families]) if cluster.settings.has_kube_proxy else {}
 
 
-def _host_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[RuntimeFault]:
+def _host_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[RepairableProblem]:
     for sysctl in _forwarding(cluster):  # the step that sets the host's sysctls repairs these
         if facts[sysctl] == "0" and sysctl.key not in cluster.settings_for(host).host.sysctls:
-            yield RuntimeFault(f"{sysctl.key} is 0: pod traffic is not forwarded")
+            yield RepairableProblem(f"{sysctl.key} is 0: pod traffic is not forwarded")
     yield from (fault for has_rules, fault in _proxy_rules(cluster).items() if not facts[has_rules])
     yield from cni_plugins.host_faults(facts)
     yield from pod_network_of(cluster).host_faults(facts)
 
 
-def _node_faults(cluster: Cluster, view: NodeView) -> Sequence[RuntimeFault]:
+def _node_faults(cluster: Cluster, view: NodeView) -> Sequence[RepairableProblem]:
     faults = list(pod_network_of(cluster).node_faults(view))
-    return faults if faults or view.node else [RuntimeFault(NODE_MISSING, (kubelet.UNIT,))]
+    return faults if faults or view.node else [RepairableProblem(NODE_MISSING, restarts=(kubelet.UNIT,))]

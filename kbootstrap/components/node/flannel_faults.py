@@ -12,7 +12,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, has_ipv6
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
-from kbootstrap.steps.fault import Repair, RuntimeFault
+from kbootstrap.steps.fault import Repair, RepairableProblem
 from kbootstrap.steps.step import quote
 
 _HAS_CNI_CONFIG = Succeeds(f"""grep -q '"subnet": ' {flannel.CONFLIST_PATH}""")
@@ -24,13 +24,19 @@ _INVARIANTS = {
     Succeeds(
         "nft list chain ip flannel-ipv4 postrtg | grep -q masquerade ||"
         " iptables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
-    ): RuntimeFault("flannel's masquerade rules are missing: pods have no egress", (flannel.UNIT,)),
+    ): RepairableProblem("flannel's masquerade rules are missing: pods have no egress", restarts=(flannel.UNIT,)),
     Succeeds(
         f"! {has_ipv6(flannel.SUBNET_FILE)} || nft list chain ip6 flannel-ipv6 postrtg | grep -q masquerade ||"
         " ip6tables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
-    ): RuntimeFault("flannel's IPv6 masquerade rules are missing: pods have no IPv6 egress", (flannel.UNIT,)),
-    _HAS_CNI_CONFIG: RuntimeFault(f"{flannel.CONFLIST_PATH} is missing or damaged: no pod can start", (flannel.UNIT,)),
-    Succeeds(f"flags=/sys/class/net/{BRIDGE}/flags; [ ! -e $flags ] || [ $(($(cat $flags) & 1)) = 1 ]"): RuntimeFault(
+    ): RepairableProblem(
+        "flannel's IPv6 masquerade rules are missing: pods have no IPv6 egress", restarts=(flannel.UNIT,)
+    ),
+    _HAS_CNI_CONFIG: RepairableProblem(
+        f"{flannel.CONFLIST_PATH} is missing or damaged: no pod can start", restarts=(flannel.UNIT,)
+    ),
+    Succeeds(
+        f"flags=/sys/class/net/{BRIDGE}/flags; [ ! -e $flags ] || [ $(($(cat $flags) & 1)) = 1 ]"
+    ): RepairableProblem(
         f"the bridge {BRIDGE} is down: pods have no network",
         repair=Repair(f"set {BRIDGE} up", f"ip link set {BRIDGE} up", KUBELET_UNIT),
     ),
@@ -39,11 +45,11 @@ _INVARIANTS = {
 FACTS: tuple[Fact[Any], ...] = (*_INVARIANTS, _FLANNEL, _DETACHED)
 
 
-def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
+def host_faults(facts: Facts) -> Iterator[RepairableProblem]:
     """Yield the faults in flannel's rules and files, and in the network of running pods."""
     yield from (fault for invariant, fault in _INVARIANTS.items() if not facts[invariant])
     if facts[_FLANNEL].subnet is None:
-        yield RuntimeFault(f"{flannel.SUBNET_FILE} is missing or damaged", (flannel.UNIT,))
+        yield RepairableProblem(f"{flannel.SUBNET_FILE} is missing or damaged", restarts=(flannel.UNIT,))
     for reason, problem in (
         (Detachment.ADDRESS, "pods have addresses outside of the node's pod CIDR"),
         (Detachment.LINK, f"pods are not attached to the bridge {BRIDGE}"),
@@ -54,7 +60,7 @@ def host_faults(facts: Facts) -> Iterator[RuntimeFault]:
             yield _recreate_sandboxes(problem, pods)
 
 
-def _recreate_sandboxes(problem: str, pods: Sequence[DetachedPod]) -> RuntimeFault:
+def _recreate_sandboxes(problem: str, pods: Sequence[DetachedPod]) -> RepairableProblem:
     """Return a fault whose repair stops the pods' sandboxes. The kubelet recreates them, and volumes are kept."""
     crictl = f"{CRICTL.path()} {CRICTL_TIMEOUT}"
     script = f"""\
@@ -63,13 +69,13 @@ for sandbox in {" ".join(quote(pod.sandbox) for pod in pods)}; do
 done
 wait
 {crictl} stopp {" ".join(quote(pod.sandbox) for pod in pods)} >/dev/null"""
-    return RuntimeFault(
+    return RepairableProblem(
         f"{problem}: {named(pod.name for pod in pods)}",
         repair=Repair("restart pods without a network", script, KUBELET_UNIT),
     )
 
 
-def node_faults(view: NodeView) -> Iterator[RuntimeFault]:
+def node_faults(view: NodeView) -> Iterator[RepairableProblem]:
     """Yield the differences between flannel's subnet and routes on a node, and the Node objects."""
     state, node = view.facts[_FLANNEL], view.node
     if state.subnet is None:
@@ -81,18 +87,22 @@ def node_faults(view: NodeView) -> Iterator[RuntimeFault]:
     elif state.subnet != node.pod_cidr:
         yield _rejoin_network(f"flannel uses the pod CIDR {state.subnet}, and the node has {node.pod_cidr}")
     elif not node.has_flannel_lease:
-        yield RuntimeFault(
-            "the node lacks flannel's annotations: other nodes have no route to its pods", (flannel.UNIT,)
+        yield RepairableProblem(
+            "the node lacks flannel's annotations: other nodes have no route to its pods", restarts=(flannel.UNIT,)
         )
     elif lost := {cidr: name for cidr, name in view.routable.items() if cidr not in state.routes and name != node.name}:
         route = "IPv6 route" if all(":" in cidr for cidr in lost) else "route"
-        yield RuntimeFault(f"no {route} to the pods of {named(dict.fromkeys(lost.values()))}", (flannel.UNIT,))
+        yield RepairableProblem(
+            f"no {route} to the pods of {named(dict.fromkeys(lost.values()))}", restarts=(flannel.UNIT,)
+        )
 
 
-def _rejoin_network(problem: str) -> RuntimeFault:
+def _rejoin_network(problem: str) -> RepairableProblem:
     """Return a fault for a node that re-registers with a new pod CIDR. The repair stops pods until flanneld has it."""
     units = (KUBELET_UNIT, flannel.UNIT)
     script = (f"systemctl stop {' '.join(units)}", stop_pods(), flannel.CLEAN_CNI_STATE.script)
-    return RuntimeFault(
-        problem, units, Repair("stop the pods of the node's former pod CIDR", "\n".join(script), KUBELET_UNIT)
+    return RepairableProblem(
+        problem,
+        restarts=units,
+        repair=Repair("stop the pods of the node's former pod CIDR", "\n".join(script), KUBELET_UNIT),
     )

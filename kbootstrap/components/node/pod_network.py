@@ -8,7 +8,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.facts.system.paths import STATE_DIR
-from kbootstrap.steps.fault import RuntimeFault
+from kbootstrap.steps.fault import RepairableProblem
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Step
 
@@ -43,7 +43,7 @@ class PodNetwork:
     before_kubelet: Callable[[HostContext], list[Step]] = record_name
     facts: Sequence[Fact[Any]] = ()
     """What the two functions below read."""
-    host_faults: Callable[[Facts], Iterable[RuntimeFault]] = lambda _facts: ()
+    host_faults: Callable[[Facts], Iterable[RepairableProblem]] = lambda _facts: ()
     """The faults that show on the host alone."""
-    node_faults: Callable[[NodeView], Iterable[RuntimeFault]] = lambda _view: ()
+    node_faults: Callable[[NodeView], Iterable[RepairableProblem]] = lambda _view: ()
     """The faults that show against the API. If there is none for a missing Node object, the kubelet is restarted."""

@@ -14,7 +14,7 @@ class DrillRefused(PreflightFailed):
     @property
     def reasons(self) -> tuple[str, ...]:
         """The error's own message, followed by the message of each of its problems."""
-        return (self.message, *(problem.message for problem in self.problems))
+        return (self.message, *(problem.text for problem in self.problems))
 
 
 class NotPossible(DrillRefused):

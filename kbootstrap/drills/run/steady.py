@@ -39,7 +39,7 @@ def status_problems(cluster: Cluster, connections: Mapping[str, Connection]) -> 
 
 
 def _problems(cluster: Cluster, status: Status) -> list[str]:
-    return [f"{problem.where}: {problem.what}" for problem in degraded(status, cluster.settings)]
+    return [problem.text for problem in degraded(status, cluster.settings)]
 
 
 def check_health(cluster: Cluster, connections: Mapping[str, Connection], at_once: int = MAX_PARALLEL) -> ClusterHealth:

@@ -5,7 +5,7 @@ from typing import Any
 
 import yaml
 
-from kbootstrap.model.validation.issue import Issue
+from kbootstrap.errors import Problem
 from kbootstrap.model.yaml.document import Location
 
 SECRETS = "/secrets/"
@@ -17,35 +17,35 @@ _EXAMPLE = "see the example in docs/how-to/monitoring.md"
 
 def check_alertmanager_config(
     where: Location, text: bytes, secrets: Collection[str], *, proxy: bool
-) -> Iterator[Issue]:
+) -> Iterator[Problem]:
     """Check for errors that would stop Alertmanager from starting or notifying. No message quotes a secret."""
     try:
         config = yaml.load(text, Loader=yaml.CBaseLoader)  # noqa: S506 - it creates only strings, lists and mappings
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)
-        yield Issue(where, f"the file is not valid YAML{f' at line {mark.line + 1}' if mark else ''}", _EXAMPLE)
+        yield Problem.at(where, f"the file is not valid YAML{f' at line {mark.line + 1}' if mark else ''}", _EXAMPLE)
         return
     route, receivers = (config.get(key) if isinstance(config, dict) else None for key in ("route", "receivers"))
     if not (isinstance(route, dict) and route.get("receiver") and isinstance(receivers, list)):
-        yield Issue(where, "Alertmanager needs `route` with a `receiver`, and a list of `receivers`", _EXAMPLE)
+        yield Problem.at(where, "Alertmanager needs `route` with a `receiver`, and a list of `receivers`", _EXAMPLE)
         return
     names = [str(receiver.get("name")) for receiver in receivers if isinstance(receiver, dict)]
     routing, everything = list(_scalars(route)), list(_scalars(config))
     for name in dict.fromkeys(value for key, value in routing if key == "receiver" and value not in names):
-        yield Issue(where, f"a route names the undefined receiver {name!r}", f"receivers: {', '.join(names)}")
+        yield Problem.at(where, f"a route names the undefined receiver {name!r}", f"receivers: {', '.join(names)}")
     available = {_MAIL_PASSWORD, *(f"{SECRETS}{name}" for name in secrets)}
     for key, path in dict.fromkeys(
         item for item in everything if item[0].endswith("_file") and item[1] not in available
     ):
         name = path.removeprefix(SECRETS) if path.startswith(SECRETS) else "NAME"
         hint = f"write {SECRETS}{name} there, and beside this key `secrets: {{{name}: {{env: VARIABLE}}}}`"
-        yield Issue(where, f"{key} names a file that will not exist in Alertmanager's container", hint)
+        yield Problem.at(where, f"{key} names a file that will not exist in Alertmanager's container", hint)
     if not any("Watchdog" in value for _, value in routing):
         message = f"no route matches the alert Watchdog, which always fires: {route['receiver']} will get it"
-        yield Issue(where, message, _EXAMPLE, warning=True)
+        yield Problem.at(where, message, _EXAMPLE, warning=True)
     if proxy and not any(key.startswith("proxy_") for key, _ in everything):
         hint = "global: {http_config: {proxy_from_environment: true}}"
-        yield Issue(where, "Alertmanager's receivers do not use the inventory's proxy", hint, warning=True)
+        yield Problem.at(where, "Alertmanager's receivers do not use the inventory's proxy", hint, warning=True)
 
 
 def _scalars(node: Any, key: str = "") -> Iterator[tuple[str, str]]:  # noqa: ANN401 - parsed YAML

@@ -6,7 +6,7 @@ from typing import Annotated, Any, Literal, Self
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints, ValidationError, model_validator
 
-from kbootstrap.model.validation.issue import Issue
+from kbootstrap.errors import Problem
 from kbootstrap.model.yaml.document import Location
 
 _HINT = "see https://kubernetes.io/docs/tasks/debug/debug-cluster/audit/#audit-policy"
@@ -64,16 +64,16 @@ class _Policy(_Omissions):
     rules: list[_Rule] = Field(min_length=1)
 
 
-def check_audit_policy(where: Location, text: bytes) -> Iterator[Issue]:
+def check_audit_policy(where: Location, text: bytes) -> Iterator[Problem]:
     """Check for errors with which the apiserver would not start, and for unknown keys."""
     try:
         policy = next(yaml.safe_load_all(text), None)  # the apiserver reads only the first document
     except (yaml.YAMLError, ValueError) as error:
         mark = getattr(error, "problem_mark", None)
-        yield Issue(where, f"the file is not valid YAML{f' at line {mark.line + 1}' if mark else ''}", _HINT)
+        yield Problem.at(where, f"the file is not valid YAML{f' at line {mark.line + 1}' if mark else ''}", _HINT)
         return
     if not isinstance(policy, dict):
-        yield Issue(where, "the file is not an audit policy", _HINT)
+        yield Problem.at(where, "the file is not an audit policy", _HINT)
         return
     try:
         _Policy.model_validate(policy)
@@ -81,4 +81,4 @@ def check_audit_policy(where: Location, text: bytes) -> Iterator[Issue]:
         for detail in error.errors():
             message = "unknown key" if detail["type"] == "extra_forbidden" else detail["msg"]
             key = ".".join(map(str, detail["loc"]))
-            yield Issue(where, f"in the file, {key}: {message.removeprefix('Value error, ')}", _HINT)
+            yield Problem.at(where, f"in the file, {key}: {message.removeprefix('Value error, ')}", _HINT)

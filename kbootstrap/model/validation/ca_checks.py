@@ -9,8 +9,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.values.ca_files import extension, is_issuer
 
 MIN_RSA_BITS = 2048
@@ -19,20 +19,22 @@ _CLIENT = {ExtendedKeyUsageOID.CLIENT_AUTH: "clientAuth"}
 _SERVER = {ExtendedKeyUsageOID.SERVER_AUTH: "serverAuth"}
 
 
-def check_cas(cluster: Cluster, chains: Mapping[str, Sequence[x509.Certificate]], now: datetime) -> Iterator[Issue]:
+def check_cas(cluster: Cluster, chains: Mapping[str, Sequence[x509.Certificate]], now: datetime) -> Iterator[Problem]:
     """Check the supplied CAs. `chains` has each CA's certificate and its issuers, by inventory key."""
     for key, chain in chains.items():
         where = ("certificates", key, "certificate")
-        yield from (Issue(where, message, hint) for message, hint in _signing_problems(chain[0]))
+        yield from (Problem.at(where, message, hint) for message, hint in _signing_problems(chain[0]))
         for certificate in chain:
             problems = (*_validity_problems(certificate, now), *_constraint_problems(certificate, cluster, key))
-            yield from (Issue(where, f"{certificate.subject.rfc4514_string()} {text}", hint) for text, hint in problems)
+            yield from (
+                Problem.at(where, f"{certificate.subject.rfc4514_string()} {text}", hint) for text, hint in problems
+            )
     for (first, (ca, *_)), (key, chain) in permutations(chains.items(), 2):
         is_same = ca.public_key() == chain[0].public_key()
         if first < key if is_same else any(is_issuer(ca, certificate) for certificate in chain):
             relation = "has the same key as" if is_same else "was issued by"
             message = f"this CA {relation} certificates.{first}, so the clients of one would be accepted by the other"
-            yield Issue(("certificates", key, "certificate"), message, "use a separate intermediate for each")
+            yield Problem.at(("certificates", key, "certificate"), message, "use a separate intermediate for each")
 
 
 def _signing_problems(ca: x509.Certificate) -> Iterator[tuple[str, str]]:

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import CILIUM, NETWORK_POLICIES, has_kube_router, settings_of
 from kbootstrap.model.sections.network import BUILTIN_CNIS
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.schema_errors import did_you_mean
 
 _SETTINGS = ("addons", CILIUM)
@@ -13,7 +13,7 @@ _OWN_VALUES = {"kubeProxyReplacement": "replace_kube_proxy", "routingMode": "nat
 """The settings that stand for values of the chart."""
 
 
-def check_cni(cluster: Cluster) -> Iterator[Issue]:
+def check_cni(cluster: Cluster) -> Iterator[Problem]:
     """Check that a pod network of the user's own names a chart or manifests of the inventory."""
     settings = cluster.settings
     name, known = settings.network.cni, (*BUILTIN_CNIS, *settings.charts, *settings.manifests)
@@ -21,45 +21,47 @@ def check_cni(cluster: Cluster) -> Iterator[Issue]:
         message = f"{name!r} is not flannel, cilium or none, and no entry of `charts` or `manifests` has this name"
         meant = did_you_mean(name, known)
         hint = f"did you mean {meant!r}?" if meant else f"add the plugin as charts.{name}: see docs/how-to/cni.md"
-        yield Issue(("network", "cni"), message, hint)
+        yield Problem.at(("network", "cni"), message, hint)
 
 
-def check_former_cni(cluster: Cluster) -> Iterator[Issue]:
+def check_former_cni(cluster: Cluster) -> Iterator[Problem]:
     """Check that the former pod network differs from the current one."""
     network = cluster.settings.network
     if network.cni == network.former_cni:
-        yield Issue(("network", "former_cni"), f"{network.cni} is already network.cni", "remove it")
+        yield Problem.at(("network", "former_cni"), f"{network.cni} is already network.cni", "remove it")
 
 
-def check_cilium(cluster: Cluster) -> Iterator[Issue]:
+def check_cilium(cluster: Cluster) -> Iterator[Problem]:
     """Check that Cilium's settings come with Cilium, and that nothing else in the inventory conflicts with it."""
     settings, network = cluster.settings, cluster.settings.network
     if network.cni != CILIUM:
         if settings_of(settings.addons, CILIUM):
-            yield Issue(_SETTINGS, f"network.cni is {network.cni}", "set `network: {cni: cilium}`, or remove this")
+            yield Problem.at(_SETTINGS, f"network.cni is {network.cni}", "set `network: {cni: cilium}`, or remove this")
         return
     values = getattr(settings_of(settings.addons, CILIUM), "values", {})
     for key in _OWN_VALUES.keys() & values.keys():
         message = "firewalls, checks and daemons on the hosts depend on this value"
-        yield Issue((*_SETTINGS, "values", key), message, f"use addons.{CILIUM}.{_OWN_VALUES[key]}")
+        yield Problem.at((*_SETTINGS, "values", key), message, f"use addons.{CILIUM}.{_OWN_VALUES[key]}")
     if network.former_pods:
-        yield Issue(("network", "former_pods"), "the pod CIDR cannot be migrated with Cilium", "it can be expanded")
+        yield Problem.at(
+            ("network", "former_pods"), "the pod CIDR cannot be migrated with Cilium", "it can be expanded"
+        )
     if network.former_cni:
         yield from _check_migration(cluster)
     elif has_kube_router(settings.addons):
-        yield Issue(("addons", NETWORK_POLICIES), "Cilium already enforces NetworkPolicies", "remove this add-on")
+        yield Problem.at(("addons", NETWORK_POLICIES), "Cilium already enforces NetworkPolicies", "remove this add-on")
 
 
-def _check_migration(cluster: Cluster) -> Iterator[Issue]:
+def _check_migration(cluster: Cluster) -> Iterator[Problem]:
     settings, later = cluster.settings, "set it after `network.former_cni` has been removed"
     if not settings.has_kube_proxy:
-        yield Issue((*_SETTINGS, "replace_kube_proxy"), "nodes that still use flannel need kube-proxy", later)
+        yield Problem.at((*_SETTINGS, "replace_kube_proxy"), "nodes that still use flannel need kube-proxy", later)
     if not settings.is_tunnelled:
-        yield Issue((*_SETTINGS, "native_routing"), "the migration from flannel needs Cilium's VXLAN", later)
+        yield Problem.at((*_SETTINGS, "native_routing"), "the migration from flannel needs Cilium's VXLAN", later)
     if settings.flannel.port == getattr(settings_of(settings.addons, CILIUM), "port", None):
         message = f"flannel uses the UDP port {settings.flannel.port} until the migration is complete"
-        yield Issue((*_SETTINGS, "port"), message, "give Cilium another port, such as 8474")
+        yield Problem.at((*_SETTINGS, "port"), message, "give Cilium another port, such as 8474")
     if has_kube_router(settings.addons) or settings.tenants:
         message = "nodes that have moved to Cilium do not enforce NetworkPolicies until this key is removed"
         hint = f"when all have moved, remove it, and the add-on {NETWORK_POLICIES}"
-        yield Issue(("network", "former_cni"), message, hint, warning=True)
+        yield Problem.at(("network", "former_cni"), message, hint, warning=True)

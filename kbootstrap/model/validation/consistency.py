@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.validation import (
@@ -21,16 +22,15 @@ from kbootstrap.model.validation import (
     settings_checks,
     tenant_checks,
 )
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.override_checks import check_cluster_wide_keys, on_each_host
 
 
 def check_consistency(
     inventory: Inventory, cluster: Cluster, *, known: Collection[str] | None, malformed: set[str]
-) -> Iterator[Issue]:
+) -> Iterator[Problem]:
     """Yield the issues of all consistency checks, skipping checks that depend on a section in `malformed`."""
     # Each check is a generator, so it does not run unless it is iterated.
-    checks: list[tuple[Iterator[Issue], list[str]]] = [
+    checks: list[tuple[Iterator[Problem], list[str]]] = [
         (host_checks.check_roles(cluster), ["hosts", "groups"]),
         (host_checks.check_etcd_members(cluster), ["hosts", "groups"]),
         (host_checks.check_addresses(cluster), []),

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.model.overrides import locate
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.document import Location
 
@@ -143,7 +143,7 @@ _NEEDED_ITEMS = {"enable-admission-plugins": ("NodeRestriction",), "authorizatio
 """What the apiserver's lists must keep when the inventory replaces them."""
 
 
-def check_extra_args(cluster: Cluster) -> Iterator[Issue]:
+def check_extra_args(cluster: Cluster) -> Iterator[Problem]:
     """Check that no flag conflicts with a managed flag or silently overrides an inventory key."""
     for section in ("etcd", "kube_apiserver", "kube_controller_manager", "kubelet"):
         written = getattr(cluster.settings, section).extra_args
@@ -158,14 +158,14 @@ def check_extra_args(cluster: Cluster) -> Iterator[Issue]:
                 if exclusion.applies(flag, flags):
                     daemon = section.replace("_", "-")
                     message = f"{daemon} does not start with this flag, because kbootstrap sets --{exclusion.ours}"
-                    yield Issue(where, message, exclusion.hint)
+                    yield Problem.at(where, message, exclusion.hint)
                     break
             if key := _INVENTORY_KEYS[section].get(flag):
                 message = f"this overrides {key}, which the rest of kbootstrap still uses"
-                yield Issue(where, message, f"set {key} instead", warning=True)
+                yield Problem.at(where, message, f"set {key} instead", warning=True)
 
 
-def check_etcd(cluster: Cluster) -> Iterator[Issue]:
+def check_etcd(cluster: Cluster) -> Iterator[Problem]:
     """Check that etcd's data and identity stay where backups, restores and membership changes expect them."""
     settings = cluster.settings.etcd
     given = [(("etcd", "extra_args", flag), flag, value) for flag, value in settings.extra_args.items()]
@@ -175,25 +175,27 @@ def check_etcd(cluster: Cluster) -> Iterator[Issue]:
             continue
         if flag in (*ETCD_FLAGS, *settings.extra_args) and flag != "data-dir":
             hint = f"set {_INVENTORY_KEYS['etcd'].get(flag, f'{flag} in etcd.extra_args')} instead"
-            yield Issue(where, f"etcd does not start with both this variable and the flag --{flag}", hint)
+            yield Problem.at(where, f"etcd does not start with both this variable and the flag --{flag}", hint)
         else:
             given.append((where, flag, value))
     for where, flag, value in given:
         path = PurePosixPath(value)
         if flag == "data-dir" and (path != ETCD_DATA or where[1] == "environment"):
-            yield Issue(where, f"etcd may only write to {ETCD_DATA}, where backups and restores expect it", _MOUNT)
+            yield Problem.at(where, f"etcd may only write to {ETCD_DATA}, where backups and restores expect it", _MOUNT)
         elif flag == "wal-dir" and value:
             message = f"etcd may only write to {ETCD_DATA}, and a restore does not replace a separate WAL"
-            yield Issue(where, message, _MOUNT, warning=path.is_relative_to(ETCD_DATA))
+            yield Problem.at(where, message, _MOUNT, warning=path.is_relative_to(ETCD_DATA))
         elif flag == "force-new-cluster" and value.lower() not in _FALSE:
             hint = "to recover from a lost quorum, run `kbootstrap recover` (docs/how-to/disaster-recovery.md)"
-            yield Issue(where, "with force-new-cluster, every etcd member would drop all others at each start", hint)
+            yield Problem.at(
+                where, "with force-new-cluster, every etcd member would drop all others at each start", hint
+            )
         elif flag == "config-file" and value:
             message = "with a configuration file, etcd ignores all flags, including those for TLS and its data"
-            yield Issue(where, message, "write its settings into etcd.extra_args", warning=True)
+            yield Problem.at(where, message, "write its settings into etcd.extra_args", warning=True)
 
 
-def check_per_host_flags(cluster: Cluster) -> Iterator[Issue]:
+def check_per_host_flags(cluster: Cluster) -> Iterator[Problem]:
     """Check that no flag gives several hosts the same name or address."""
     for section, flag, hosts in (
         ("etcd", "name", cluster.etcd_members),
@@ -202,7 +204,7 @@ def check_per_host_flags(cluster: Cluster) -> Iterator[Issue]:
         for (where, value), names in _uses(cluster, hosts, section, flag).items():
             if value and names != [value]:
                 message = f"every host would be called {value!r}, but its certificates and peers use its own name"
-                yield Issue(where, message, "remove it: the name is the key under `hosts`")
+                yield Problem.at(where, message, "remove it: the name is the key under `hosts`")
     for section, flag, hosts in (
         ("etcd", "initial-advertise-peer-urls", cluster.etcd_members),
         ("etcd", "advertise-client-urls", cluster.etcd_members),
@@ -211,7 +213,9 @@ def check_per_host_flags(cluster: Cluster) -> Iterator[Issue]:
         for (where, _), names in _uses(cluster, hosts, section, flag).items():
             if len(names) > 1:
                 hint = "remove it: it is derived from each host's `address`"
-                yield Issue(where, "every host gets this same value, but needs its own address", hint, warning=True)
+                yield Problem.at(
+                    where, "every host gets this same value, but needs its own address", hint, warning=True
+                )
 
 
 def _uses(cluster: Cluster, hosts: Iterable[Host], section: str, flag: str) -> dict[tuple[Location, str], list[str]]:
@@ -224,20 +228,20 @@ def _uses(cluster: Cluster, hosts: Iterable[Host], section: str, flag: str) -> d
     return uses
 
 
-def check_apiserver(cluster: Cluster) -> Iterator[Issue]:
+def check_apiserver(cluster: Cluster) -> Iterator[Problem]:
     """Check that the apiserver's flags keep the needed admission plugins and authorizers, and a writable audit log."""
     flags = cluster.settings.kube_apiserver.extra_args
     where = ("kube_apiserver", "extra_args")
     for flag, needed in _NEEDED_ITEMS.items():
         if flag in flags and (missing := [item for item in needed if item not in flags[flag].split(",")]):
             message = f"this replaces kbootstrap's list, and turns {' and '.join(missing)} off"
-            yield Issue((*where, flag), message, f"write '{','.join((*missing, flags[flag]))}'", warning=True)
+            yield Problem.at((*where, flag), message, f"write '{','.join((*missing, flags[flag]))}'", warning=True)
     has_proxies = any(has_proxy(cluster, host) for host in cluster.control_planes)
     if cluster.settings.kube_apiserver.listens_everywhere and has_proxies and "permit-port-sharing" not in flags:
         message = "the apiservers would occupy the port of the endpoint's proxies on their hosts"
-        yield Issue((*where, "bind-address"), message, "remove it")
+        yield Problem.at((*where, "bind-address"), message, "remove it")
     log = flags.get("audit-log-path", "")
     if log not in ("", "-") and not PurePosixPath(log).is_relative_to(AUDIT_LOGS):
         message = f"kube-apiserver may only write to {AUDIT_LOGS}, and does not start if it cannot open its audit log"
         hint = "mount the disk there, or add ReadWritePaths in a systemd drop-in"
-        yield Issue((*where, "audit-log-path"), message, hint, warning=True)
+        yield Problem.at((*where, "audit-log-path"), message, hint, warning=True)

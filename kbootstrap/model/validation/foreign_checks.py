@@ -2,26 +2,28 @@
 
 from collections.abc import Iterator
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import enabled_addons
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.versions import Version
 
 OLDEST = Version(1, 29, 0)
 """The oldest Kubernetes that kbootstrap operates for another tool."""
 
 
-def check_managed_by(cluster: Cluster) -> Iterator[Issue]:
+def check_managed_by(cluster: Cluster) -> Iterator[Problem]:
     """Check that the inventory asks for nothing that only `up` installs."""
     settings, tool = cluster.settings, cluster.settings.managed_by
     if tool is None:
         if settings.endpoint.apiserver_port not in (None, settings.endpoint.port):
             message = "kbootstrap's apiservers listen on the endpoint's port"
-            yield Issue(("cluster", "endpoint", "apiserver_port"), message, "use the same port on the load balancer")
+            yield Problem.at(
+                ("cluster", "endpoint", "apiserver_port"), message, "use the same port on the load balancer"
+            )
         return
     if cluster.kubernetes < OLDEST:
         message = f"Kubernetes {cluster.kubernetes} is older than {OLDEST.series}"
-        yield Issue(("cluster", "kubernetes"), message, f"upgrade the cluster with {tool} first")
+        yield Problem.at(("cluster", "kubernetes"), message, f"upgrade the cluster with {tool} first")
     installed: dict[tuple[str, ...], object] = {
         ("cluster", "endpoint", "vip"): settings.endpoint.vip,
         ("network", "cni"): settings.network.cni != "none",
@@ -34,4 +36,4 @@ def check_managed_by(cluster: Cluster) -> Iterator[Issue]:
     for where in (where for where, is_set in installed.items() if is_set):
         remedy = "write `network: {cni: none}`" if where == ("network", "cni") else "remove it"
         message = f"kbootstrap does not install {'.'.join(where)} in a cluster that {tool} manages"
-        yield Issue(where, message, f"{remedy}; it can be set after `kbootstrap adopt`")
+        yield Problem.at(where, message, f"{remedy}; it can be set after `kbootstrap adopt`")

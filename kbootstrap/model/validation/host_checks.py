@@ -2,11 +2,11 @@
 
 from collections.abc import Collection, Iterator
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import MAX_NODE_NAME, Cluster
 from kbootstrap.model.host_patterns import members, missing_names
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.resolve import ALL, JumpLoop, jumps
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.schema_errors import did_you_mean
 from kbootstrap.model.values.cidrs import unusable_reason
 
@@ -17,18 +17,18 @@ _SHOWN = 8
 """The maximum number of names in a hint."""
 
 
-def check_roles(cluster: Cluster) -> Iterator[Issue]:
+def check_roles(cluster: Cluster) -> Iterator[Problem]:
     """Check that there is a control plane and that every host has a role."""
     if not cluster.control_planes:
         hint = "three hosts with roles: [control-plane] survive the loss of any one"
-        yield Issue(("hosts",), "no host has the role control-plane", hint)
+        yield Problem.at(("hosts",), "no host has the role control-plane", hint)
     for host in cluster.hosts:
         if not host.roles:
             hint = "set `roles` on the host or one of its groups: control-plane, worker, etcd or load-balancer"
-            yield Issue(("hosts", host.name), "this host has no role", hint)
+            yield Problem.at(("hosts", host.name), "this host has no role", hint)
 
 
-def check_etcd_members(cluster: Cluster) -> Iterator[Issue]:
+def check_etcd_members(cluster: Cluster) -> Iterator[Problem]:
     """Check that the etcd member count is odd: an even count adds a failure source but no fault tolerance."""
     names = [host.name for host in cluster.etcd_members]
     count = len(names)
@@ -44,13 +44,13 @@ def check_etcd_members(cluster: Cluster) -> Iterator[Issue]:
             f"just like {count - 1}, with one more that can fail"
         )
         hint = f"{where}: {', '.join(names)}; use {count - 1} or {count + 1}"
-        yield Issue(("hosts",), reason, hint)
+        yield Problem.at(("hosts",), reason, hint)
     if count > MAX_ETCD_MEMBERS:
         hint = f"etcd recommends at most {MAX_ETCD_MEMBERS}: more members slow down every write"
-        yield Issue(("hosts",), f"{count} etcd members are more than recommended", hint, warning=True)
+        yield Problem.at(("hosts",), f"{count} etcd members are more than recommended", hint, warning=True)
 
 
-def check_addresses(cluster: Cluster) -> Iterator[Issue]:
+def check_addresses(cluster: Cluster) -> Iterator[Problem]:
     """Check that every host has a unique, usable address."""
     owners: dict[object, str] = {}
     logins: dict[object, str] = {}
@@ -58,53 +58,53 @@ def check_addresses(cluster: Cluster) -> Iterator[Issue]:
         where = ("hosts", host.name, "address")
         reason = unusable_reason(host.address)
         if reason:
-            yield Issue(where, f"{host.address} cannot be a host's address: {reason}")
+            yield Problem.at(where, f"{host.address} cannot be a host's address: {reason}")
         owner = owners.setdefault(host.address, host.name)
         if owner != host.name:
-            yield Issue(where, f"{host.address} is already the address of {owner}")
+            yield Problem.at(where, f"{host.address} is already the address of {owner}")
             continue
         login = (host.ssh_address or str(host.address), host.ssh.port, host.ssh.jump)
         owner = logins.setdefault(login, host.name)
         if owner != host.name:
             message = f"{login[0]} port {host.ssh.port} is already the SSH address of {owner}"
-            yield Issue(("hosts", host.name, "ssh_address"), message)
+            yield Problem.at(("hosts", host.name, "ssh_address"), message)
 
 
-def check_names(cluster: Cluster) -> Iterator[Issue]:
+def check_names(cluster: Cluster) -> Iterator[Problem]:
     """Check that no host is named localhost, and that names fit into certificates and backup IDs."""
     if any(host.name == "localhost" for host in cluster.hosts):
-        yield Issue(("hosts", "localhost"), "'localhost' is every machine's own name", "give it another name")
+        yield Problem.at(("hosts", "localhost"), "'localhost' is every machine's own name", "give it another name")
     for host in cluster.nodes:
         if len(host.name) > MAX_NODE_NAME:
             message = f"a node's name can have {MAX_NODE_NAME} characters at most, to fit into its certificate"
-            yield Issue(("hosts", host.name), message, "shorten it; `ssh_address` can have the full name")
+            yield Problem.at(("hosts", host.name), message, "shorten it; `ssh_address` can have the full name")
     in_ids: dict[str, str] = {}
     for host in cluster.etcd_members:
         if (other := in_ids.setdefault(host.name.replace(".", "-"), host.name)) != host.name:
             message = f"its backups would have the IDs of those of {other}, in which dots become hyphens"
-            yield Issue(("hosts", host.name), message, "give it another name")
+            yield Problem.at(("hosts", host.name), message, "give it another name")
 
 
-def check_group_members(inventory: Inventory) -> Iterator[Issue]:
+def check_group_members(inventory: Inventory) -> Iterator[Problem]:
     """Check that groups name only existing hosts."""
     for group_name, group in inventory.groups.items():
         where = ("groups", group_name, "hosts")
         if group_name == ALL and group.hosts:
-            yield Issue(where, f"the group {ALL!r} contains every host", "remove `hosts`")
+            yield Problem.at(where, f"the group {ALL!r} contains every host", "remove `hosts`")
             continue
         for index, pattern in enumerate(group.hosts):
             if pattern not in inventory.hosts and not members([pattern], inventory.hosts):
                 better = did_you_mean(pattern, inventory.hosts)
                 hint = f"did you mean {better!r}?" if better else f"hosts: {_abbreviate(inventory.hosts)}"
-                yield Issue((*where, index), f"{pattern!r} is not a host in this inventory", hint)
+                yield Problem.at((*where, index), f"{pattern!r} is not a host in this inventory", hint)
             elif missing := missing_names(pattern, inventory.hosts):
                 message = f"{pattern!r} includes hosts that are not in this inventory: {_abbreviate(missing)}"
-                yield Issue((*where, index), message, "add them under `hosts`, or narrow the range", warning=True)
+                yield Problem.at((*where, index), message, "add them under `hosts`, or narrow the range", warning=True)
         if group_name != ALL and not group.hosts:
-            yield Issue(("groups", group_name), "this group has no hosts", warning=True)
+            yield Problem.at(("groups", group_name), "this group has no hosts", warning=True)
 
 
-def check_jump_hosts(cluster: Cluster) -> Iterator[Issue]:
+def check_jump_hosts(cluster: Cluster) -> Iterator[Problem]:
     """Check that no host is reached through itself."""
     by_name = {host.name: host for host in cluster.hosts}
     for host in cluster.hosts:
@@ -112,18 +112,18 @@ def check_jump_hosts(cluster: Cluster) -> Iterator[Issue]:
             jumps(host, by_name)
         except JumpLoop as loop:
             message = f"the jump hosts form a loop: {loop}"
-            yield Issue(("hosts", host.name, "ssh", "jump"), message, "one of them must be reached directly")
+            yield Problem.at(("hosts", host.name, "ssh", "jump"), message, "one of them must be reached directly")
             return
 
 
-def check_node_settings(inventory: Inventory, cluster: Cluster) -> Iterator[Issue]:
+def check_node_settings(inventory: Inventory, cluster: Cluster) -> Iterator[Problem]:
     """Warn about labels and taints on hosts that run no kubelet."""
     for host in cluster.hosts:
         entry = inventory.hosts[host.name]
         for key in ("labels", "taints"):
             if getattr(entry, key) and host.roles and not host.is_node:
                 hint = f"this host is not a Kubernetes node: it has only the role {', '.join(sorted(host.roles))}"
-                yield Issue(("hosts", host.name, key), f"{key} have no effect here", hint, warning=True)
+                yield Problem.at(("hosts", host.name, key), f"{key} have no effect here", hint, warning=True)
 
 
 def _abbreviate(names: Collection[str]) -> str:

@@ -3,9 +3,9 @@
 from collections.abc import Iterator
 from ipaddress import IPv6Address, IPv6Network
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.openings import manages_firewall
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.values.cidrs import unusable_reason
 from kbootstrap.model.yaml.document import Location
 
@@ -16,7 +16,7 @@ take Service CIDRs of at most 2^20 addresses."""
 _EXAMPLES = {"pods": "fd00:10:244::/48", "services": "fd00:10:96::/108"}
 
 
-def check_cidrs(cluster: Cluster) -> Iterator[Issue]:
+def check_cidrs(cluster: Cluster) -> Iterator[Problem]:
     """Check that pods and Services have the same IP families, and that their IPv6 CIDRs are usable."""
     network, cidrs = cluster.settings.network, _cidrs(cluster)
     if not cidrs:
@@ -25,41 +25,43 @@ def check_cidrs(cluster: Cluster) -> Iterator[Issue]:
         where, cidr = ("network", key), cidrs.get(key)
         example = f"{key}: [{getattr(network, key)}, {_EXAMPLES[key]}]"
         if cidr is None:
-            yield Issue(where, "dual stack needs an IPv6 CIDR for both pods and Services", f"such as {example}")
+            yield Problem.at(where, "dual stack needs an IPv6 CIDR for both pods and Services", f"such as {example}")
         elif reason := unusable_reason(cidr):
-            yield Issue(where, f"{cidr} cannot be used: {reason}", f"such as {example}")
+            yield Problem.at(where, f"{cidr} cannot be used: {reason}", f"such as {example}")
         elif cidr.prefixlen not in prefixes:
-            yield Issue(where, f"{cidr} must be between /{prefixes[0]} and /{prefixes[-1]}", f"such as {example}")
+            yield Problem.at(where, f"{cidr} must be between /{prefixes[0]} and /{prefixes[-1]}", f"such as {example}")
         if getattr(network, f"former_{key}"):
-            yield Issue(("network", f"former_{key}"), "the CIDRs of a dual-stack cluster cannot be migrated")
+            yield Problem.at(("network", f"former_{key}"), "the CIDRs of a dual-stack cluster cannot be migrated")
     if network.pods6 and network.services6 and network.pods6.overlaps(network.services6):
         message = f"the Service CIDR {network.services6} overlaps the pod CIDR {network.pods6}"
-        yield Issue(("network", "services"), message, "use CIDRs that do not overlap")
+        yield Problem.at(("network", "services"), message, "use CIDRs that do not overlap")
 
 
-def check_addresses(cluster: Cluster) -> Iterator[Issue]:
+def check_addresses(cluster: Cluster) -> Iterator[Problem]:
     """Check that IPv6 addresses are usable and unique, and that each host that needs one has one."""
     owners: dict[IPv6Address, Location] = {}
     for where, address in _addresses(cluster):
         if reason := unusable_reason(address):
-            yield Issue(where, f"{address} cannot be used: {reason}")
+            yield Problem.at(where, f"{address} cannot be used: {reason}")
         if (owner := owners.setdefault(address, where)) != where:
-            yield Issue(where, f"{address} is already used by {'.'.join(map(str, owner))}")
+            yield Problem.at(where, f"{address} is already used by {'.'.join(map(str, owner))}")
         for key, cidr in _cidrs(cluster).items():
             if address in cidr:
-                yield Issue(where, f"{address} is inside network.{key} {cidr}", f"give network.{key} another CIDR")
+                yield Problem.at(where, f"{address} is inside network.{key} {cidr}", f"give network.{key} another CIDR")
     needs = dict.fromkeys((host.name for host in cluster.vip_hosts if cluster.vips6), "it may hold an IPv6 VIP")
     needs |= dict.fromkeys((host.name for host in cluster.nodes if _cidrs(cluster)), "the pod network is dual-stack")
     for host in map(cluster.host, needs):
         if host.address6 is None:
             message = f"this host needs an IPv6 address: {needs[host.name]}"
-            yield Issue(("hosts", host.name, "address"), message, f"write [{host.address}, ITS_IPV6_ADDRESS]")
+            yield Problem.at(("hosts", host.name, "address"), message, f"write [{host.address}, ITS_IPV6_ADDRESS]")
     if managed := next((name for name in needs if manages_firewall(cluster, cluster.host(name))), None):
         message = f"`host.firewall: manage` opens only IPv4 ports, but for {managed}, {needs[managed]}"
-        yield Issue(("host", "firewall"), message, "use `check`, and open the ports of docs/reference/preflight.md")
+        yield Problem.at(
+            ("host", "firewall"), message, "use `check`, and open the ports of docs/reference/preflight.md"
+        )
     if cluster.lvs and cluster.settings.endpoint.vip6:
         message = "LVS forwards only IPv4 to the API"
-        yield Issue(("cluster", "endpoint", "vip"), message, "remove the IPv6 VIP, or `load_balancer.lvs`")
+        yield Problem.at(("cluster", "endpoint", "vip"), message, "remove the IPv6 VIP, or `load_balancer.lvs`")
 
 
 def _cidrs(cluster: Cluster) -> dict[str, IPv6Network]:

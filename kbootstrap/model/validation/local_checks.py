@@ -13,6 +13,7 @@ from pathlib import Path
 
 from cryptography import x509
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster, HostKeys
 from kbootstrap.model.inventory import Inventory, SshEntry
 from kbootstrap.model.objects.manifests import (
@@ -33,7 +34,6 @@ from kbootstrap.model.validation.alertmanager_file import check_alertmanager_con
 from kbootstrap.model.validation.audit_policy import check_audit_policy
 from kbootstrap.model.validation.ca_checks import check_cas
 from kbootstrap.model.validation.chart_files import chart_problems
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.override_checks import on_each_host
 from kbootstrap.model.validation.server_certificates import (
     UNREADABLE,
@@ -55,7 +55,7 @@ _LONG_AGO = "2000-01-01"
 
 def check_local_files(
     inventory: Inventory, cluster: Cluster, paths: PathResolver, environ: Mapping[str, str]
-) -> Iterator[Issue]:
+) -> Iterator[Problem]:
     """Check the SSH files and secrets, which only the machine that applies the inventory has."""
     settings = cluster.settings
     # With accept-new, the known hosts file may not exist yet.
@@ -84,7 +84,7 @@ def check_local_files(
         yield from _check_key(("applications", name, "key"), application)
 
 
-def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) -> Iterator[Issue]:
+def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) -> Iterator[Problem]:
     """Check the manifests, charts, certificates and backup schedule of the inventory in `directory`.
 
     Unless `local` is set, a file may be absent if it is not expected in a git checkout, e.g. because git ignores it.
@@ -102,7 +102,7 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
     charts |= {one.location: one.chart for one in enabled_addons(settings.addons) if one.chart}
     for where, chart in charts.items():
         for problem in chart_problems(chart, is_checked):
-            yield Issue(where, f"{problem.place}: {problem.message}", problem.hint)
+            yield Problem.at(where, f"{problem.place}: {problem.message}", problem.hint)
     # Certificates are often kept with their keys, outside of the repository.
     for name, key, path in files(settings.addons, "ca_file"):
         if local or lexists(path):
@@ -116,7 +116,7 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
             yield from _check_certificate(where, application.certificate, application.server_names)
 
 
-def check_supplied_cas(cluster: Cluster, *, local: bool) -> Iterator[Issue]:
+def check_supplied_cas(cluster: Cluster, *, local: bool) -> Iterator[Problem]:
     """Check the certificates and keys of the user's CAs. Unless `local` is set, only the certificates that exist."""
     chains: dict[str, Sequence[x509.Certificate]] = {}
     for name, ca in cluster.settings.certificates.supplied.items():
@@ -127,13 +127,13 @@ def check_supplied_cas(cluster: Cluster, *, local: bool) -> Iterator[Issue]:
             try:
                 chains[name] = parse_chain(ca.certificate.read_bytes())
             except InvalidValue as error:
-                yield Issue(where, f"{ca.certificate}: {error}", error.hint)
+                yield Problem.at(where, f"{ca.certificate}: {error}", error.hint)
         if local and ca.key is not None:
             yield from _check_ca_key(("certificates", name, "key"), ca.key, chains.get(name, ()))
     yield from check_cas(cluster, chains, datetime.now(UTC))
 
 
-def _check_ca_key(where: Location, path: Path, chain: Sequence[x509.Certificate]) -> Iterator[Issue]:
+def _check_ca_key(where: Location, path: Path, chain: Sequence[x509.Certificate]) -> Iterator[Problem]:
     if issues := [*_check_file(where, path)]:
         hint = "remove `key` if the cluster already has this CA"
         yield from (replace(issue, hint=hint, warning=True) for issue in issues)
@@ -142,14 +142,14 @@ def _check_ca_key(where: Location, path: Path, chain: Sequence[x509.Certificate]
     try:
         key = parse_key(path.read_bytes())
     except InvalidValue as error:
-        yield Issue(where, f"{path}: {error}", error.hint)
+        yield Problem.at(where, f"{path}: {error}", error.hint)
         return
     if chain and key.public_key() != chain[0].public_key():
         message = f"{path} is not the key of {chain[0].subject.rfc4514_string()}"
-        yield Issue(where, message, "use the key that the certificate was requested with")
+        yield Problem.at(where, message, "use the key that the certificate was requested with")
 
 
-def _check_apiserver_files(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Issue]:
+def _check_apiserver_files(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Problem]:
     """Check the issuers' CAs and the audit policy."""
     for name, issuer in settings.authentication.issuers.items():
         if issuer.ca_file is not None and is_checked(issuer.ca_file):
@@ -159,7 +159,7 @@ def _check_apiserver_files(settings: Settings, is_checked: Callable[[Path], bool
         yield from [*_check_file(where, policy)] or check_audit_policy(where, policy.read_bytes())
 
 
-def _check_host_files(settings: Settings, is_checked: Callable[[Path], bool], *, local: bool) -> Iterator[Issue]:
+def _check_host_files(settings: Settings, is_checked: Callable[[Path], bool], *, local: bool) -> Iterator[Problem]:
     """Check the registries' CAs and the files that flags name."""
     for name, registry in settings.containerd.registries.items():
         if registry.ca_file is not None and (local or lexists(registry.ca_file)):
@@ -178,7 +178,7 @@ def _is_ignored(path: Path, directory: Path) -> bool:
     return bool(_run_local(git, "-C", str(directory), "check-ignore", "--", str(path), f"{path}/"))
 
 
-def _check_host_secrets(cluster: Cluster) -> Iterator[Issue]:
+def _check_host_secrets(cluster: Cluster) -> Iterator[Problem]:
     """Check the daemons' secret files and the password files of external registries."""
     settings = cluster.settings
     for section in SECTIONS:
@@ -191,30 +191,32 @@ def _check_host_secrets(cluster: Cluster) -> Iterator[Issue]:
             yield from _check_file(where, registry.password_file, Privacy.REQUIRED)
 
 
-def _check_registry_users(settings: Settings) -> Iterator[Issue]:
+def _check_registry_users(settings: Settings) -> Iterator[Problem]:
     """Check the password files of the built-in registry."""
     for name, login in settings.registry.users.items():
         where, path = ("registry", "users", name, "file"), login.file
         if issues := [*_check_file(where, path, Privacy.REQUIRED)]:
             yield from issues
         elif not 0 < len(path.read_bytes().rstrip(b"\r\n")) <= MAX_PASSWORD_BYTES:
-            yield Issue(where, f"{path} does not contain a valid password", f"1 to {MAX_PASSWORD_BYTES} characters")
+            yield Problem.at(
+                where, f"{path} does not contain a valid password", f"1 to {MAX_PASSWORD_BYTES} characters"
+            )
 
 
-def _check_ca_file(where: Location, path: Path, *, warning: bool = False) -> Iterator[Issue]:
+def _check_ca_file(where: Location, path: Path, *, warning: bool = False) -> Iterator[Problem]:
     if issues := [*_check_file(where, path)]:
         yield from issues
     elif not certificates(path.read_bytes()):
-        yield Issue(where, f"{path}: {UNREADABLE[0]}", UNREADABLE[1], warning)
+        yield Problem.at(where, f"{path}: {UNREADABLE[0]}", UNREADABLE[1], warning=warning)
 
 
-def _check_alertmanager(where: Location, path: Path, settings: Settings) -> Iterator[Issue]:
+def _check_alertmanager(where: Location, path: Path, settings: Settings) -> Iterator[Problem]:
     names = [str(location[-1]) for location, _ in secrets(settings.addons)]
     proxy = bool(settings.proxy.http or settings.proxy.https)
     yield from [*_check_file(where, path)] or check_alertmanager_config(where, path.read_bytes(), names, proxy=proxy)
 
 
-def _check_manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Issue]:
+def _check_manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> Iterator[Problem]:
     """Check the user's manifests. Kustomizations are checked only after kustomize has built them."""
     known: ObjectOrigins = {
         ObjectKey("", "Namespace", "", namespace): f"tenants.{name}"
@@ -225,13 +227,13 @@ def _check_manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> 
         if source.path is not None and is_checked(source.path) and not is_kustomization(source.path):
             reading = ManifestReader(known, source.namespace).read(source.path)
             for problem in reading.problems:
-                yield Issue(("manifests", name), f"{problem.place}: {problem.message}", problem.hint)
+                yield Problem.at(("manifests", name), f"{problem.place}: {problem.message}", problem.hint)
             for file in () if reading.problems else reading.empty_files:
                 message = f"{file} is empty: `up` deletes the objects that it held"
-                yield Issue(("manifests", name), message, "restore or remove the file", warning=True)
+                yield Problem.at(("manifests", name), message, "restore or remove the file", warning=True)
 
 
-def _check_schedule(event: str | None) -> Iterator[Issue]:
+def _check_schedule(event: str | None) -> Iterator[Problem]:
     """Check a schedule with the local systemd, if there is one; the hosts would report errors much later."""
     program = shutil.which("systemd-analyze")
     if event is None or program is None:
@@ -239,12 +241,12 @@ def _check_schedule(event: str | None) -> Iterator[Issue]:
     where, never = ("backup", "schedule"), "Next elapse: never"
     output = _run_local(program, "calendar", "--", event)
     if output is None:
-        yield Issue(where, f"systemd cannot parse {event!r}", "such as '*-*-* 00/6:00:00', every six hours")
+        yield Problem.at(where, f"systemd cannot parse {event!r}", "such as '*-*-* 00/6:00:00', every six hours")
     elif never in output:
         # A one-time event in the past is only a warning: it was valid once, and every command loads the inventory.
         has_passed = never not in (_run_local(program, "calendar", f"--base-time={_LONG_AGO}", "--", event) or "")
         message = f"the time {event!r} has passed" if has_passed else f"the time {event!r} never occurs"
-        yield Issue(where, message, "there would be no backups", warning=has_passed)
+        yield Problem.at(where, message, "there would be no backups", warning=has_passed)
 
 
 def _run_local(*command: str) -> str | None:
@@ -258,26 +260,26 @@ def _run_local(*command: str) -> str | None:
     return output.stdout if output.returncode == 0 else None
 
 
-def _check_certificate(where: Location, path: Path, server_names: Sequence[str]) -> Iterator[Issue]:
+def _check_certificate(where: Location, path: Path, server_names: Sequence[str]) -> Iterator[Problem]:
     if issues := [*_check_file(where, path)]:
         yield from issues
         return
     certificate, now = path.read_bytes(), datetime.now(UTC)
     for message, hint in certificate_problems(certificate, server_names, now):
-        yield Issue(where, f"{path}: {message}", hint)
+        yield Problem.at(where, f"{path}: {message}", hint)
     left = days_until_expiry(certificate, now)
     if left is not None:
-        yield Issue(where, f"{path} expires in {left} days", "renew it, then run `kbootstrap up`", warning=True)
+        yield Problem.at(where, f"{path} expires in {left} days", "renew it, then run `kbootstrap up`", warning=True)
 
 
-def _check_key(where: Location, application: Application) -> Iterator[Issue]:
+def _check_key(where: Location, application: Application) -> Iterator[Problem]:
     """Check the private key of an application's certificate."""
     if application.certificate is None or application.key is None:
         return
     yield from _check_file(where, application.key, Privacy.REQUIRED)
     if not any((*_check_file(where, application.key), *_check_file(where, application.certificate))):
         for message, hint in key_problems(application.key.read_bytes(), application.certificate.read_bytes()):
-            yield Issue(where, f"{application.key}: {message}", hint)
+            yield Problem.at(where, f"{application.key}: {message}", hint)
 
 
 def _ssh_entries(inventory: Inventory) -> Iterator[tuple[tuple[str, ...], SshEntry]]:
@@ -288,7 +290,7 @@ def _ssh_entries(inventory: Inventory) -> Iterator[tuple[tuple[str, ...], SshEnt
         yield ("hosts", name, "ssh"), host.ssh
 
 
-def _check_ssh_files(where: tuple[str, ...], entry: SshEntry, paths: PathResolver) -> Iterator[Issue]:
+def _check_ssh_files(where: tuple[str, ...], entry: SshEntry, paths: PathResolver) -> Iterator[Problem]:
     if entry.config_file is not None:
         yield from _check_file((*where, "config_file"), paths.absolute(entry.config_file))
     if entry.identity_file is not None:
@@ -299,13 +301,13 @@ def _check_ssh_files(where: tuple[str, ...], entry: SshEntry, paths: PathResolve
 
 def _check_password(
     where: Location, source: StoredPassword | None, paths: PathResolver, environ: Mapping[str, str]
-) -> Iterator[Issue]:
+) -> Iterator[Problem]:
     if source is None:
         return
     if source.file is not None:
         yield from _check_file((*where, "file"), paths.absolute(source.file), Privacy.REQUIRED)
     if source.env is not None and source.env not in environ:
-        yield Issue((*where, "env"), f"the variable {source.env} is not set", f"export {source.env}=…")
+        yield Problem.at((*where, "env"), f"the variable {source.env} is not set", f"export {source.env}=…")
 
 
 class Privacy(Enum):
@@ -316,20 +318,20 @@ class Privacy(Enum):
     REQUIRED = 2
 
 
-def _check_file(where: Location, path: Path, privacy: Privacy = Privacy.IRRELEVANT) -> Iterator[Issue]:
+def _check_file(where: Location, path: Path, privacy: Privacy = Privacy.IRRELEVANT) -> Iterator[Problem]:
     try:
         status = path.stat()
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else str(error)
-        yield Issue(where, f"{path} cannot be read: {reason}", RELATIVE_PATH_HINT)
+        yield Problem.at(where, f"{path} cannot be read: {reason}", RELATIVE_PATH_HINT)
         return
     if not stat.S_ISREG(status.st_mode):
-        yield Issue(where, f"{path} is {'a directory' if stat.S_ISDIR(status.st_mode) else 'not a regular file'}")
+        yield Problem.at(where, f"{path} is {'a directory' if stat.S_ISDIR(status.st_mode) else 'not a regular file'}")
     elif not os.access(path, os.R_OK):
-        yield Issue(where, f"{path} cannot be read", f"check its mode and owner: ls -l {path}")
+        yield Problem.at(where, f"{path} cannot be read", f"check its mode and owner: ls -l {path}")
     elif privacy is not Privacy.IRRELEVANT and _is_readable_by_others(status):
         warning = privacy is Privacy.ADVISED
-        yield Issue(where, f"{path} can be read by others", f"chmod 600 {path}", warning)
+        yield Problem.at(where, f"{path} can be read by others", f"chmod 600 {path}", warning=warning)
 
 
 def _is_readable_by_others(file: os.stat_result) -> bool:

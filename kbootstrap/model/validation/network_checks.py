@@ -4,10 +4,10 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import declared_ports
 from kbootstrap.model.sections.network import MAX_NODE_CIDR_BITS
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.values.cidrs import unusable_reason
 from kbootstrap.model.yaml.document import Location
 
@@ -30,64 +30,64 @@ _FORMER_SERVICES = ("network", "former_services")
 _VIP = ("cluster", "endpoint", "vip")
 
 
-def check_cidrs(cluster: Cluster) -> Iterator[Issue]:
+def check_cidrs(cluster: Cluster) -> Iterator[Problem]:
     """Check that the pod, Service and host CIDRs are usable and do not overlap."""
     network = cluster.settings.network
     for where, cidr in _internal_cidrs(cluster):
         reason = unusable_reason(cidr)
         if reason:
-            yield Issue(where, f"{cidr} cannot be used: {reason}", "such as 10.0.0.0/8, or a part of it")
+            yield Problem.at(where, f"{cidr} cannot be used: {reason}", "such as 10.0.0.0/8, or a part of it")
         if where != _PODS and network.pods.overlaps(cidr):
             message = f"the Service CIDR {cidr} overlaps the pod CIDR {network.pods}"
-            yield Issue(where, message, "use CIDRs that do not overlap")
+            yield Problem.at(where, message, "use CIDRs that do not overlap")
     for index, former in enumerate(network.former_pods):
         if former.overlaps(network.services):
             message = f"the Service CIDR {network.services} overlaps {former}, which pods still use"
-            yield Issue(("network", "former_pods", index), message, "migrate the pods out of it first")
+            yield Problem.at(("network", "former_pods", index), message, "migrate the pods out of it first")
     for index, subnet in enumerate(network.hosts):
         for where, other in _internal_cidrs(cluster):
             if subnet.overlaps(other):
                 message = f"the hosts' subnet {subnet} overlaps network.{where[1]} {other}"
-                yield Issue(("network", "hosts", index), message, _other_cidr_hint(where, cluster))
+                yield Problem.at(("network", "hosts", index), message, _other_cidr_hint(where, cluster))
 
 
-def check_former_services(cluster: Cluster) -> Iterator[Issue]:
+def check_former_services(cluster: Cluster) -> Iterator[Problem]:
     """Check that each former Service CIDR is disjoint from the current one, or differs only in size."""
     current = cluster.settings.network.services
     for index, former in enumerate(cluster.settings.network.former_services):
         where = (*_FORMER_SERVICES, index)
         if former == current:
-            yield Issue(where, f"{former} is already network.services", "remove it")
+            yield Problem.at(where, f"{former} is already network.services", "remove it")
         elif former.overlaps(current) and former.network_address != current.network_address:
             message = f"{former} overlaps network.services {current}, which starts at another address"
-            yield Issue(where, message, "choose a CIDR that does not overlap, or starts at the same address")
+            yield Problem.at(where, message, "choose a CIDR that does not overlap, or starts at the same address")
     apiserver = cluster.settings.kube_apiserver
     plugins = [*apiserver.admission_plugins, *apiserver.extra_args.get("enable-admission-plugins", "").split(",")]
     if cluster.settings.network.former_services and DENIES_FORMER_ADDRESSES in plugins:
         message = f"{DENIES_FORMER_ADDRESSES} prevents Services from serving addresses in a former CIDR"
         hint = "remove it from admission_plugins or enable-admission-plugins until former_services is empty"
-        yield Issue(_FORMER_SERVICES, message, hint)
+        yield Problem.at(_FORMER_SERVICES, message, hint)
 
 
-def check_external_addresses(cluster: Cluster) -> Iterator[Issue]:
+def check_external_addresses(cluster: Cluster) -> Iterator[Problem]:
     """Check that no host, VIP or load balancer has an address in a pod or Service CIDR."""
     for where, address in _external_addresses(cluster):
         for setting, cidr in _internal_cidrs(cluster):
             if address in cidr:
                 message = f"{address} is inside network.{setting[1]} {cidr}"
-                yield Issue(where, message, _other_cidr_hint(setting, cluster))
+                yield Problem.at(where, message, _other_cidr_hint(setting, cluster))
 
 
-def check_subnets(cluster: Cluster) -> Iterator[Issue]:
+def check_subnets(cluster: Cluster) -> Iterator[Problem]:
     """Check that every host's address is in `network.hosts`, if that is set."""
     allowed = cluster.settings.network.hosts
     for host in cluster.hosts if allowed else ():
         if not any(host.address in subnet for subnet in allowed):
             message = f"{host.address} is outside network.hosts {', '.join(str(subnet) for subnet in allowed)}"
-            yield Issue(("hosts", host.name, "address"), message)
+            yield Problem.at(("hosts", host.name, "address"), message)
 
 
-def check_vips(cluster: Cluster) -> Iterator[Issue]:
+def check_vips(cluster: Cluster) -> Iterator[Problem]:
     """Check that each VIP is unique and in the subnet of the hosts that can hold it."""
     owners: dict[IPv4Address, str] = {}
     for where, address in _vips(cluster):
@@ -95,28 +95,30 @@ def check_vips(cluster: Cluster) -> Iterator[Issue]:
         place = ".".join(map(str, where))
         owner = owners.setdefault(address, place)
         if owner != place:
-            yield Issue(where, f"{address} is already used by {owner}", "each VIP needs its own address")
+            yield Problem.at(where, f"{address} is already used by {owner}", "each VIP needs its own address")
 
 
-def _check_vip(where: Location, address: IPv4Address, cluster: Cluster) -> Iterator[Issue]:
+def _check_vip(where: Location, address: IPv4Address, cluster: Cluster) -> Iterator[Problem]:
     hosts, allowed = cluster.vip_hosts, cluster.settings.network.hosts
     role = "load-balancer" if hosts == cluster.load_balancers else "control-plane"
     hint = "set network.hosts: [CIDR, …] if the hosts' subnets do include it, also on a second interface"
     if reason := unusable_reason(address):
-        yield Issue(where, f"{address} cannot be a VIP: {reason}")
+        yield Problem.at(where, f"{address} cannot be a VIP: {reason}")
     elif owner := next((host for host in cluster.hosts if host.address == address), None):
         hint = f"a VIP is a separate address, held by one {role} host at a time"
-        yield Issue(where, f"{address} is the address of {owner.name}", hint)
+        yield Problem.at(where, f"{address} is the address of {owner.name}", hint)
     elif allowed:
         if not any(address in subnet for subnet in allowed):
-            yield Issue(where, f"the VIP {address} is outside network.hosts")
+            yield Problem.at(where, f"the VIP {address} is outside network.hosts")
     elif cluster.settings.keepalived.interface:
         return  # only preflight knows the subnet of that interface
     elif hosts and not _shares_subnet(address, hosts, WIDEST_PREFIX):
-        yield Issue(where, f"the VIP {address} is not in the subnet of the {role} hosts ({hosts[0].address} …)", hint)
+        yield Problem.at(
+            where, f"the VIP {address} is not in the subnet of the {role} hosts ({hosts[0].address} …)", hint
+        )
     elif hosts and not _shares_subnet(address, hosts, LIKELY_PREFIX):
         message = f"the VIP {address} may not be in the subnet of the {role} hosts"
-        yield Issue(where, message, f"preflight checks this; {hint}", warning=True)
+        yield Problem.at(where, message, f"preflight checks this; {hint}", warning=True)
 
 
 def _shares_subnet(address: IPv4Address, hosts: Iterable[Host], prefix: int) -> bool:
@@ -124,43 +126,43 @@ def _shares_subnet(address: IPv4Address, hosts: Iterable[Host], prefix: int) -> 
     return any(host.address in subnet for host in hosts)
 
 
-def check_cidr_sizes(cluster: Cluster) -> Iterator[Issue]:
+def check_cidr_sizes(cluster: Cluster) -> Iterator[Problem]:
     """Check that the CIDRs are large enough for the cluster and not too large for its daemons."""
     network = cluster.settings.network
     for where, cidr in _internal_cidrs(cluster):
         if where != _PODS and cidr.prefixlen not in SERVICES_PREFIXES:
             smallest, largest = SERVICES_PREFIXES[-1], SERVICES_PREFIXES[0]
             message = f"the Service CIDR {cidr} must be between /{largest} and /{smallest}"
-            yield Issue(where, message, "cluster DNS uses its tenth address")
+            yield Problem.at(where, message, "cluster DNS uses its tenth address")
     bits = network.node_prefix - network.pods.prefixlen
     where = ("network", "node_prefix")
     if bits < 0:
         message = f"each node's CIDR (/{network.node_prefix}) is larger than the pod CIDR ({network.pods})"
-        yield Issue(where, message, f"a number from {network.pods.prefixlen} to 30")
+        yield Problem.at(where, message, f"a number from {network.pods.prefixlen} to 30")
     elif bits > MAX_NODE_CIDR_BITS:
         message = f"{network.pods} cannot be split into CIDRs as small as /{network.node_prefix}"
-        yield Issue(where, message, f"at most /{network.pods.prefixlen + MAX_NODE_CIDR_BITS}")
+        yield Problem.at(where, message, f"at most /{network.pods.prefixlen + MAX_NODE_CIDR_BITS}")
     elif len(cluster.nodes) > 2**bits:
         message = f"{network.pods} has {2**bits} node CIDRs of /{network.node_prefix} for {len(cluster.nodes)} nodes"
-        yield Issue(_PODS, message, "use a larger pod CIDR or smaller node CIDRs (node_prefix)")
+        yield Problem.at(_PODS, message, "use a larger pod CIDR or smaller node CIDRs (node_prefix)")
     pods = cluster.settings.kubelet.config.get("maxPods", PODS_PER_NODE)
     capacity = 2 ** (32 - network.node_prefix) - 2
     if isinstance(pods, int) and capacity < pods:
         message = f"a node CIDR of /{network.node_prefix} has {capacity} addresses for {pods} pods"
-        yield Issue(where, message, "lower network.node_prefix or kubelet.config.maxPods", warning=True)
+        yield Problem.at(where, message, "lower network.node_prefix or kubelet.config.maxPods", warning=True)
 
 
-def check_node_ports(cluster: Cluster) -> Iterator[Issue]:
+def check_node_ports(cluster: Cluster) -> Iterator[Problem]:
     """Check that the NodePort range is valid and excludes ports that are in use."""
     where = ("network", "node_ports")
     first, last = (int(part) for part in cluster.settings.network.node_ports.split("-"))
     if not 1 <= first <= last <= 65535:
-        yield Issue(where, f"{first}-{last} is not a port range", "such as 30000-32767")
+        yield Problem.at(where, f"{first}-{last} is not a port range", "such as 30000-32767")
         return
     for port, owner in sorted(taken_ports(cluster).items()):
         if first <= port <= last:
             message = f"{first}-{last} includes {port}, the port of {owner}"
-            yield Issue(where, message, "choose a range without it", warning=owner not in ESSENTIAL)
+            yield Problem.at(where, message, "choose a range without it", warning=owner not in ESSENTIAL)
 
 
 def taken_ports(cluster: Cluster) -> dict[int, str]:

@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from ipaddress import IPv4Network
 from typing import Any
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import METALLB, address_pools, enabled_addons, settings_of
 from kbootstrap.model.sections.address_pools import AddressPool, AddressRange
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.validation.network_checks import WIDEST_PREFIX
 from kbootstrap.model.values.cidrs import unusable_reason
 from kbootstrap.model.values.families import IpAddress, IpNetwork
@@ -15,7 +15,7 @@ from kbootstrap.model.values.families import IpAddress, IpNetwork
 _METALLB = ("addons", METALLB)
 
 
-def check_pools(cluster: Cluster) -> Iterator[Issue]:
+def check_pools(cluster: Cluster) -> Iterator[Problem]:
     """Check that no pool has an address that is in use, and that its protocol can announce all of them."""
     taken = dict(_in_use(cluster))
     for name, pool in address_pools(cluster.settings.addons).items():
@@ -23,9 +23,11 @@ def check_pools(cluster: Cluster) -> Iterator[Issue]:
             where = (*_METALLB, "pools", name, "addresses", index)
             if owners := [owner for other, owner in taken.items() if span.overlaps(other)]:
                 more = f", and {len(owners) - 1} more" if len(owners) > 1 else ""
-                yield Issue(where, f"{text} overlaps {owners[0]}{more}", "list only addresses that nothing else uses")
+                yield Problem.at(
+                    where, f"{text} overlaps {owners[0]}{more}", "list only addresses that nothing else uses"
+                )
             elif problem := _cannot_announce(cluster, pool, span):
-                yield Issue(where, f"{text} {problem[0]}", problem[1])
+                yield Problem.at(where, f"{text} {problem[0]}", problem[1])
             taken.setdefault(span, f"{text} of the pool {name}")
 
 
@@ -59,19 +61,21 @@ def _cannot_announce(cluster: Cluster, pool: AddressPool, span: AddressRange) ->
     return None
 
 
-def check_peers(cluster: Cluster) -> Iterator[Issue]:
+def check_peers(cluster: Cluster) -> Iterator[Problem]:
     """Check that BGP pools have a peer, and that each password belongs to a peer."""
     if (settings := _metallb(cluster)) is None:
         return
     for name, pool in settings.pools.items():
         if pool.protocol == "bgp" and not settings.peers:
             hint = "add `peers: {NAME: {address: …, asn: …, local_asn: …}}` beside `pools`"
-            yield Issue((*_METALLB, "pools", name, "protocol"), "there is no BGP peer to announce this pool to", hint)
+            yield Problem.at(
+                (*_METALLB, "pools", name, "protocol"), "there is no BGP peer to announce this pool to", hint
+            )
     for name in settings.secrets.keys() - settings.peers.keys():
-        yield Issue((*_METALLB, "secrets", name), "no entry of `peers` has this name")
+        yield Problem.at((*_METALLB, "secrets", name), "no entry of `peers` has this name")
 
 
-def check_requested_addresses(cluster: Cluster) -> Iterator[Issue]:
+def check_requested_addresses(cluster: Cluster) -> Iterator[Problem]:
     """Check that the address of each ingress controller is in a pool, and that no two have the same."""
     pools = address_pools(cluster.settings.addons).values()
     owners: dict[IpAddress, str] = {}
@@ -81,10 +85,10 @@ def check_requested_addresses(cluster: Cluster) -> Iterator[Issue]:
         if spans and not any(all(any(map(span.overlaps, pool.ranges)) for span in spans) for pool in pools):
             listed = ", ".join(map(str, addresses))
             hint = f"add it: addons: {{metallb: {{pools: {{ingress: {{addresses: [{listed}], auto_assign: false}}}}}}}}"
-            yield Issue(where, f"no pool of the add-on metallb has {' and '.join(map(str, addresses))}", hint)
+            yield Problem.at(where, f"no pool of the add-on metallb has {' and '.join(map(str, addresses))}", hint)
         for address in addresses:
             if (owner := owners.setdefault(address, entry.name)) != entry.name:
-                yield Issue(where, f"{address} is already the address of {owner}")
+                yield Problem.at(where, f"{address} is already the address of {owner}")
 
 
 def _metallb(cluster: Cluster) -> Any:  # noqa: ANN401 - the model of an add-on's settings is generated

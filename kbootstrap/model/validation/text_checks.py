@@ -3,8 +3,8 @@
 import re
 from collections.abc import Iterator
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.objects.manifests import resolve_scalar
-from kbootstrap.model.validation.issue import Issue
 from kbootstrap.model.yaml.document import Location, is_secret
 from kbootstrap.model.yaml.nodes import Plain
 
@@ -15,7 +15,7 @@ _SUBSTITUTE = (
 )
 
 
-def check_text(value: object, where: Location = ()) -> Iterator[Issue]:
+def check_text(value: object, where: Location = ()) -> Iterator[Problem]:
     """Warn about inventory values that mislead: unexpanded variables or templates, and text read as a number."""
     if isinstance(value, dict | list):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
@@ -26,20 +26,22 @@ def check_text(value: object, where: Location = ()) -> Iterator[Issue]:
         if variable := _VARIABLE.search(value):
             hint = _SUBSTITUTE + ("; if the chart needs this text, put it into values_files" if is_chart_value else "")
             message = f"the variable {variable[1] or variable[2]} is not expanded: the text is used as written"
-            yield Issue(where, message, hint, warning=True)
+            yield Problem.at(where, message, hint, warning=True)
         elif not is_chart_value and not is_variable and value.startswith("{{") and value.endswith("}}"):
-            yield Issue(where, "templates are not expanded: the text is used as written", _SUBSTITUTE, warning=True)
+            yield Problem.at(
+                where, "templates are not expanded: the text is used as written", _SUBSTITUTE, warning=True
+            )
         elif isinstance(value, Plain) and (is_chart_value or is_variable):
             yield from _check_number_spelling(
                 where, value, resolve_scalar(value) if is_chart_value else value.resolve()
             )
 
 
-def _check_number_spelling(where: Location, text: str, number: object) -> Iterator[Issue]:
+def _check_number_spelling(where: Location, text: str, number: object) -> Iterator[Problem]:
     """Warn about unquoted text that changes when YAML reads it as a number: version 1.10, or commit 12345e6."""
     if type(number) in (int, float) and re.fullmatch(r"\d+(\.\d+|e\d+)", text) and str(number) != text:
         if is_secret(where):
-            yield Issue(where, "this is read as a number", "if it is text, quote it", warning=True)
+            yield Problem.at(where, "this is read as a number", "if it is text, quote it", warning=True)
         else:
             hint = f"if it is text, write '{text}'"
-            yield Issue(where, f"{text} is read as the number {number}", hint, warning=True)
+            yield Problem.at(where, f"{text} is read as the number {number}", hint, warning=True)

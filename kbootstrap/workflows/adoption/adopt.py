@@ -41,7 +41,6 @@ from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan, gather_initial_facts
 from kbootstrap.workflows.status.diagnosis import degraded
-from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.status import read_basic_status
 
 BACKUP_AGE = timedelta(days=1)
@@ -136,18 +135,14 @@ def _joined(plans: Sequence[Plan]) -> Plan:
     return Plan(playbook, tuple(task for plan in plans for task in plan.tasks))
 
 
-def _problems(cluster: Cluster, connections: Mapping[str, Connection]) -> list[HealthProblem]:
+def _problems(cluster: Cluster, connections: Mapping[str, Connection]) -> list[Problem]:
     return degraded(read_basic_status(cluster, connections), cluster.settings)
-
-
-def _listed(problems: Sequence[HealthProblem]) -> list[Problem]:
-    return [Problem(f"{one.where}: {one.what}", hint=one.advice) for one in problems]
 
 
 def _require_healthy(cluster: Cluster, connections: Mapping[str, Connection], excused: Collection[str]) -> None:
     """Raise PreflightFailed unless all hosts are healthy, except those whose turn was interrupted."""
     if problems := [one for one in _problems(cluster, connections) if one.where not in excused]:
-        raise PreflightFailed("the cluster is not healthy; nothing was changed", _listed(problems))
+        raise PreflightFailed("the cluster is not healthy; nothing was changed", problems)
 
 
 def _require_backup(cluster: Cluster) -> None:
@@ -168,7 +163,7 @@ def _wait_until_healthy(
     with reported_phase(emit, "health", host):
         while problems := [one for one in _problems(cluster, connections) if one.where == host or not only_host]:
             if time.monotonic() > deadline:
-                error = Unhealthy(f"the cluster is not healthy after the turn of {host}", _listed(problems))
+                error = Unhealthy(f"the cluster is not healthy after the turn of {host}", problems)
                 error.hint = f"`kbootstrap adopt` continues; `kbootstrap adopt --undo --limit {host}` hands it back"
                 raise error
             time.sleep(1)

@@ -3,10 +3,10 @@
 import re
 import tomllib
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.errors import Problem
 from kbootstrap.layouts.kubeadm import MANIFESTS, STATIC_PODS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup
@@ -35,90 +35,93 @@ _CONTAINERD: Mapping[str, tuple[object, ...]] = {
 """The keys of containerd's configuration on which pods depend, with the values that equal kbootstrap's."""
 
 
-@dataclass(frozen=True, slots=True)
-class Obstacle:
-    """A reason not to adopt a cluster. If it has a `setting`, `--discard` with that name overrides it."""
-
-    what: str
-    remedy: str
-    setting: str = ""
-    host: str = ""
+def obstacle(what: str, remedy: str, setting: str = "", host: str = "") -> Problem:
+    """Create a reason not to adopt a cluster. If it has a `setting`, `--discard` with that name overrides it."""
+    if not setting:
+        return Problem.of(host, "adoption-unsupported", what, remedy)
+    hint = remedy + f"; then pass --discard {setting}"
+    return Problem(what, hint=hint, code="adoption-drops-setting", where=host, location=(setting,))
 
 
-def cluster_obstacles(cluster: Cluster) -> Iterator[Obstacle]:
+def setting_of(problem: Problem) -> str:
+    """Return the name with which `--discard` overrides an obstacle; empty if it cannot."""
+    return "".join(map(str, problem.location))
+
+
+def cluster_obstacles(cluster: Cluster) -> Iterator[Problem]:
     """Yield the obstacles that the inventory shows."""
     endpoint, releases = cluster.settings.endpoint, load_catalogue().releases
     if cluster.settings.managed_by != "kubeadm":
-        yield Obstacle("kubespray's etcd, DNS and proxies cannot be taken over", "keep operating it with kubespray")
+        yield obstacle("kubespray's etcd, DNS and proxies cannot be taken over", "keep operating it with kubespray")
     if cluster.kubernetes.series not in releases:
         remedy = f"upgrade it with kubeadm to one of {', '.join(releases)}"
         if cluster.kubernetes > load_catalogue().newest():
             remedy = "upgrade kbootstrap (docs/how-to/upgrade-kbootstrap.md)"
-        yield Obstacle(f"kbootstrap does not install Kubernetes {cluster.kubernetes}", remedy)
+        yield obstacle(f"kbootstrap does not install Kubernetes {cluster.kubernetes}", remedy)
     if cluster.etcd_members != cluster.control_planes:
-        yield Obstacle("etcd is external", "only an etcd on the control-plane hosts can be taken over")
+        yield obstacle("etcd is external", "only an etcd on the control-plane hosts can be taken over")
     if cluster.apiserver_port != endpoint.port:
         what = f"the endpoint has port {endpoint.port}, and the apiservers have {cluster.apiserver_port}"
-        yield Obstacle(what, "kbootstrap needs the same port for both")
+        yield obstacle(what, "kbootstrap needs the same port for both")
 
 
-def object_obstacles(cluster: Cluster, objects: SystemObjects) -> Iterator[Obstacle]:
+def object_obstacles(cluster: Cluster, objects: SystemObjects) -> Iterator[Problem]:
     """Yield the obstacles among the Nodes, kube-proxy and CoreDNS."""
     for node in objects.nodes:
         name, info = node["metadata"]["name"], node["status"]["nodeInfo"]
         if name not in {host.name for host in cluster.nodes}:
-            yield Obstacle("it is a node, but not in the inventory", "add it, or delete the node", host=name)
+            yield obstacle("it is a node, but not in the inventory", "add it, or delete the node", host=name)
         elif info["kubeletVersion"] != f"v{cluster.kubernetes}":
             what = f"it runs Kubernetes {info['kubeletVersion']}, and the inventory has {cluster.kubernetes}"
-            yield Obstacle(what, "finish the upgrade with kubeadm, and update `cluster.kubernetes`", host=name)
+            yield obstacle(what, "finish the upgrade with kubeadm, and update `cluster.kubernetes`", host=name)
         elif not re.match(r"containerd://v?[2-9]\.", info["containerRuntimeVersion"]):
             remedy = "install containerd 2 first: an older one could not take its containers back"
-            yield Obstacle(f"its runtime is {info['containerRuntimeVersion']}", remedy, host=name)
+            yield obstacle(f"its runtime is {info['containerRuntimeVersion']}", remedy, host=name)
         elif not node["spec"].get("podCIDR"):
-            yield Obstacle("it has no pod CIDR", "kbootstrap's clusters assign one to each node", host=name)
+            yield obstacle("it has no pod CIDR", "kbootstrap's clusters assign one to each node", host=name)
     if "DaemonSet/kube-proxy" not in objects.named:
-        yield Obstacle("there is no kube-proxy, and kbootstrap would run one", "keep operating it with kubeadm")
+        yield obstacle("there is no kube-proxy, and kbootstrap would run one", "keep operating it with kubeadm")
     service, deployment = (objects.named.get(name, {}) for name in ("Service/kube-dns", "Deployment/coredns"))
     if not deployment or service.get("spec", {}).get("clusterIP") != str(cluster.dns_addresses[0]):
         what = f"the cluster DNS is not the Deployment coredns behind kube-dns at {cluster.dns_addresses[0]}"
-        yield Obstacle(what, "keep operating it with kubeadm")
+        yield obstacle(what, "keep operating it with kubeadm")
     lines = (line.strip(" \t{}") for text in objects.data("coredns").values() for line in text.splitlines())
     if custom := [line for line in lines if not _COREFILE.fullmatch(line)]:
         what = f"the Corefile has `{'; '.join(custom)}`, and kbootstrap writes its own"
-        yield Obstacle(what, "move these names to the hosts' name servers, if you need them", "coredns:Corefile")
+        yield obstacle(what, "move these names to the hosts' name servers, if you need them", "coredns:Corefile")
     if (count := deployment.get("spec", {}).get("replicas", 0)) > 2:
-        yield Obstacle(f"CoreDNS has {count} replicas, and would get 2", "check that 2 suffice", "coredns:replicas")
+        yield obstacle(f"CoreDNS has {count} replicas, and would get 2", "check that 2 suffice", "coredns:replicas")
 
 
-def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Obstacle]:
+def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Problem]:
     """Yield the obstacles in a host's configuration."""
     found = [*_pods(setup), *_kubelet(setup), *_containerd(setup)]
     for daemon in (*(SECTIONS if host.is_control_plane else ()), "kubelet"):
         if not setup.flags(daemon):
-            yield Obstacle(f"the flags of {daemon} cannot be read", "`kbootstrap status` shows why", host=host.name)
+            yield obstacle(f"the flags of {daemon} cannot be read", "`kbootstrap status` shows why", host=host.name)
         found += unsupported_flags(cluster, host, daemon, setup.flags(daemon))
         for name in (name for name, values in setup.arguments(daemon).items() if len({*values}) > 1):
             what = f"{daemon} has --{name} with several values, and an inventory has one for each flag"
-            yield Obstacle(what, "give it once, with a comma-separated list if it takes one", host=host.name)
+            yield obstacle(what, "give it once, with a comma-separated list if it takes one", host=host.name)
     yield from _other_pods(host, setup)
     for setting, what in found:
         remedy = "express it in the inventory, if you need it" if setting else "change it to kubeadm's default first"
-        yield Obstacle(what, remedy, setting, host.name)
+        yield obstacle(what, remedy, setting, host.name)
     for path in setup.lines("drop-ins"):
         if not path.endswith("kubelet.service.d/10-kubeadm.conf"):
-            yield Obstacle(f"{path} would replace kbootstrap's command", "remove its ExecStart", host=host.name)
+            yield obstacle(f"{path} would replace kbootstrap's command", "remove its ExecStart", host=host.name)
 
 
-def _other_pods(host: Host, setup: Setup) -> Iterator[Obstacle]:
+def _other_pods(host: Host, setup: Setup) -> Iterator[Problem]:
     """Yield the obstacles in the static pods that keep running. The kubelet also reads files such as etcd.yaml.bak."""
     for file in setup.other_static_pods:
         metadata = setup.document(f"pod/{file}").get("metadata")
         if isinstance(metadata, dict) and (name := metadata.get("name")) in STATIC_PODS:
             what = f"{MANIFESTS / file} also defines the static pod {name}, which would keep running"
-            yield Obstacle(what, f"move the file out of {MANIFESTS}", host=host.name)
+            yield obstacle(what, f"move the file out of {MANIFESTS}", host=host.name)
         elif "super-admin.conf" in setup.sections[f"pod/{file}"]:
             what = f"{MANIFESTS / file} uses super-admin.conf, which kbootstrap does not keep"
-            yield Obstacle(what, "mount admin.conf, which kube-vip can use after `kubeadm init`", host=host.name)
+            yield obstacle(what, "mount admin.conf, which kube-vip can use after `kubeadm init`", host=host.name)
 
 
 def _pods(setup: Setup) -> Iterator[tuple[str, str]]:

@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -28,7 +28,13 @@ from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.adoption.obstacles import Obstacle, cluster_obstacles, host_obstacles, object_obstacles
+from kbootstrap.workflows.adoption.obstacles import (
+    cluster_obstacles,
+    host_obstacles,
+    object_obstacles,
+    obstacle,
+    setting_of,
+)
 from kbootstrap.workflows.adoption.translation import Findings, Translation
 from kbootstrap.workflows.inventory.discover import to_yaml
 from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
@@ -71,7 +77,7 @@ def survey(
     text = HEADER + to_yaml(translation.inventory(written))
     obstacles += [*object_obstacles(cluster, found.objects), *translation.obstacles]
     obstacles += [one for host in cluster.nodes for one in host_obstacles(cluster, host, found.setups[host.name])]
-    obstacles = [one for one in obstacles if one.setting not in discarded or not one.setting]
+    obstacles = [one for one in obstacles if not one.location or setting_of(one) not in discarded]
     try:
         document = parse_document(text, path.with_name(f"{path.name} (as adopted)"))
         adopted = load_document(document, environ=os.environ, known=None, local=True, emit=emit)
@@ -123,19 +129,16 @@ def _pki(cluster: Cluster, seen: Mapping[str, Facts]) -> Pki:
     return pki
 
 
-def _invalid(problem: Problem, text: str) -> Obstacle:
+def _invalid(problem: Problem, text: str) -> Problem:
     """Convert a validation error of the derived inventory, which is in no file yet."""
     line = text.splitlines()[problem.line - 1].strip() if problem.line else ""
     remedy = f"{problem.hint or 'correct it'}; `--discard DAEMON:NAME` leaves out a flag or a configuration key"
-    return Obstacle(f"the inventory would have `{line}`: {problem.message}", remedy)
+    return obstacle(f"the inventory would have `{line}`: {problem.message}", remedy)
 
 
-def _refusal(obstacles: Sequence[Obstacle]) -> PreflightFailed:
+def _refusal(obstacles: Sequence[Problem]) -> PreflightFailed:
     problems = [
-        Problem(
-            f"{named(hosts)}: {what}" if (hosts := [one.host for one in same if one.host]) else what,
-            hint=f"{remedy}; then pass --discard {setting}" if setting else remedy,
-        )
-        for (what, remedy, setting), same in grouped(obstacles, lambda one: (one.what, one.remedy, one.setting)).items()
+        replace(same[0], where=named(one.where for one in same if one.where))
+        for same in grouped(obstacles, lambda one: (one.message, one.hint)).values()
     ]
     return PreflightFailed("kbootstrap cannot express all settings of this cluster; nothing was changed", problems)

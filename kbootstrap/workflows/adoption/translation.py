@@ -7,13 +7,14 @@ from typing import Any
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.objects import deep_merge
+from kbootstrap.errors import Problem
 from kbootstrap.layouts.kubeadm import MANIFESTS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup, yaml_mapping
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.adoption.flags import SECTIONS, extra_args
-from kbootstrap.workflows.adoption.obstacles import Obstacle
+from kbootstrap.workflows.adoption.obstacles import obstacle
 
 _OWN_KUBELET_KEYS = frozenset(
     """apiVersion kind authentication authorization cgroupDriver clusterDomain containerRuntimeEndpoint healthzPort
@@ -49,7 +50,7 @@ class Translation:
     cluster: Cluster
     found: Findings
     discarded: Collection[str]
-    obstacles: list[Obstacle] = field(default_factory=list)
+    obstacles: list[Problem] = field(default_factory=list)
 
     def inventory(self, written: Mapping[str, Any]) -> dict[str, Any]:
         """Return the inventory `written` with the cluster's settings, and without `managed_by`."""
@@ -80,7 +81,7 @@ class Translation:
         for name, section in sections.items():
             for key in (key for part in _without(section, common).values() for key in part):
                 what = f"{key} of {daemon} differs between the control-plane hosts"
-                self.obstacles.append(Obstacle(what, "make them equal", f"{daemon}:{key}", name))
+                self.obstacles.append(obstacle(what, "make them equal", f"{daemon}:{key}", name))
         return common
 
     def _apiserver(self) -> dict[str, Any]:

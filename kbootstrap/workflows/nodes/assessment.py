@@ -335,6 +335,4 @@ def _health_problems(
     for problem in degraded(status, cluster.settings):
         if problem.where not in ignored:
             dead = "bring it back; if it is also dead, add it to the same command"
-            yield Problem(
-                f"{problem.where}: {problem.what}", hint=dead if problem.where in failures else problem.advice
-            )
+            yield Problem(problem.text, hint=dead if problem.where in failures else problem.hint)

@@ -37,7 +37,7 @@ from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.pki.supplied import unused_cas, with_supplied_cas
-from kbootstrap.steps.fault import RuntimeFault, with_repairs
+from kbootstrap.steps.fault import RepairableProblem, with_repairs
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.leaders import leaders_last
@@ -136,7 +136,7 @@ def build_plan(
     emit: Sink,
     *,
     pki: Pki | None = None,
-    faults: Mapping[str, Sequence[RuntimeFault]] = MappingProxyType({}),
+    faults: Mapping[str, Sequence[RepairableProblem]] = MappingProxyType({}),
     extra_steps: ExtraSteps = no_extra_steps,
     joining: frozenset[str] = frozenset(),
     leaving: Leaving = NOBODY_LEAVING,
@@ -292,7 +292,7 @@ def _chart_images(cluster: Cluster, helm: Callable[[], Helm], emit: Sink) -> tup
 
 
 def _steps(
-    playbook: Playbook, directory: Path, ctx: HostContext, more: ExtraSteps, faults: Sequence[RuntimeFault]
+    playbook: Playbook, directory: Path, ctx: HostContext, more: ExtraSteps, faults: Sequence[RepairableProblem]
 ) -> HostSteps:
     def steps(phase: Phase) -> Sequence[Step] | None:
         if not is_selected(phase.hosts, ctx.cluster, ctx.host):

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kbootstrap.errors import PreflightFailed
+from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.system.sysctls import SysctlSettings
@@ -14,7 +14,7 @@ from kbootstrap.workflows.preflight.clocks import Clock, check_clocks
 from kbootstrap.workflows.preflight.disks import check_disks, disk_facts
 from kbootstrap.workflows.preflight.distro import DISTRO_FACTS, check_distro
 from kbootstrap.workflows.preflight.dns import DNS_FACTS, check_dns
-from kbootstrap.workflows.preflight.finding import HostCheck, PreflightFinding
+from kbootstrap.workflows.preflight.finding import HostCheck
 from kbootstrap.workflows.preflight.firewalls import check_firewalls, firewall_facts
 from kbootstrap.workflows.preflight.ipv6 import check_ipv6, ipv6_facts
 from kbootstrap.workflows.preflight.kernel import check_kernel, kernel_facts
@@ -58,7 +58,7 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     ]
 
 
-def preflight_findings(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[PreflightFinding]:
+def preflight_findings(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[Problem]:
     """Return the findings of all hosts, in inventory order."""
     facts = {host.name: looks[host.name].facts for host in cluster.hosts if host.name in looks}
     found = [
@@ -70,16 +70,16 @@ def preflight_findings(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> l
     found += check_uniqueness(cluster, facts)
     found += check_clocks(cluster, {name: Clock(looks[name].clock_offset, looks[name].clock_error) for name in facts})
     order = {name: number for number, name in enumerate(facts)}
-    return sorted(found, key=lambda finding: order[finding.host])
+    return sorted(found, key=lambda finding: order[finding.where])
 
 
 def require_preflight(cluster: Cluster, looks: Mapping[str, InitialFacts], emit: Sink) -> None:
     """Raise PreflightFailed with all blocking findings, if any. Emit the other findings as warnings."""
     found = preflight_findings(cluster, looks)
     for finding in found:
-        if not finding.fatal:
-            emit(Note(finding.problem.message, level="warning"))
-    problems = [finding.problem for finding in found if finding.fatal]
+        if finding.warning:
+            emit(Note(finding.text, level="warning"))
+    problems = [finding for finding in found if finding.fatal]
     if problems:
         raise PreflightFailed(
             "the hosts failed the preflight checks; nothing was changed",

@@ -4,9 +4,9 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.issue import CLOCK_SKEW
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 _SYNC_HINT = "on the host: run a time service (the package chrony), then `chronyc makestep`; see `timedatectl`"
 
@@ -22,7 +22,7 @@ class Clock:
     error: float = 0.0
 
 
-def check_clocks(cluster: Cluster, hosts: Mapping[str, Clock]) -> Iterator[PreflightFinding]:
+def check_clocks(cluster: Cluster, hosts: Mapping[str, Clock]) -> Iterator[Problem]:
     """Report hosts whose clock differs from the majority's, allowing for measurement error."""
     if not hosts:
         return
@@ -30,9 +30,9 @@ def check_clocks(cluster: Cluster, hosts: Mapping[str, Clock]) -> Iterator[Prefl
     majority = consensus(list(hosts.values()), allowed)
     for host, clock in hosts.items():
         if abs(clock.offset - majority.offset) - clock.error - majority.error > allowed:
-            yield PreflightFinding(
+            yield Problem.of(
                 host,
-                "clock",
+                "clock-skew",
                 f"its clock is {_describe(clock.offset - majority.offset)} the other hosts'; {allowed:g} s are allowed",
                 _SYNC_HINT,
             )
@@ -52,17 +52,17 @@ def consensus(clocks: list[Clock], allowed: float) -> Clock:
     return ordered[best[len(best) // 2]]
 
 
-def _local_skew(host: str, majority: Clock) -> Iterator[PreflightFinding]:
+def _local_skew(host: str, majority: Clock) -> Iterator[Problem]:
     """Compare the hosts with this machine, whose clock dates certificates: a host far behind would reject them."""
     too_early = -majority.offset - majority.error > CLOCK_SKEW.total_seconds()
     if abs(majority.offset) - majority.error > WARNING_OFFSET_SECONDS:
-        yield PreflightFinding(
+        yield Problem.of(
             host,
-            "clock",
+            "clock-local-skew",
             f"the hosts' clocks are {_describe(majority.offset)} this machine's"
             + (": certificates issued here would not be valid there yet" if too_early else ""),
             "set the clock of the machine that runs kbootstrap, or the hosts'",
-            fatal=too_early,
+            warning=not too_early,
         )
 
 

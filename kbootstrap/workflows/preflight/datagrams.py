@@ -4,14 +4,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import KbootstrapError, Problem
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.network.datagrams import UDP, VRRP, Datagrams
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import overlay_ports
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.peers import abbreviate
 
 GROUP_SIZE = 32
@@ -45,7 +44,7 @@ def required_traffic(cluster: Cluster) -> Iterator[Traffic]:
     yield Traffic("VRRP packets (IP protocol 112)", VRRP, 0, cluster.vip_hosts, hint)
 
 
-def lost_datagrams(cluster: Cluster, connections: Mapping[str, Connection]) -> Iterator[PreflightFinding]:
+def lost_datagrams(cluster: Cluster, connections: Mapping[str, Connection]) -> Iterator[Problem]:
     """Send VXLAN and VRRP test packets between the connected hosts, and report each host that misses some."""
     for traffic in required_traffic(cluster):
         missed_by_host: dict[str, list[str]] = {}
@@ -57,8 +56,8 @@ def lost_datagrams(cluster: Cluster, connections: Mapping[str, Connection]) -> I
                 missed_by_host.setdefault(host.name, []).extend(missed)
         for name, peers in missed_by_host.items():
             if peers:
-                yield PreflightFinding(
-                    name, "network", f"receives no {traffic.name} from {abbreviate(peers)}", traffic.hint
+                yield Problem.of(
+                    name, "network-blocked", f"receives no {traffic.name} from {abbreviate(peers)}", traffic.hint
                 )
 
 

@@ -9,13 +9,13 @@ from typing import Any
 from kbootstrap.components import disks
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.distros.catalogue import distro_of
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.disks import Placement
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 MB = 10**6
 
@@ -69,7 +69,7 @@ def disk_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return [*(DiskSpace(need.path) for need in requirements_of(cluster, host)), _BINARIES, _SCRIPTS, *placements]
 
 
-def check_disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Report file systems that are missing, full or read-only. Requirements on one file system are added up."""
     mounts: dict[str, list[tuple[SpaceRequirement, FileSystem]]] = defaultdict(list)
     for need in requirements_of(cluster, host):
@@ -87,22 +87,20 @@ def check_disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefligh
             yield from _check_new_disk(host, directory, disk, now)
 
 
-def _unavailable(host: Host, directory: disks.DataDirectory, now: Placement) -> PreflightFinding:
+def _unavailable(host: Host, directory: disks.DataDirectory, now: Placement) -> Problem:
     start = f"systemctl start {directory.unit}"
     if now.disk is None:
         message = f"{directory.path} is in the middle of a move to another disk"
-        return PreflightFinding(host.name, "disk", message, f"on the host, with that disk mounted: {start}")
-    return PreflightFinding(
+        return Problem.of(host.name, "disk-not-mounted", message, f"on the host, with that disk mounted: {start}")
+    return Problem.of(
         host.name,
-        "disk",
+        "disk-not-mounted",
         f"{directory.path} is not mounted from its disk {now.disk}",
         f"on the host: mount {now.disk}; {start}. If the disk is lost, see docs/how-to/disks.md",
     )
 
 
-def _check_new_disk(
-    host: Host, directory: disks.DataDirectory, disk: str, now: Placement
-) -> Iterator[PreflightFinding]:
+def _check_new_disk(host: Host, directory: disks.DataDirectory, disk: str, now: Placement) -> Iterator[Problem]:
     """Report why a disk cannot take a data directory."""
     key, target = f"host.disks.{directory.name}", directory.on(disk)
     if not now.file_system:
@@ -120,12 +118,14 @@ def _check_new_disk(
     else:
         if not now.mounts_at_boot and now.file_system != "zfs":  # ZFS mounts its datasets itself
             message = f"{disk} ({key}) is not in /etc/fstab, and {directory.daemon} does not start without it"
-            yield PreflightFinding(host.name, "disk", message, "add it, so that it is mounted at boot", fatal=False)
+            yield Problem.of(
+                host.name, "disk-not-in-fstab", message, "add it, so that it is mounted at boot", warning=True
+            )
         return
-    yield PreflightFinding(host.name, "disk", message, hint)
+    yield Problem.of(host.name, "disk-unusable", message, hint)
 
 
-def _noexec_mounts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def _noexec_mounts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Report noexec mounts. dpkg's directory, where it runs package scripts, matters only if packages are missing."""
     executables = {_BINARIES: "kbootstrap's binaries"}
     if distro_of(facts[Identity()]).takes_debs and missing_packages(cluster, host, facts):
@@ -133,39 +133,37 @@ def _noexec_mounts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefl
     for fact, what in executables.items():
         if facts[fact].no_exec:
             mount = facts[fact].mount
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "disk",
+                "disk-noexec",
                 f"{mount} is mounted noexec, and {what} ({fact.path}) are run from there",
                 f"on the host: mount -o remount,exec {mount}, and remove noexec from /etc/fstab",
             )
 
 
-def _check_mount(
-    host: Host, mount: str, wanted: Sequence[tuple[SpaceRequirement, FileSystem]]
-) -> Iterator[PreflightFinding]:
+def _check_mount(host: Host, mount: str, wanted: Sequence[tuple[SpaceRequirement, FileSystem]]) -> Iterator[Problem]:
     space = wanted[0][1]
     amounts = {str(need.path): need.bytes * (INSTALLED_SHARE if usage.occupied else 1) for need, usage in wanted}
     needed = sum(amounts.values())
     if space.read_only:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "disk",
+            "disk-read-only",
             f"{mount} is mounted read-only, and {', '.join(amounts)} must be written",
             f"check `dmesg` on {host.name} for disk errors, then: mount -o remount,rw {mount}",
         )
     elif space.free_bytes < needed:
         purposes = ", ".join(f"{path} {amount / MB:.0f} MB" for path, amount in amounts.items())
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "disk",
+            "disk-full",
             f"{mount} has {space.free_bytes / MB:.0f} MB free; {needed / MB:.0f} MB are needed ({purposes})",
             f"on the host: free up space (du -xh {mount} | sort -h | tail), or use a larger disk",
         )
     elif space.free_inodes is not None and space.free_inodes < MIN_INODES:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "disk",
+            "disk-inodes",
             f"{mount} has {space.free_inodes} free inodes; {MIN_INODES} are needed",
             f"on the host: find what holds many small files (du --inodes -x {mount} | sort -n | tail)",
         )

@@ -6,26 +6,26 @@ from collections.abc import Iterator
 from kbootstrap.components.host.distro import SELINUX_ENFORCES
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.distros.catalogue import DISTROS, distro_of
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.facts.system.services import EnabledUnits
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 ENFORCING = Succeeds(SELINUX_ENFORCES)
 CONFLICTS = EnabledUnits(tuple(unit for distro in DISTROS for unit in distro.conflicting_units))
 DISTRO_FACTS = (ENFORCING, CONFLICTS)
 
 
-def check_distro(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_distro(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Check the host's distribution and what is particular to it."""
     distro = distro_of(facts[Identity()])
     yield from _support(host, facts[Identity()])
     if distro.has_selinux and cluster.settings_for(host).host.selinux == "refuse" and facts[ENFORCING]:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "system",
+            "system-selinux",
             "SELinux is enforcing, or will be after the next boot; its policy confines nginx and keepalived",
             "set host: {selinux: permissive} (kbootstrap changes the mode), or {selinux: allow} with your own policy",
         )
@@ -33,25 +33,27 @@ def check_distro(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Preflig
         if unit in distro.conflicting_units:
             message = f"has {unit} enabled, which {distro.conflicting_units[unit]}"
             hint = f"on the host: systemctl disable {unit} and any timer of that name, then reboot"
-            yield PreflightFinding(host.name, "services", message, hint, fatal=False)
+            yield Problem.of(host.name, "services-distribution", message, hint, warning=True)
     for name in missing_packages(cluster, host, facts):
         if source := distro.third_party.get(name):
             message = f"needs the package {name}, which is in {source} and not in the distribution"
-            yield PreflightFinding(host.name, "system", message, f"enable {source} on the host", fatal=False)
+            yield Problem.of(host.name, "system-repository", message, f"enable {source} on the host", warning=True)
 
 
-def _support(host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
+def _support(host: Host, identity: HostIdentity) -> Iterator[Problem]:
     distro = distro_of(identity)
     os = f"{identity.os or 'an unknown system'} {identity.os_version}".strip()
     if distro.takes_debs and "apt-get" in identity.missing_tools:
         hint = f"kbootstrap supports {'; '.join(one.supported for one in DISTROS)}: install one of them"
-        yield PreflightFinding(host.name, "system", f"runs {os}, which has no apt", hint)
+        yield Problem.of(host.name, "system-unsupported", f"runs {os}, which has no apt", hint)
     elif identity.os not in distro.oldest or release_number(identity.os_version) < distro.oldest[identity.os]:
         hint = f"use {distro.supported}"
-        yield PreflightFinding(host.name, "system", f"runs {os}, which is not supported", hint, fatal=False)
+        yield Problem.of(host.name, "system-unsupported", f"runs {os}, which is not supported", hint, warning=True)
     elif distro.experimental:
         hint = "kbootstrap is tested only with a stand-in for it: run `kbootstrap verify` after `up` and after a reboot"
-        yield PreflightFinding(host.name, "system", f"runs {os}, whose support is experimental", hint, fatal=False)
+        yield Problem.of(
+            host.name, "system-experimental", f"runs {os}, whose support is experimental", hint, warning=True
+        )
 
 
 def release_number(version: str) -> tuple[int, ...]:

@@ -5,6 +5,7 @@ from ipaddress import IPv4Network, collapse_addresses
 from typing import Any
 
 from kbootstrap.components.node.other_networks import BRIDGE
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network import firewalld
 from kbootstrap.facts.network.firewall import Firewall, Packet
@@ -15,7 +16,6 @@ from kbootstrap.model.reference.openings import host_openings, manages_firewall
 from kbootstrap.model.reference.ports import IP_PROTOCOLS, declared_ports
 from kbootstrap.steps.firewall import FACTS, RECORD, OpenPorts
 from kbootstrap.steps.firewalld import needs_reload
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 
 _KEY = "host: {firewall: manage}"
@@ -32,20 +32,20 @@ def firewall_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return (Ufw(), firewalld.ZONES, firewalld.POLICIES, firewalld.FirewalldFiles(), RECORD, IS_MANAGED, *managed)
 
 
-def check_firewalls(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_firewalls(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Report the user's rules that block the cluster's traffic, and what keeps `up` from managing a firewall."""
     if facts[firewalld.ZONES] == {}:
         hint = "on the host: firewall-cmd --state; journalctl -u firewalld"
-        yield PreflightFinding(host.name, "services", "firewalld is running, but does not list its zones", hint)
+        yield Problem.of(host.name, "services-firewalld", "firewalld is running, but does not list its zones", hint)
         return
     strict = facts[firewalld.FirewalldFiles()].options.get("StrictForwardPorts", "no")
     if host.is_node and strict.lower() in ("yes", "true"):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-firewalld",
             "firewalld has StrictForwardPorts, which rejects all traffic to Services",
             "on the host: set StrictForwardPorts=no in /etc/firewalld/firewalld.conf, then firewall-cmd --reload",
-            fatal=not facts[IS_MANAGED],
+            warning=facts[IS_MANAGED],
         )
     active = _active_firewalls(cluster, host, facts)
     check = _check_managed if manages_firewall(cluster, host) else _check_unmanaged
@@ -65,9 +65,7 @@ def _active_firewalls(cluster: Cluster, host: Host, facts: Facts) -> dict[str, F
     return {name: rules for name, rules in (("ufw", facts[Ufw()]), ("firewalld", zones)) if rules is not None}
 
 
-def _check_unmanaged(
-    cluster: Cluster, host: Host, facts: Facts, active: dict[str, Firewall]
-) -> Iterator[PreflightFinding]:
+def _check_unmanaged(cluster: Cluster, host: Host, facts: Facts, active: dict[str, Firewall]) -> Iterator[Problem]:
     """A host that is already in a cluster only gets a warning, because the traffic may be allowed by other means;
     unless those are kbootstrap's rules, which `up` would now remove."""
     for name, rules in active.items():
@@ -78,60 +76,58 @@ def _check_unmanaged(
         listed = " ".join(str(source).removesuffix("/32") for source in sources)
         had_key = facts[RECORD].exists
         blocks = "would, without kbootstrap's rules, block" if had_key else "blocks"
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-firewall-blocks",
             f"its firewall ({name}) {blocks} traffic that the cluster needs: {what}",
             f"{'keep' if had_key else 'set'} {_KEY}, or on the host: for from in {listed}; do {_ALLOW[name]}; done",
-            fatal=had_key or not facts[IS_MANAGED],
+            warning=facts[IS_MANAGED] and not had_key,
         )
 
 
-def _check_managed(
-    cluster: Cluster, host: Host, facts: Facts, active: dict[str, Firewall]
-) -> Iterator[PreflightFinding]:
+def _check_managed(cluster: Cluster, host: Host, facts: Facts, active: dict[str, Firewall]) -> Iterator[Problem]:
     if not active:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-no-firewall",
             f"has {_KEY}, but neither ufw nor firewalld is active: nothing is filtered",
             "install one of them, run `kbootstrap up`, allow SSH in it, and then enable it",
-            fatal=False,
+            warning=True,
         )
     for name, rules in active.items():
         if what := _describe_blocked(cluster, host, rules.denies):
             listing = "ufw status numbered" if name == "ufw" else "firewall-cmd --list-all-zones"
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "services",
+                "services-firewall-blocks",
                 f"a rule in its firewall ({name}) denies traffic that the cluster needs: {what}",
                 f"your rules come before kbootstrap's: delete that rule, or narrow it; on the host: {listing}",
-                fatal=not facts[IS_MANAGED],
+                warning=facts[IS_MANAGED],
             )
     pods = cluster.settings.network.pods
     if host.is_node and firewalld.skips_policies(facts, BRIDGE, pods):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-firewalld",
             "firewalld 2 forwards pod traffic only if the pod CIDR is in a zone, and kbootstrap changes no zone",
             f"on the host: for from in {pods}; do {_ALLOW['firewalld']}; done",
         )
     if needs_reload(facts) and (unsaved := firewalld.unsaved_objects(facts)):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-firewalld",
             f"firewalld must be reloaded once, but runtime and permanent settings differ in: {', '.join(unsaved)}",
             "on the host: firewall-cmd --runtime-to-permanent keeps the first, firewall-cmd --reload the second",
         )
     client = facts[Identity()].ssh_client
     is_entry = host == (cluster.vip_hosts or cluster.control_planes)[0]
     if active and is_entry and cluster.settings_for(host).host.firewall_clients is None:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-api-closed",
             "kbootstrap opens the API to the cluster alone, not to kubectl elsewhere or an external load balancer",
             f"list those in host: {{firewall_clients: [{client or 'ADDRESS'}/32]}}; an empty list ends this warning",
-            fatal=False,
+            warning=True,
         )
 
 

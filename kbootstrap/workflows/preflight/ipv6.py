@@ -4,11 +4,11 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from kbootstrap.components.endpoint.keepalived import interface_in_subnet
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.model.cluster import Cluster, Host, holds_vip
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 HAS_DEFAULT_ROUTE = Succeeds("ip -6 route show default | grep -q .")
 
@@ -25,19 +25,19 @@ def ipv6_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return (HAS_DEFAULT_ROUTE, KEEPS_DEFAULT_ROUTE) if host.is_node and cluster.settings.network.is_dual_stack else ()
 
 
-def check_ipv6(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_ipv6(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Check that the host has its IPv6 address, can hold the IPv6 VIPs, and keeps its default route as a router."""
     if host.address6 is None:
         return
     for message, hint in _address_problems(cluster, host, facts[Identity()]):
-        yield PreflightFinding(host.name, "network", message, hint)
+        yield Problem.of(host.name, "network-ipv6-address", message, hint)
     if not facts.get(HAS_DEFAULT_ROUTE, True):
         message = "has no IPv6 default route: it cannot reach IPv6 Services, and its pods no outside IPv6 address"
-        yield PreflightFinding(host.name, "network", message, "add one to its network configuration", fatal=False)
+        yield Problem.of(host.name, "network-ipv6-route", message, "add one to its network configuration", warning=True)
     if not facts.get(KEEPS_DEFAULT_ROUTE, True):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "network",
+            "network-ipv6-route",
             "would lose its IPv6 default route, which comes from router advertisements, when it forwards pod traffic",
             f"on the host: for link in $({_ADVERTISED}); do echo net/ipv6/conf/$link/accept_ra=2; done"
             " >/etc/sysctl.d/50-accept-ra.conf; sysctl --system (with ifupdown, also set `accept_ra 2` there)",

@@ -8,13 +8,13 @@ from typing import Any
 
 from kbootstrap.components.host import apparmor
 from kbootstrap.components.host.system import KUBELET_SYSCTLS
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.sysctls import proc_path
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 
 KUBELET_PARAMETERS = {**KUBELET_SYSCTLS, "kernel.keys.root_maxkeys": "1000000", "kernel.keys.root_maxbytes": "25000000"}
@@ -49,21 +49,21 @@ def kernel_facts(host: Host) -> Sequence[Fact[Any]]:
     return (READS_KERNEL_LOG, IN_INITIAL_USER_NAMESPACE, SETS_CONNTRACK_MAX, HAS_PLAIN_LABELS, *parameters, IS_MANAGED)
 
 
-def check_kernel(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_kernel(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Check a node's access to its kernel. A host that is already in the cluster only gets warnings."""
     if not host.is_node:
         return
     for message, hint in _denied(cluster, host, facts):
-        yield PreflightFinding(host.name, "system", message, hint, fatal=not facts[IS_MANAGED])
+        yield Problem.of(host.name, "system-container", message, hint, warning=facts[IS_MANAGED])
     if not facts[HAS_PLAIN_LABELS] and cluster.settings_for(host).host.sysctls.get(STACKING) != "0":
         yield from _stacked_labels(cluster, host)
     if not facts.get(apparmor.IS_COMPLETE, True) and not apparmor.installs_apparmor(cluster, facts):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "system",
+            "system-apparmor",
             "has AppArmor but no apparmor_parser: pods run unconfined, and those that name a profile do not start",
             f"on the host: install the package {apparmor.PACKAGE}, then restart containerd if it is running",
-            fatal=False,
+            warning=True,
         )
 
 
@@ -99,15 +99,15 @@ def _has_user_namespace_gate(cluster: Cluster, host: Host) -> bool:
     return bool(gates.get(USER_NAMESPACE_GATE, default)) if isinstance(gates, dict) else default
 
 
-def _stacked_labels(cluster: Cluster, host: Host) -> Iterator[PreflightFinding]:
+def _stacked_labels(cluster: Cluster, host: Host) -> Iterator[Problem]:
     containerd = release_of(cluster).versions["containerd"]
     if Version.parse(containerd) < FIRST_CONTAINERD_WITH_STACKING:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "system",
+            "system-apparmor",
             f"stacks AppArmor labels: with containerd {containerd}, the processes of `kubectl exec` and of exec probes"
             " cannot signal each other",
             f"set artifacts: {{versions: {{containerd: {FIRST_CONTAINERD_WITH_STACKING}}}}}; a node that has run pods"
             " keeps the old profile until it reboots",
-            fatal=False,
+            warning=True,
         )

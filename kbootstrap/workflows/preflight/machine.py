@@ -5,6 +5,7 @@ from typing import Any
 
 from kbootstrap.components.host.system import modules
 from kbootstrap.distros.catalogue import distro_of
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
@@ -12,7 +13,6 @@ from kbootstrap.facts.system.swap import SERVICES, SwapAtBoot
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy
 from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.workflows.preflight.distro import release_number
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IN_CONTAINER, IS_MANAGED
 
 FIRST_UBUNTU_WITH_EDGE = (24, 4)
@@ -66,7 +66,7 @@ def machine_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return [*(_module_guard(name) for name in modules(cluster, host)), SwapAtBoot(), IS_MANAGED, IN_CONTAINER]
 
 
-def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Check the host's operating system, kernel, cgroup version and resources."""
     identity = facts[Identity()]
     yield from _system(host, identity)
@@ -77,9 +77,9 @@ def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
     yield from _resources(cluster, host, identity)
     swap = cluster.settings_for(host).host.swap
     if facts[IN_CONTAINER] and identity.swap_bytes and (swap == "disable" or (swap == "refuse" and host.is_node)):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "resources",
+            "resources-swap",
             f"is a container, and the machine that runs it has swap enabled ({identity.swap_bytes / 1e6:.0f} MB)",
             "set host: {swap: allow}",
         )
@@ -87,31 +87,33 @@ def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
         yield from _swap(host, identity, facts)
 
 
-def _system(host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
+def _system(host: Host, identity: HostIdentity) -> Iterator[Problem]:
     missing = set(identity.missing_tools)
     if not identity.has_systemd or "systemctl" in missing:
-        yield PreflightFinding(host.name, "system", "systemd is not running", "boot it with systemd as its init system")
+        yield Problem.of(
+            host.name, "system-no-systemd", "systemd is not running", "boot it with systemd as its init system"
+        )
     lacking = sorted(missing - {"apt-get", "systemctl"})
     if lacking:
         hint = distro_of(identity).install_hint(*(TOOL_PACKAGES.get(tool, tool) for tool in lacking))
-        yield PreflightFinding(host.name, "system", f"lacks {', '.join(lacking)}", hint)
+        yield Problem.of(host.name, "system-missing-tools", f"lacks {', '.join(lacking)}", hint)
 
 
-def _edge(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
+def _edge(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Problem]:
     if (
         has_application_proxy(cluster, host)
         and identity.os == "ubuntu"
         and release_number(identity.os_version) < FIRST_UBUNTU_WITH_EDGE
     ):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "system",
+            "system-old-nginx",
             f"Nginx on Ubuntu {identity.os_version} cannot reject a name that has no certificate (before 1.19.4)",
             "use Debian 12 or Ubuntu 24.04 on the load balancers",
         )
 
 
-def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
+def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Problem]:
     nftables = host.is_node and cluster.settings.has_kube_proxy and cluster.settings.kube_proxy.mode == "nftables"
     cilium = host.is_node and cluster.settings.network.cni == CILIUM
     oldest, reason = (OLDEST_CILIUM_KERNEL, ", which Cilium needs") if cilium else (OLDEST_KERNEL, "")
@@ -121,9 +123,9 @@ def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Pr
     if release_number(identity.kernel) >= oldest:
         return
     wanted = ".".join(str(number) for number in oldest)
-    yield PreflightFinding(
+    yield Problem.of(
         host.name,
-        "system",
+        "system-old-kernel",
         f"its kernel is {identity.kernel}, older than {wanted}{reason}",
         f"install kernel {wanted} or later and reboot{other}",
     )
@@ -136,88 +138,90 @@ def _module_guard(name: str) -> Succeeds:
     return Succeeds(f"{loaded} || [ -d /sys/module/{name} ] || modprobe --dry-run --quiet {name}")
 
 
-def _missing_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def _missing_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     missing = [name for name in modules(cluster, host) if not facts[_module_guard(name)]]
     if _BRIDGE_FILTER in missing and facts[IN_CONTAINER]:
         missing.remove(_BRIDGE_FILTER)
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "system",
+            "system-kernel-module",
             f"is a container, and {_BRIDGE_FILTER} is not loaded: Services fail between the pods of one node",
             f"on the machine that runs the container: modprobe {_BRIDGE_FILTER}, and list it in /etc/modules",
-            fatal=not facts[IS_MANAGED],
+            warning=facts[IS_MANAGED],
         )
     if missing and distro_of(facts[Identity()]).install_modules_script():
         hint = "`up` installs the package with the running kernel's extra modules"
-        yield PreflightFinding(host.name, "system", f"its kernel has no {', '.join(missing)} yet", hint, fatal=False)
+        yield Problem.of(
+            host.name, "system-kernel-module", f"its kernel has no {', '.join(missing)} yet", hint, warning=True
+        )
     else:
         for name in missing:
             without = {"ip_vs": _WITHOUT_LVS if host.is_load_balancer else _WITHOUT_IPVS, "ipip": _WITHOUT_TUNNEL}
             other = next((hint for prefix, hint in without.items() if name.startswith(prefix)), "")
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "system",
+                "system-kernel-module",
                 f"its kernel has no {name}, neither built in nor as a module",
                 f"install the distribution's full kernel package{other}",
             )
 
 
-def _cgroup(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
+def _cgroup(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Problem]:
     allowed = cluster.settings_for(host).kubelet.config.get("failCgroupV1") is False
     if allowed or not host.is_node or identity.cgroup_version != 1:
         return
     version = cluster.kubernetes
-    yield PreflightFinding(
+    yield Problem.of(
         host.name,
-        "system",
+        "system-cgroup",
         f"runs cgroup v1, which kubelet {version} does not support",
         "boot it with systemd.unified_cgroup_hierarchy=1, or set kubelet: {config: {failCgroupV1: false}}",
-        fatal=(version.major, version.minor) >= FIRST_WITHOUT_CGROUP_V1,
+        warning=(version.major, version.minor) < FIRST_WITHOUT_CGROUP_V1,
     )
 
 
-def _resources(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[PreflightFinding]:
+def _resources(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Problem]:
     memory = f"has {identity.memory_bytes / 1e6:.0f} MB of memory"
     minimum = MIN_BALANCER_MEMORY if host.is_load_balancer else MIN_MEMORY
     if identity.memory_bytes < minimum:
-        yield PreflightFinding(
-            host.name, "resources", f"{memory}; the minimum is {minimum / 1e6:.0f} MB", "give it more memory"
+        yield Problem.of(
+            host.name, "resources-memory", f"{memory}; the minimum is {minimum / 1e6:.0f} MB", "give it more memory"
         )
     elif host.is_control_plane and identity.memory_bytes < RECOMMENDED_MEMORY:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "resources",
+            "resources-memory",
             f"{memory}; a control-plane host should have {RECOMMENDED_MEMORY / 1e6:.0f} MB",
             "give it more memory, or expect it to run short under load",
-            fatal=False,
+            warning=True,
         )
     if host.is_control_plane and identity.cpus < RECOMMENDED_CPUS:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "resources",
+            "resources-cpu",
             f"has {identity.cpus} CPU; a control-plane host should have {RECOMMENDED_CPUS}",
             "give it another CPU",
-            fatal=False,
+            warning=True,
         )
 
 
-def _swap(host: Host, identity: HostIdentity, facts: Facts) -> Iterator[PreflightFinding]:
+def _swap(host: Host, identity: HostIdentity, facts: Facts) -> Iterator[Problem]:
     """Check for swap. A running kubelet survives swap being enabled, but cannot restart."""
     sources = facts[SwapAtBoot()]
     if identity.swap_bytes:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "resources",
+            "resources-swap",
             f"has swap enabled ({identity.swap_bytes / 1e6:.0f} MB), which kubelet rejects",
             "on the host: swapoff -a, and remove swap from /etc/fstab; or set host: {swap: disable}"
             " (kbootstrap turns it off) or {swap: allow}",
         )
     elif sources:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "resources",
+            "resources-swap",
             f"will enable swap at the next boot ({', '.join(sources)}), and kubelet would then fail to start",
             "set host: {swap: disable} (kbootstrap keeps it off) or {swap: allow}; or on the host: "
             f"systemctl mask swap.target {' '.join(source for source in sources if source in SERVICES)}".strip(),
-            fatal=not facts[IS_MANAGED],
+            warning=facts[IS_MANAGED],
         )

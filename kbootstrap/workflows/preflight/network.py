@@ -8,13 +8,13 @@ from typing import Any
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node.flannel import LINK
 from kbootstrap.components.node.other_networks import BRIDGE
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.neighbours import Neighbour
 from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
 from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 
 _OWN_LINKS = (BRIDGE, LINK)
@@ -35,16 +35,16 @@ def _neighbor_fact(vip: IPv4Address) -> Neighbour:
     return Neighbour(vip, unless=_KEEPALIVED_STAMP)
 
 
-def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Check that the host has its address, and an interface in the subnet of each VIP that it may hold."""
     identity = facts[Identity()]
     if host.is_node:
         yield from _shadowed_routes(cluster, host, identity, new=not facts[IS_MANAGED])
     own = identity.interface_of(host.address)
     if own is None:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "network",
+            "network-address",
             f"has no interface with its address {host.address}; it has {_addresses(identity)}",
             f"set `address` to the address that the other hosts use for it, and `ssh_address` to its SSH address if"
             f" that differs: {host.name}: {{address: …, ssh_address: …}}",
@@ -53,9 +53,9 @@ def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
     named = cluster.settings.keepalived.interface
     chosen = next((interface for interface in identity.interfaces if interface.name == named), None)
     if named and chosen is None and host in cluster.vip_hosts:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "network",
+            "network-vip-interface",
             f"has no interface {named} for the VIP; it has {_addresses(identity)}",
             "remove `keepalived.interface`: by default, each host uses its interface in the VIP's subnet",
         )
@@ -65,13 +65,13 @@ def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefli
         interface = chosen or suitable or own
         if not any(vip in address.network for address in interface.addresses):
             subnets = ", ".join(str(address.network) for address in interface.addresses) or "no address"
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "network",
+                "network-vip-interface",
                 f"the VIP {vip} is outside the subnet of {interface.name} ({subnets}), which would hold it",
                 _subnet_hint(cluster, interface, suitable),
                 # Earlier releases accepted any interface for a VIP in the subnet of the host's address.
-                fatal=not (facts[IS_MANAGED] and suitable == own),
+                warning=facts[IS_MANAGED] and suitable == own,
             )
 
 
@@ -94,7 +94,7 @@ def _without_vip(cluster: Cluster) -> str:
     )
 
 
-def _shadowed_routes(cluster: Cluster, host: Host, identity: HostIdentity, *, new: bool) -> Iterator[PreflightFinding]:
+def _shadowed_routes(cluster: Cluster, host: Host, identity: HostIdentity, *, new: bool) -> Iterator[Problem]:
     """Report routes of the host that the pod or Service CIDR would shadow."""
     settings = cluster.settings.network
     # With host-gw, routes to pods look like any other.
@@ -106,13 +106,13 @@ def _shadowed_routes(cluster: Cluster, host: Host, identity: HostIdentity, *, ne
             route for route in identity.routes if route.network.subnet_of(wanted) and route.interface not in _OWN_LINKS
         ]
         if shadowed:
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "network",
+                "network-cidr-overlap",
                 f"will no longer reach {', '.join(f'{route.network} ({route.interface})' for route in shadowed)}:"
                 f" that is inside the {key} CIDR {wanted}",
                 f"choose another CIDR before {'creating the cluster' if new else 'nodes move'}: network: {{{key}: …}}",
-                fatal=False,
+                warning=True,
             )
 
 
@@ -126,7 +126,7 @@ def _addresses(identity: HostIdentity) -> str:
     return ", ".join(found) or "none"
 
 
-def check_uniqueness(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[PreflightFinding]:
+def check_uniqueness(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[Problem]:
     """Check that every VIP is free or held by the cluster, and that machine IDs and hostnames are unique."""
     identities = {name: seen[Identity()] for name, seen in facts.items()}
     yield from _foreign_vip(cluster, facts, identities)
@@ -146,7 +146,7 @@ def check_uniqueness(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[P
 
 def _foreign_vip(
     cluster: Cluster, facts: Mapping[str, Facts], identities: Mapping[str, HostIdentity]
-) -> Iterator[PreflightFinding]:
+) -> Iterator[Problem]:
     """Report a VIP that another machine holds. Skipped if any host that may hold it was not read."""
     if any(host.name not in facts for host in cluster.vip_hosts):
         return
@@ -156,17 +156,19 @@ def _foreign_vip(
     for host, vip in product(cluster.vip_hosts, free):
         mac = facts[host.name][_neighbor_fact(vip)]
         if mac is not None and mac not in ours:
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "network",
+                "network-vip-taken",
                 f"another machine ({mac}) responds for the VIP {vip}",
                 "choose a free address as the VIP, or remove it from that machine; a network that responds for every"
                 f" address (Azure) cannot carry a VIP: {_without_vip(cluster)}",
             )
 
 
-def _duplicates(values: Mapping[str, str], what: str, remedy: str, *, stops: bool) -> Iterator[PreflightFinding]:
+def _duplicates(values: Mapping[str, str], what: str, remedy: str, *, stops: bool) -> Iterator[Problem]:
     for value, names in grouped(values, values.__getitem__).items():
         for name in names if len(names) > 1 and value else ():
             others = ", ".join(other for other in names if other != name)
-            yield PreflightFinding(name, "network", f"has the same {what} ({value}) as {others}", remedy, stops)
+            yield Problem.of(
+                name, "network-duplicate", f"has the same {what} ({value}) as {others}", remedy, warning=not stops
+            )

@@ -9,6 +9,7 @@ from typing import Any
 
 from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.reachability import MtuProbe, PeerPort, PeerPorts
 from kbootstrap.facts.network.vrrp import VrrpAdverts
@@ -17,7 +18,6 @@ from kbootstrap.facts.system.latency import SyncLatency
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference import ports
 from kbootstrap.model.reference.openings import manages_firewall
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 PINGED_PEERS = 3
 """The number of hosts that the MTU is tested against: the next ones in the inventory."""
@@ -41,7 +41,7 @@ def peer_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return [*found, *_name_guards(cluster, host).values()]
 
 
-def check_peers(cluster: Cluster, host: Host, facts: Facts, closed: Collection[str] = ()) -> Iterator[PreflightFinding]:
+def check_peers(cluster: Cluster, host: Host, facts: Facts, closed: Collection[str] = ()) -> Iterator[Problem]:
     """Report connectivity problems, conflicting VRRP routers and slow disks. `up` is yet to open the `closed` hosts."""
     yield from _connectivity(cluster, host, facts, closed)
     yield from _vrrp_conflicts(cluster, host, facts)
@@ -70,34 +70,34 @@ def _pinged(cluster: Cluster, host: Host) -> tuple[IPv4Address, ...]:
     return tuple(peer.address for peer in cluster.peers(host)[:PINGED_PEERS])
 
 
-def _connectivity(cluster: Cluster, host: Host, facts: Facts, closed: Collection[str]) -> Iterator[PreflightFinding]:
+def _connectivity(cluster: Cluster, host: Host, facts: Facts, closed: Collection[str]) -> Iterator[Problem]:
     """Report blocked ports, MTU mismatches and host names that do not resolve."""
     names = {peer.address: peer.name for peer in cluster.peers(host)}
     states = {peer: state for peer, state in facts[_ports(cluster, host)].items() if names[peer.address] not in closed}
     blocked = [f"{names[peer.address]}:{peer.port}" for peer, state in states.items() if state == "blocked"]
     if blocked:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "network",
+            "network-blocked",
             f"gets no response from {abbreviate(blocked)}",
             "check that the host is up and that no firewall or security group drops packets between the two",
         )
     for address, packet in facts[MtuProbe(_pinged(cluster, host))].items():
         if packet.small and not packet.large:
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "network",
+                "network-mtu",
                 f"small packets reach {names[address]}, but packets of the interface's full size (MTU) do not",
                 "set the same MTU on all hosts' interfaces, no larger than the network between them supports",
             )
     unknown = [name for name, guard in _name_guards(cluster, host).items() if not facts[guard]]
     if unknown:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "network",
+            "network-unresolved",
             f"cannot resolve {', '.join(unknown)}",
             "add the hosts to your DNS, or set host: {manage_hosts_file: true}",
-            fatal=False,
+            warning=True,
         )
 
 
@@ -112,7 +112,7 @@ def _name_guards(cluster: Cluster, host: Host) -> dict[str, Succeeds]:
     return {peer.name: Succeeds(f"getent ahostsv4 {peer.name}") for peer in (*cluster.control_planes, host)}
 
 
-def _vrrp_conflicts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def _vrrp_conflicts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     if host not in cluster.vip_hosts:
         return
     own = {member.address for member in cluster.hosts}
@@ -121,24 +121,24 @@ def _vrrp_conflicts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Pref
     free = next((number for number in range(1, 256) if number not in used), "NUMBER")
     for vip, number in zip(cluster.vips, cluster.router_ids, strict=True):
         for source in sorted({advert.source for advert in foreign if advert.router_id == number}):
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "network",
+                "network-router-id",
                 f"another machine ({source}) uses the VRRP router id {number}, which the VIP {vip} would use",
                 f"set router_id: {free}, under keepalived or the VIP's entry in load_balancer.instances",
             )
 
 
-def _slow_disk(host: Host, latencies: tuple[float, ...]) -> Iterator[PreflightFinding]:
+def _slow_disk(host: Host, latencies: tuple[float, ...]) -> Iterator[Problem]:
     if not latencies:
         return
     slow = latencies[int(len(latencies) * SYNC_PERCENTILE)]
     if slow > MAX_SYNC_SECONDS:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "disk",
+            "disk-slow",
             f"a synced write on etcd's data disk takes up to {slow * 1000:.1f} ms;"
             f" etcd recommends {MAX_SYNC_SECONDS * 1000:.0f} ms",
             "name a faster disk (SSD or NVMe, no network file system) at host.disks.etcd, or expect leader changes",
-            fatal=False,
+            warning=True,
         )

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from kbootstrap.errors import KbootstrapError, PkiUnusable
+from kbootstrap.errors import KbootstrapError, PkiUnusable, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki
@@ -18,7 +18,6 @@ from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
 from kbootstrap.workflows.preflight.checks import preflight_facts, preflight_findings
 from kbootstrap.workflows.preflight.datagrams import lost_datagrams
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.firewalls import is_yet_to_open
 from kbootstrap.workflows.preflight.peers import check_peers, peer_facts
 
@@ -32,7 +31,7 @@ class HostReport:
 
     host: str
     identity: HostIdentity | None
-    findings: tuple[PreflightFinding, ...]
+    findings: tuple[Problem, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +48,7 @@ class PreflightReport:
 
     @property
     def warnings(self) -> int:
-        return sum(not finding.fatal for host in self.hosts for finding in host.findings)
+        return sum(finding.warning for host in self.hosts for finding in host.findings)
 
 
 def run_preflight(cluster: Cluster, emit: Sink) -> PreflightReport:
@@ -79,7 +78,7 @@ def _yet_to_open(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> set[str
     return {name for name, look in looks.items() if is_yet_to_open(cluster, cluster.host(name), look.facts)}
 
 
-def unusable_keys(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[PreflightFinding]:
+def unusable_keys(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[Problem]:
     """Report unusable CAs and keys, e.g. of a leftover cluster that lost them. Skipped unless all hosts were read."""
     if len(looks) < len(cluster.hosts):
         return []
@@ -88,9 +87,9 @@ def unusable_keys(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[P
     except PkiUnusable as error:
         name = cluster.control_planes[0].name
         if error.hint:
-            return [PreflightFinding(name, "services", error.message, error.hint)]
+            return [Problem.of(name, "services-keys", error.message, error.hint)]
         return [
-            PreflightFinding(name, "services", f"{item.file}: {item.message}", item.hint or "")
+            Problem.of(name, "services-keys", f"{item.file}: {item.message}", item.hint or "")
             for item in error.problems
         ]
     return []
@@ -100,7 +99,7 @@ def host_reports(
     cluster: Cluster,
     looks: Mapping[str, InitialFacts],
     failures: Mapping[str, KbootstrapError],
-    more: Sequence[PreflightFinding] = (),
+    more: Sequence[Problem] = (),
 ) -> tuple[HostReport, ...]:
     """Return each host with its findings, including `more`. `failures` are the hosts that could not be read."""
     found = [*preflight_findings(cluster, looks), *unusable_keys(cluster, looks), *more]
@@ -110,8 +109,8 @@ def host_reports(
     for name, failure in failures.items():
         output = "; ".join((failure.output or "").split("\n")[-SHOWN_LINES:])
         message = f"{failure.message}: {output}" if output else failure.message
-        found.append(PreflightFinding(name, "access", message, failure.hint or "log in manually, then try again"))
-    by_host = grouped(found, lambda finding: finding.host)
+        found.append(Problem.of(name, "access-failed", message, failure.hint or "log in manually, then try again"))
+    by_host = grouped(found, lambda finding: finding.where)
     return tuple(
         HostReport(
             host.name,

@@ -4,12 +4,12 @@ from collections.abc import Iterator
 
 from kbootstrap.components.node.containerd import PATH
 from kbootstrap.components.node.drop_ins import DropIns
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.runtimes import Runtime
 from kbootstrap.steps.step import quote
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 
 def runtime_facts(cluster: Cluster, host: Host) -> list[Succeeds]:
@@ -17,17 +17,17 @@ def runtime_facts(cluster: Cluster, host: Host) -> list[Succeeds]:
     return [*map(_is_installed, _runtimes(cluster, host).values())]
 
 
-def check_runtimes(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_runtimes(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Report runtimes that are not installed, and drop-ins that would keep containerd from starting."""
     for name, runtime in _runtimes(cluster, host).items():
         if not facts[_is_installed(runtime)]:
             message = f"the runtime {name} needs {runtime.executable}, which is missing or not executable"
             hint = "install it on the host, or list the runtime only in a group of the hosts that have it"
-            yield PreflightFinding(host.name, "services", message, hint)
+            yield Problem.of(host.name, "services-runtime", message, hint)
     for path, error in facts.get(DropIns(), {}).items():
         if error:
             message = f"containerd would not start with {path}, which is not valid TOML: {error}"
-            yield PreflightFinding(host.name, "services", message, "on the host: correct or remove that file")
+            yield Problem.of(host.name, "services-runtime", message, "on the host: correct or remove that file")
 
 
 def _runtimes(cluster: Cluster, host: Host) -> dict[str, Runtime]:

@@ -6,6 +6,7 @@ from pathlib import PurePosixPath
 from kbootstrap.components.footprint import ALL_UNITS, expected_units
 from kbootstrap.components.host.packages import disable_package_unit
 from kbootstrap.distros.catalogue import distro_of
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.network.ports import PODS, Listener, Listeners
 from kbootstrap.facts.system.command import Succeeds
@@ -15,7 +16,6 @@ from kbootstrap.facts.system.services import EnabledUnits, RunningServices
 from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy
 from kbootstrap.model.reference.ports import listening_ports
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 
 OTHER_DISTRIBUTIONS = (
     "k3s.service",
@@ -58,33 +58,33 @@ SOFTWARE_FACTS = (
 )
 
 
-def check_software(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def check_software(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Report conflicting software and a missing time service."""
     if facts[IS_FOREIGN]:  # the other findings would advise stopping that cluster
         hint = (
             "to keep that cluster: `kbootstrap inventory discover HOST`, or `kbootstrap adopt` if that has begun;"
             " to delete it, reset the host with its tool"
         )
-        yield PreflightFinding(host.name, "services", "belongs to a cluster of kubeadm or kubespray", hint)
+        yield Problem.of(host.name, "services-other-kubernetes", "belongs to a cluster of kubeadm or kubespray", hint)
         return
     yield from _taken_ports(cluster, host, facts)
     yield from _other_installations(cluster, host, facts)
     if (
         host.is_node and not facts[IS_MANAGED] and facts[CONTAINERD_DATA].occupied
     ):  # our containerd would adopt this data
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-other-runtime",
             f"has images and containers of another containerd in {CONTAINERD_DATA.path}",
             f"on the host, if they are not needed: rm -rf {CONTAINERD_DATA.path}/*",
-            fatal=False,
+            warning=True,
         )
     if not (facts[IN_CONTAINER] or any(service.unit in TIME_SERVICES for service in facts[RUNNING])):
         hint = f"{distro_of(facts[Identity()]).install_hint('chrony')} (or systemd-timesyncd)"
-        yield PreflightFinding(host.name, "clock", "runs no time service", hint, fatal=False)
+        yield Problem.of(host.name, "clock-no-service", "runs no time service", hint, warning=True)
 
 
-def _taken_ports(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def _taken_ports(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     ours = {*ALL_UNITS, *([PODS] if facts[IS_MANAGED] else []), *([] if facts[NGINX_IN_USE] else [NGINX])}
     for port in listening_ports(cluster, host):
         holders = {
@@ -97,9 +97,9 @@ def _taken_ports(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Preflig
             holder = f"{process or 'an unknown process'} (pid {pid}{f', {unit}' if unit else ''})"
             is_service = unit.endswith(".service") and not unit.startswith("ssh")  # a login session is not a service
             stop = f"systemctl disable --now {unit}" if is_service else f"stop it (kill {pid})"
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "services",
+                "services-port-taken",
                 f"{port.protocol} port {port.number}, needed for {port.purpose}, is in use by {holder}",
                 f"on the host: {stop}, or move it to another port",
             )
@@ -110,13 +110,13 @@ def _is_kernel(listener: Listener) -> bool:
     return listener.pid == 0 and listener.protocol == "udp"
 
 
-def _other_installations(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def _other_installations(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     running = facts[RUNNING]
     foreign = {service.unit for service in running if not service.managed}
     if facts[STATIC_PODS] and not facts[IS_MANAGED]:
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-other-kubernetes",
             "has a control plane's static pods in /etc/kubernetes/manifests: another Kubernetes, such as kubeadm's",
             "on the host: kubeadm reset, or use another host",
         )
@@ -126,24 +126,24 @@ def _other_installations(cluster: Cluster, host: Host, facts: Facts) -> Iterator
         others |= {KEEPALIVED} if host in cluster.vip_hosts else set()
         at_boot = facts[AT_BOOT]
         for unit in sorted(others.intersection(at_boot) - foreign):
-            yield PreflightFinding(
+            yield Problem.of(
                 host.name,
-                "services",
+                "services-conflicting-unit",
                 f"{unit} is stopped, but would start at the next boot",
                 f"on the host: uninstall it (at least systemctl disable {unit}), or use another host",
             )
     for unit in sorted(foreign & {*expected_units(cluster, host), *others}):
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-conflicting-unit",
             f"already runs {unit}, which kbootstrap did not install",
             f"on the host: uninstall it (at least systemctl disable --now {unit}), or use another host",
         )
     if host.is_node and DOCKER in foreign and cluster.settings.network.cni != "flannel":
-        yield PreflightFinding(
+        yield Problem.of(
             host.name,
-            "services",
+            "services-other-runtime",
             "runs Docker, whose firewall rules drop forwarded packets, including pod traffic",
             "on the host: uninstall it (docker-ce or docker.io), or use another host",
-            fatal=False,
+            warning=True,
         )

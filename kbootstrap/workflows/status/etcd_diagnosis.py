@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 from kbootstrap.components.control_plane import defrag, etcd
+from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.etcd import AlarmKind
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE, recover_command
-from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.status import Status
 
 RAFT_LAG = 1_000
@@ -20,7 +20,7 @@ RESTORE = "restore a backup (`kbootstrap restore -h`)"
 _OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
 
 
-def diagnose_etcd(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+def diagnose_etcd(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report cluster-wide etcd problems, then those of each running member."""
     yield from _quorum(status)
     yield from _alarms(status, settings)
@@ -28,17 +28,22 @@ def diagnose_etcd(status: Status, settings: Settings) -> Iterator[HealthProblem]
     for host, space in status.disks.items():
         if space.mount and space.free_bytes < etcd.MIN_DISK_BYTES:
             free = f"{space.free_bytes / 2**20:.0f} MiB are left on {space.mount}"
-            yield HealthProblem(
-                host, f"its etcd data disk is full: {free}", "free up space there; etcd then starts automatically"
+            yield Problem.of(
+                host,
+                "etcd-disk-full",
+                f"its etcd data disk is full: {free}",
+                "free up space there; etcd then starts automatically",
             )
 
 
-def failed_defrags(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def failed_defrags(status: Status, _: Settings) -> Iterator[Problem]:
     """Report etcd hosts whose last scheduled defragmentation failed."""
     for host, runtime in status.host_runtimes.items():
         if runtime.defrag_failed:
             advice = f"`kbootstrap etcd defrag`; the cause is in journalctl -u {defrag.SERVICE} on the host"
-            yield HealthProblem(host, "the scheduled defragmentation of its etcd member failed", advice)
+            yield Problem.of(
+                host, "etcd-defrag-failed", "the scheduled defragmentation of its etcd member failed", advice
+            )
 
 
 def replacement_advice(status: Status, host: str) -> str:
@@ -58,7 +63,7 @@ def _recover(status: Status) -> str:
     return f"{recover_command(status.unreachable)} rebuilds etcd from the newest data that is left"
 
 
-def _quorum(status: Status) -> Iterator[HealthProblem]:
+def _quorum(status: Status) -> Iterator[Problem]:
     """Report a lost quorum. Members on unreadable hosts may be healthy, and one with a leader proves a quorum."""
     responding = [member for member in status.members.values() if member is not None]
     members = status.members.keys() - status.non_members
@@ -66,38 +71,45 @@ def _quorum(status: Status) -> Iterator[HealthProblem]:
     needed = quorum(len(members))
     bring_back = f"bring back the hosts that cannot be read; if they are lost permanently, {_recover(status)}"
     if len(responding) + unknown < needed:
-        yield HealthProblem(
+        yield Problem.of(
             "etcd",
+            "etcd-no-quorum",
             f"{len(responding)} of {len(members)} members respond, quorum is {needed}: nothing can be written",
             f"bring the other members back, as listed below; if they are lost permanently, {_recover(status)}",
         )
     elif responding and not any(member.leader for member in responding):
         advice = bring_back if len(responding) < needed else _OPEN_PEER_PORT
-        yield HealthProblem("etcd", "no member has a leader: nothing can be written", advice)
+        yield Problem.of("etcd", "etcd-no-leader", "no member has a leader: nothing can be written", advice)
     elif not responding and unknown < len(members) and not status.endpoint.responded:
         # A member that was restarted does not respond until it has a quorum.
-        yield HealthProblem("etcd", "no member responds: the quorum may be lost", bring_back)
+        yield Problem.of("etcd", "etcd-no-quorum", "no member responds: the quorum may be lost", bring_back)
 
 
-def _alarms(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+def _alarms(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report NOSPACE and CORRUPT alarms. Every member lists the alarms of all members."""
     members = [member for member in status.members.values() if member]
     if any(member.has_alarm(AlarmKind.NOSPACE) for member in members):
         size = max(member.db_bytes for member in members)
         what = f"alarm:NOSPACE: the database has reached its quota at {size / 2**20:.0f} MiB, and rejects writes"
         has_space = size < settings.etcd.quota_bytes * DATABASE_SHARE
-        yield HealthProblem("etcd", what, "`kbootstrap up` disarms the alarm" if has_space else etcd.quota_hint(size))
+        yield Problem.of(
+            "etcd", "etcd-quota", what, "`kbootstrap up` disarms the alarm" if has_space else etcd.quota_hint(size)
+        )
     if not any(member.has_alarm(AlarmKind.CORRUPT) for member in members):
         return
     diverged = status.runtime.diverged if status.runtime else None
     for host in diverged or ():
         what = "alarm:CORRUPT: its etcd member's data differs from the others', and etcd rejects writes"
-        yield HealthProblem(host, what, replacement_advice(status, host))
+        yield Problem.of(host, "etcd-corrupt", what, replacement_advice(status, host))
     if diverged == ():
-        yield HealthProblem("etcd", "alarm:CORRUPT, though all members now agree", "`kbootstrap up` disarms the alarm")
+        yield Problem.of(
+            "etcd", "etcd-corrupt", "alarm:CORRUPT, though all members now agree", "`kbootstrap up` disarms the alarm"
+        )
     if diverged is None:
         what = "alarm:CORRUPT, and no quorum of members is known to have the same data"
-        yield HealthProblem("etcd", what, f"bring back the members that do not respond; if all respond, {RESTORE}")
+        yield Problem.of(
+            "etcd", "etcd-corrupt", what, f"bring back the members that do not respond; if all respond, {RESTORE}"
+        )
 
 
 def _reconnect_advice(status: Status) -> str:
@@ -115,7 +127,7 @@ def _reconnect_advice(status: Status) -> str:
     )
 
 
-def _members(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+def _members(status: Status, settings: Settings) -> Iterator[Problem]:
     current = [member for host, member in status.members.items() if member and host not in status.non_members]
     newest = max((member.raft_index for member in current), default=0)
     has_former_cluster = len({member.cluster for member in status.members.values() if member}) > 1
@@ -123,29 +135,47 @@ def _members(status: Status, settings: Settings) -> Iterator[HealthProblem]:
     for host, member in status.members.items():
         if member is None:
             if host not in status.unreachable and host not in stopped:  # those are reported with their cause
-                yield HealthProblem(host, "its etcd member does not respond", status.restart_advice(host, etcd.UNIT))
+                yield Problem.of(
+                    host, "etcd-member-down", "its etcd member does not respond", status.restart_advice(host, etcd.UNIT)
+                )
             continue
         if has_former_cluster and host in status.non_members:
             what = "its etcd member belongs to the cluster from before a restore or recovery, and serves stale data"
-            yield HealthProblem(host, what, f"on the host: `{SET_DATA_ASIDE}`; then `kbootstrap up`")
+            yield Problem.of(
+                host, "etcd-former-cluster", what, f"on the host: `{SET_DATA_ASIDE}`; then `kbootstrap up`"
+            )
             continue
         if member.learner:
-            yield HealthProblem(
-                host, "its etcd member is still a learner and cannot vote", "`kbootstrap up` finishes adding it"
+            yield Problem.of(
+                host,
+                "etcd-learner",
+                "its etcd member is still a learner and cannot vote",
+                "`kbootstrap up` finishes adding it",
             )
         if host in status.stale_member_lists and not has_former_cluster:
-            yield HealthProblem(
-                host, "its etcd member still lists removed members", f"`kbootstrap node replace {host} --force`"
+            yield Problem.of(
+                host,
+                "etcd-stale-members",
+                "its etcd member still lists removed members",
+                f"`kbootstrap node replace {host} --force`",
             )
         if not member.leader and any(other and other.leader for other in status.members.values()):
-            yield HealthProblem(host, "its etcd member is cut off from the leader", _reconnect_advice(status))
+            yield Problem.of(
+                host, "etcd-member-isolated", "its etcd member is cut off from the leader", _reconnect_advice(status)
+            )
         if newest - member.raft_index > RAFT_LAG:
             behind = newest - member.raft_index
-            yield HealthProblem(host, f"its etcd member is {behind} entries behind", "check for a slow disk or network")
+            yield Problem.of(
+                host,
+                "etcd-member-lagging",
+                f"its etcd member is {behind} entries behind",
+                "check for a slow disk or network",
+            )
         if member.db_bytes > settings.etcd.quota_bytes * DATABASE_SHARE and not member.has_alarm(AlarmKind.NOSPACE):
             fragmented = member.db_used_bytes < member.db_bytes / 2
-            yield HealthProblem(
+            yield Problem.of(
                 host,
+                "etcd-quota",
                 f"its etcd database uses {member.db_bytes / 2**20:.0f} MiB of {settings.etcd.quota_bytes / 2**20:.0f}",
                 "`kbootstrap etcd defrag`" if fragmented else etcd.quota_hint(member.db_bytes),
             )

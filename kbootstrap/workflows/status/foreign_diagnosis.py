@@ -5,13 +5,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 from datetime import timedelta
 
+from kbootstrap.errors import Problem
 from kbootstrap.grouping import named
 from kbootstrap.layouts.catalogue import LAYOUTS
 from kbootstrap.layouts.kubeadm import MANIFESTS
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.workflows.status.advice import SHOW_DNS_ENDPOINTS
 from kbootstrap.workflows.status.foreign import ForeignChecks
-from kbootstrap.workflows.status.problem import SHOW_DNS_ENDPOINTS, HealthProblem
 from kbootstrap.workflows.status.status import Status
 
 EXPIRY_WARNING = timedelta(days=90)
@@ -41,79 +42,100 @@ _ADVICE = {
 """Advice by a pattern of the problem; the first match applies."""
 
 
-def with_working_advice(problem: HealthProblem, settings: Settings) -> HealthProblem:
+def with_working_advice(problem: Problem, settings: Settings) -> Problem:
     """Return the problem with advice that works in the cluster's layout."""
-    if settings.managed_by is None or not _OWN_ADVICE.search(problem.advice):
+    if settings.managed_by is None or not _OWN_ADVICE.search(problem.hint or ""):
         return problem
-    found = (advice for pattern, advice in _ADVICE.items() if re.search(pattern, problem.what))
-    return replace(problem, advice=next(found, f"repair it with {settings.managed_by}, which manages this cluster"))
+    found = (advice for pattern, advice in _ADVICE.items() if re.search(pattern, problem.message))
+    return replace(problem, hint=next(found, f"repair it with {settings.managed_by}, which manages this cluster"))
 
 
-def unready_daemon_sets(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def unready_daemon_sets(status: Status, _: Settings) -> Iterator[Problem]:
     """Report DaemonSets in the hosts' network, such as kube-proxy, that lack pods."""
     if status.foreign is None:
         return
     if status.api and status.foreign.daemon_sets is None:
         what = "the API did not list them, so the state of the pod network is unknown"
-        yield HealthProblem("DaemonSets", what, "kubectl get daemonsets --all-namespaces")
+        yield Problem.of("DaemonSets", "daemon-sets-unlisted", what, "kubectl get daemonsets --all-namespaces")
     for name, pods in (status.foreign.daemon_sets or {}).items():
         if pods.ready < pods.wanted:
             advice = f"kubectl -n {name.partition('/')[0]} get pods -o wide"
-            yield HealthProblem(f"DaemonSet {name}", f"{pods.ready} of {pods.wanted} pods are ready", advice)
+            yield Problem.of(
+                f"DaemonSet {name}", "daemon-set-not-ready", f"{pods.ready} of {pods.wanted} pods are ready", advice
+            )
 
 
-def weak_points(status: Status, settings: Settings) -> list[HealthProblem]:
+def weak_points(status: Status, settings: Settings) -> list[Problem]:
     """Return what works now, but would turn the next failure into an outage or a loss. Empty for our own clusters."""
     if (checks := status.foreign) is None:
         return []
     return [*_expiries(status, checks, settings), *_backups(status, settings), *_design(status, checks)]
 
 
-def _expiries(status: Status, checks: ForeignChecks, settings: Settings) -> Iterator[HealthProblem]:
+def _expiries(status: Status, checks: ForeignChecks, settings: Settings) -> Iterator[Problem]:
     soon = {host: one for host, one in checks.expiries.items() if one.not_after - status.seen_at < EXPIRY_WARNING}
     if soon:
         first = min(soon.values(), key=lambda one: one.not_after)
         what = f"{first.path} is valid until {first.not_after:%Y-%m-%d}, and is not renewed by Kubernetes"
         advice = LAYOUTS[settings.managed_by].renewal_advice(first.path) or ""
-        yield HealthProblem(f"certificates of {named(soon)}", what, advice)
+        yield Problem.of(f"certificates of {named(soon)}", "certificate-expiring", what, advice)
 
 
-def _backups(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
     point = status.backups.recovery_point if status.backups else None
     if status.backups is None:
         advice = "`age-keygen -o backup.key`; put its public key into `backup.recipients`; `kbootstrap backup run`"
-        yield HealthProblem("backups", "kbootstrap takes none", advice)
+        yield Problem.of("backups", "backup-disabled", "kbootstrap takes none", advice)
         return
     if point is None:
-        yield HealthProblem("backups", "there is none yet", "`kbootstrap backup run`")
+        yield Problem.of("backups", "backup-missing", "there is none yet", "`kbootstrap backup run`")
     elif not any(one.proven for one in status.backups.backups):
-        yield HealthProblem("backups", "none was rehearsed", "`kbootstrap backup rehearse --identity backup.key`")
+        yield Problem.of(
+            "backups", "backup-unrehearsed", "none was rehearsed", "`kbootstrap backup rehearse --identity backup.key`"
+        )
     if not (settings.backup.schedule or settings.backup.continuous):
-        yield HealthProblem("backups", "they are not scheduled", "`kbootstrap backup schedule '0 */6 * * *'`")
+        yield Problem.of(
+            "backups", "backup-unscheduled", "they are not scheduled", "`kbootstrap backup schedule '0 */6 * * *'`"
+        )
     if not settings.backup.targets:
-        yield HealthProblem("backups", "they would be lost with the etcd hosts", "add one of `backup.targets`")
+        yield Problem.of(
+            "backups", "backup-no-target", "they would be lost with the etcd hosts", "add one of `backup.targets`"
+        )
 
 
-def _design(status: Status, checks: ForeignChecks) -> Iterator[HealthProblem]:
+def _design(status: Status, checks: ForeignChecks) -> Iterator[Problem]:
     members, add = len(status.members), f"add a member with {checks.tool}, then add its host to the inventory"
     if members % 2 == 0:
         what = f"{members} members tolerate the loss of {members - quorum(members)}, as {members - 1} would"
-        yield HealthProblem("etcd", f"an even number of members: {what}", add)
+        yield Problem.of("etcd", "etcd-even-members", f"an even number of members: {what}", add)
     elif members == 1:
-        yield HealthProblem("etcd", "it has one member", f"add two members with {checks.tool}")
+        yield Problem.of("etcd", "etcd-single-member", "it has one member", f"add two members with {checks.tool}")
     if host := checks.endpoint_host:
         advice = "put a load balancer in front of all apiservers, and point the kubelets and kubeconfigs to it"
-        yield HealthProblem(
-            status.endpoint.address, f"the endpoint is one host: without {host}, the API is down", advice
+        yield Problem.of(
+            status.endpoint.address,
+            "endpoint-single-host",
+            f"the endpoint is one host: without {host}, the API is down",
+            advice,
         )
     if checks.unencrypted:
         advice = f"give the apiservers an --encryption-provider-config with {checks.tool}"
-        yield HealthProblem("Secrets", f"they are stored unencrypted by {named(checks.unencrypted)}", advice)
+        yield Problem.of(
+            "Secrets", "secrets-unencrypted", f"they are stored unencrypted by {named(checks.unencrypted)}", advice
+        )
     if status.api and (others := {node.version for node in status.api.nodes} - {status.version}):
         what = f"it has Kubernetes {status.version}, but nodes run {', '.join(sorted(others))}"
-        yield HealthProblem(
-            "inventory", what, f"finish the upgrade with {checks.tool}, and update `cluster.kubernetes`"
+        yield Problem.of(
+            "inventory",
+            "version-mismatch",
+            what,
+            f"finish the upgrade with {checks.tool}, and update `cluster.kubernetes`",
         )
     if checks.in_adoption:
         advice = "`kbootstrap adopt` continues it, and `kbootstrap adopt --undo` reverts it"
-        yield HealthProblem("adoption", f"it has begun on {named(checks.in_adoption)}, and is not finished", advice)
+        yield Problem.of(
+            "adoption",
+            "adoption-unfinished",
+            f"it has begun on {named(checks.in_adoption)}, and is not finished",
+            advice,
+        )

@@ -2,18 +2,20 @@
 
 import re
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from operator import attrgetter
 
 from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node import kube_proxy
+from kbootstrap.errors import Problem
 from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.workflows.status.advice import RESTORE_FILES, SHOW_DNS_ENDPOINTS
 from kbootstrap.workflows.status.etcd_diagnosis import replacement_advice
-from kbootstrap.workflows.status.problem import RESTORE_FILES, SHOW_DNS_ENDPOINTS, HealthProblem
 from kbootstrap.workflows.status.status import Status, describe_response
 
 _DAMAGED_DATA = re.compile(
@@ -25,7 +27,7 @@ _DAMAGED_DATA = re.compile(
 _OTHER_CAUSE = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
 
 
-def stopped_units(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def stopped_units(status: Status, _: Settings) -> Iterator[Problem]:
     """Report units that are not running or keep crashing."""
     crashing = dict(_crashing(status))
     yield from crashing.values()
@@ -33,10 +35,10 @@ def stopped_units(status: Status, _: Settings) -> Iterator[HealthProblem]:
     for (host, state), services in grouped(stopped, attrgetter("host", "state")).items():
         names = ", ".join(service.unit.removesuffix(".service") for service in services)
         advice = f"`kbootstrap up` installs and starts missing services; on the host: journalctl -u {services[0].unit}"
-        yield HealthProblem(host, f"{state}: {names}", f"{advice} -n 50")
+        yield Problem.of(host, "unit-stopped", f"{state}: {names}", f"{advice} -n 50")
 
 
-def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], HealthProblem]]:
+def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Problem]]:
     for host, runtime in status.host_runtimes.items():
         for unit, restarts in runtime.restarts.items():
             if not status.is_crashing(host, unit):
@@ -47,7 +49,10 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], HealthProblem]]
             is_removed = unit == etcd.UNIT and host in status.non_members
             cause = "its member was removed from etcd" if is_removed else restarts.error
             what += f": {cause}" if cause else ""
-            yield (host, unit), HealthProblem(host, what, _crash_advice(status, host, unit, restarts.error))
+            yield (
+                (host, unit),
+                Problem.of(host, "unit-crashing", what, _crash_advice(status, host, unit, restarts.error)),
+            )
 
 
 def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
@@ -69,7 +74,7 @@ def _etcd_is_down_for(status: Status, host: str) -> bool:
     return not any(member and member.leader and not member.active_alarms for member in members)
 
 
-def unhealthy_units(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
     """Report running units whose health endpoint fails."""
     responses = [(part.host, part.unit, part.health) for part in status.daemons if part.active == "active"]
     responses += [
@@ -81,50 +86,53 @@ def unhealthy_units(status: Status, _: Settings) -> Iterator[HealthProblem]:
             continue
         needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
         advice = "it needs etcd: repair that first" if needs_etcd else status.restart_advice(host, unit)
-        yield HealthProblem(host, f"{unit} is not healthy: {describe_response(health)}", advice)
+        yield Problem.of(host, "unit-unhealthy", f"{unit} is not healthy: {describe_response(health)}", advice)
 
 
-def broken_hosts(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def broken_hosts(status: Status, _: Settings) -> Iterator[Problem]:
     """Report faults that break a host now or at the next restart, even though its units are running."""
     stopped = grouped(status.stopped, attrgetter("host"))
     for host, runtime in status.host_runtimes.items():
-        for fault in runtime.faults:
-            yield HealthProblem(host, fault, "`kbootstrap up` repairs it")
+        yield from (replace(fault, where=host) for fault in runtime.faults)
         is_bare = any(service.state == "not installed" for service in stopped.get(host, ()))
         if runtime.bad_credentials and not is_bare:
             what = f"missing or unreadable: {named(runtime.bad_credentials)}"
-            yield HealthProblem(host, what, "`kbootstrap up` restores them")
+            yield Problem.of(host, "credentials-missing", what, "`kbootstrap up` restores them")
         if runtime.vrrp and "FAULT" in runtime.vrrp.states.values():
             yield _vrrp_fault(status, host, runtime.vrrp.failing_scripts)
         if runtime.disabled:
             names = ", ".join(unit.removesuffix(".service") for unit in runtime.disabled)
-            yield HealthProblem(host, f"would not start at boot: {names}", "`kbootstrap up` enables them")
+            yield Problem.of(host, "unit-disabled", f"would not start at boot: {names}", "`kbootstrap up` enables them")
 
 
-def _vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> HealthProblem:
+def _vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> Problem:
     what = "keepalived is in FAULT and cannot take over the VIP"
     if not failing_scripts:
-        return HealthProblem(host, what, status.restart_advice(host, keepalived.UNIT))
+        return Problem.of(host, "vrrp-fault", what, status.restart_advice(host, keepalived.UNIT))
     advice = "it recovers automatically once its proxy reaches a ready apiserver and the host reaches its peers"
-    return HealthProblem(host, f"{what}: its check {', '.join(failing_scripts)} fails", advice)
+    return Problem.of(host, "vrrp-fault", f"{what}: its check {', '.join(failing_scripts)} fails", advice)
 
 
-def drifted_files(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def drifted_files(status: Status, _: Settings) -> Iterator[Problem]:
     """Report managed files that have drifted. A daemon reads them at its next restart."""
     for host, runtime in status.host_runtimes.items() if status.lock is None else ():
         paths = [f"{path} ({how})" for path, how in runtime.drifted.items() if path not in runtime.bad_credentials]
         if paths:
             what = f"files changed since the last `up`: {named(paths)}"
-            yield HealthProblem(
-                host, what, "`kbootstrap up` restores them; `kbootstrap plan` shows the differences first"
+            yield Problem.of(
+                host,
+                "files-drifted",
+                what,
+                "`kbootstrap up` restores them; `kbootstrap plan` shows the differences first",
             )
 
 
-def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report failed DNS queries. They reveal network faults between nodes that no single host can detect."""
     if status.api and status.api.dns and status.dns_responses and not any(status.dns_responses.values()):
-        yield HealthProblem(
+        yield Problem.of(
             "CoreDNS",
+            "dns-no-endpoints",
             "its pods are ready, but the API listed no endpoint of its Service, so no query was sent",
             "`kbootstrap up` reverts changes to the Service; otherwise: " + SHOW_DNS_ENDPOINTS,
         )
@@ -135,24 +143,33 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[HealthProblem
             sender = "its pods" if all(response.source == "pod" for response in lost) else "it"
             what = f"{sender} cannot reach the CoreDNS pods on {named(nodes)}"
             if all(":" in response.address for response in lost):
-                yield HealthProblem(host, f"{what} over IPv6", _IPV6_ADVICE)
+                yield Problem.of(host, "dns-pods-unreachable", f"{what} over IPv6", _IPV6_ADVICE)
             else:
-                yield HealthProblem(host, what, _path_advice(settings, remote=nodes != [host]))
+                yield Problem.of(host, "dns-pods-unreachable", what, _path_advice(settings, remote=nodes != [host]))
         elif any(response.unroutable for response in lost):
             what = f"it has no route to the Service CIDR {settings.network.services}"
-            yield HealthProblem(
-                host, what, "restore the host's default route, or reboot if its network configuration has it"
+            yield Problem.of(
+                host,
+                "service-route-missing",
+                what,
+                "restore the host's default route, or reboot if its network configuration has it",
             )
         elif lost:
             what = f"the DNS Service at {lost[0].address} does not respond here, though its pods do"
             agent = f"kubectl -n kube-system delete pod -l k8s-app=cilium --field-selector=spec.nodeName={host}"
-            yield HealthProblem(
-                host, what, status.restart_advice(host, kube_proxy.UNIT) if settings.has_kube_proxy else agent
+            yield Problem.of(
+                host,
+                "dns-service-unreachable",
+                what,
+                status.restart_advice(host, kube_proxy.UNIT) if settings.has_kube_proxy else agent,
             )
     if any(one.rcode not in (None, NOERROR) for responses in status.dns_responses.values() for one in responses):
         what = f"cannot resolve {api_service_name(settings.network.domain)}"
-        yield HealthProblem(
-            "CoreDNS", what, "`kbootstrap up` restores its configuration; its pods reload it within 2 min"
+        yield Problem.of(
+            "CoreDNS",
+            "dns-not-resolving",
+            what,
+            "`kbootstrap up` restores its configuration; its pods reload it within 2 min",
         )
 
 

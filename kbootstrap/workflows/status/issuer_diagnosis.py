@@ -2,19 +2,20 @@
 
 from collections.abc import Iterator
 
+from kbootstrap.errors import Problem
 from kbootstrap.grouping import grouped
 from kbootstrap.model.sections.settings import Settings
-from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.status import Status
 
 
-def diagnose_issuers(status: Status, settings: Settings) -> Iterator[HealthProblem]:
+def diagnose_issuers(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report each issuer whose discovery document a control-plane host cannot fetch, or that has another URL."""
     failures = ((name, host, why) for host, one in status.host_runtimes.items() for name, why in one.issuers.items())
     for name, same in grouped(failures, lambda failure: failure[0]).items():
         url, hosts = settings.authentication.issuers[name].url, ", ".join(host for _, host, _ in same)
-        yield HealthProblem(
+        yield Problem.of(
             f"issuer {name}",
+            "issuer-unusable",
             f"logins may fail, because {hosts} cannot use {url}: {same[0][2]}",
             f"check the issuer, then url and ca_file in authentication.issuers.{name}; the apiservers keep retrying",
         )

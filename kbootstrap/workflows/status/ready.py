@@ -18,7 +18,6 @@ from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.hosts.gather import SSH_HINT, ReadFailure, gather_facts_over
 from kbootstrap.workflows.planning.planner import PlanContext
 from kbootstrap.workflows.status.diagnosis import diagnose, diagnose_backups, failures, warnings
-from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.runtime import without_drift
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
 from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
@@ -64,15 +63,13 @@ def _require_healthy(
     """Raise Unhealthy if the cluster's problems persist. `first` is a status read during a run that changed nothing."""
     is_limited = len(plan_ctx.contexts) < len(cluster.hosts)
 
-    def remaining(
-        status: Status, find: Callable[[Status, Settings], list[HealthProblem]] = diagnose
-    ) -> list[HealthProblem]:
+    def remaining(status: Status, find: Callable[[Status, Settings], list[Problem]] = diagnose) -> list[Problem]:
         ignored = set(diagnose_volume_backups(status, cluster.settings))  # a tenant's hook must not fail `up`
         ignored.update(warnings(status, cluster.settings))
         found = (one for one in find(status, cluster.settings) if one not in ignored)
         return [one for one in found if not is_limited or one.where in plan_ctx.contexts]
 
-    def except_backups(status: Status) -> list[HealthProblem]:
+    def except_backups(status: Status) -> list[Problem]:
         backup_problems = set(diagnose_backups(status, cluster.settings))
         return [problem for problem in remaining(status) if problem not in backup_problems]
 
@@ -86,19 +83,18 @@ def _require_healthy(
         wait = (remaining, SETTLE_SECONDS) if any(is_running) else (except_backups, RETRY_SECONDS)
         status = _poll_status(cluster, connections, *wait)
     for one in warnings(status, cluster.settings):
-        emit(Note(f"{one.where}: {one.what} ({one.advice})", level="warning"))
+        emit(Note(f"{one.text} ({one.hint})", level="warning"))
     found = remaining(status)
     message = "the inventory is applied, but the cluster is not healthy"
     emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if found else None))
     if found:
-        problems = [Problem(f"{one.where}: {one.what}", hint=f"next: {one.advice}") for one in found]
-        raise Unhealthy(message, problems)
+        raise Unhealthy(message, found)
 
 
-def persistent_failures(cluster: Cluster, connections: Mapping[str, Connection]) -> list[HealthProblem]:
+def persistent_failures(cluster: Cluster, connections: Mapping[str, Connection]) -> list[Problem]:
     """Return the cluster's failures that remain after several seconds of polling, except for unreachable hosts."""
 
-    def broken(status: Status) -> list[HealthProblem]:
+    def broken(status: Status) -> list[Problem]:
         return [problem for problem in failures(status, cluster.settings) if problem.where not in status.unreachable]
 
     return broken(_poll_status(cluster, connections, broken, RETRY_SECONDS))
@@ -113,7 +109,7 @@ def require_working(cluster: Cluster, connections: Mapping[str, Connection], emi
 def _poll_status(
     cluster: Cluster,
     connections: Mapping[str, Connection],
-    find: Callable[[Status], list[HealthProblem]],
+    find: Callable[[Status], list[Problem]],
     seconds: int,
     first: Status | None = None,
 ) -> Status:

@@ -16,7 +16,7 @@ from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
-from kbootstrap.errors import PkiUnusable
+from kbootstrap.errors import PkiUnusable, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFiles
@@ -50,7 +50,7 @@ class HostRuntime:
     """Running node daemons whose health endpoint fails. Control-plane daemons are in `Status.daemons`."""
     disabled: tuple[str, ...]
     """Running units that would not start at boot."""
-    faults: tuple[str, ...]
+    faults: tuple[Problem, ...]
     """Faults in the data path, all of which `up` repairs."""
     dns: tuple[DnsResponse, ...]
     vrrp: VrrpStatus | None
@@ -63,6 +63,10 @@ class HostRuntime:
     """Why its apiserver cannot use an OIDC issuer, by the issuer's name."""
     endpoint6: HealthResult | None = None
     """The API's response at its IPv6 VIP, on a host that may hold that VIP."""
+
+    @property
+    def fault_messages(self) -> tuple[str, ...]:
+        return tuple(fault.message for fault in self.faults)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +120,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             restarts=facts[RecentRestarts(expected_units(cluster, host))],
             unhealthy={unit: response for unit, response in health.items() if not response.ok},
             disabled=tuple(u for u, state in states.items() if u in running and state.enabled not in STARTS_AT_BOOT),
-            faults=tuple(fault.description for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
+            faults=tuple(fault for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
             dns=tuple(response for fact in _dns(cluster) for response in facts.get(fact, ())),
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),

@@ -48,6 +48,7 @@ from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
 from kbootstrap.workflows.hosts.etcd import current_list
 from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts, gather_facts_over
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL
+from kbootstrap.workflows.status.advice import RESTORE_FILES
 from kbootstrap.workflows.status.balancing import (
     Forwarding,
     UnusedApiServer,
@@ -58,7 +59,6 @@ from kbootstrap.workflows.status.balancing import (
     unused_by_directors,
 )
 from kbootstrap.workflows.status.foreign import ForeignChecks, dns_queries, foreign_checks, foreign_facts
-from kbootstrap.workflows.status.problem import RESTORE_FILES
 from kbootstrap.workflows.status.runtime import HostRuntime, Runtime, runtime, runtime_facts
 
 _JOURNAL = LastLines(HOST_JOURNAL, 100)

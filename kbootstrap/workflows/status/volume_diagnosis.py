@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 
 from kbootstrap.components.cluster.volume_backup import SERVICE, TIMER
+from kbootstrap.errors import Problem
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.backups.overview import OVERDUE
-from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.status import Status
 
 
-def diagnose_volume_backups(status: Status, _: Settings) -> Iterator[HealthProblem]:
+def diagnose_volume_backups(status: Status, _: Settings) -> Iterator[Problem]:
     """Report volume backups that have failed or are overdue."""
     if status.backups is None:
         return
@@ -18,7 +18,11 @@ def diagnose_volume_backups(status: Status, _: Settings) -> Iterator[HealthProbl
         at, retry = f"{run.at:%Y-%m-%dT%H:%M:%SZ}", f"`kbootstrap backup run --limit {host}`"
         for failure in run.failures:
             what = f"its last volume backup ({at}) failed: {failure}"
-            yield HealthProblem(host, what, f"fix the cause, then {retry}; on the host: journalctl -u {SERVICE}")
+            yield Problem.of(
+                host, "volume-backup-failed", what, f"fix the cause, then {retry}; on the host: journalctl -u {SERVICE}"
+            )
         if interval is not None and status.seen_at - run.at > OVERDUE * interval:
             what = f"its volume backup is overdue: the last one ended at {at}, and one is due every {interval}"
-            yield HealthProblem(host, what, f"{retry}; on the host: systemctl list-timers {TIMER}")
+            yield Problem.of(
+                host, "volume-backup-overdue", what, f"{retry}; on the host: systemctl list-timers {TIMER}"
+            )

@@ -10,9 +10,9 @@ from kbootstrap.cli.commands import status_summary
 from kbootstrap.cli.commands.status import show_status
 from kbootstrap.drills.results.result import DrillResult
 from kbootstrap.engine.lock import LockOwner
+from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.drills import DrillMarker
 from kbootstrap.workflows.history import PastRun
-from kbootstrap.workflows.status.problem import HealthProblem
 from kbootstrap.workflows.status.status import Status, build_status
 from tests.unit.drills.reports.examples import BEGAN, refused, result
 from tests.unit.workflows.looks import cluster
@@ -74,7 +74,7 @@ def test_newer_drills_from_another_machine() -> None:
 
 def test_many_nodes_outside_of_the_inventory_are_one_problem() -> None:
     found = replace(status(), foreign_nodes=tuple(f"n{number}" for number in range(30)))
-    problems = [HealthProblem(name, "is unknown", f"remove {name}") for name in found.foreign_nodes]
+    problems = [Problem.of(name, "unhealthy", "is unknown", f"remove {name}") for name in found.foreign_nodes]
     assert status_summary.is_large(found) and not status_summary.is_large(status())
     [merged] = status_summary.merge_problems(problems, status_summary.all_hosts(found))
-    assert (merged.where.endswith("n9 and 20 more"), merged.advice) == (True, "remove HOST")
+    assert (merged.where.endswith("n9 and 20 more"), merged.hint) == (True, "remove HOST")

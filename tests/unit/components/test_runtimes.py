@@ -99,7 +99,7 @@ def test_preflight_names_missing_binaries_and_broken_drop_ins(tmp_path: Path) ->
     host = cluster.host("w1")
     facts: dict[Any, object] = {fact: run(fact.command).returncode == 0 for fact in runtime_facts(cluster, host)}
     facts[DropIns()] = DropIns().value(run(DropIns().command).stdout)
-    shim, directory, drop_in = (one.problem.message for one in check_runtimes(cluster, host, Facts(facts)))
+    shim, directory, drop_in = (one.text for one in check_runtimes(cluster, host, Facts(facts)))
     assert "gvisor needs containerd-shim-absent-v1" in shim
     assert "kata needs /etc" in directory
     assert "broken.toml" in drop_in

@@ -132,9 +132,17 @@ def host_facts(
 
 def findings(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[Problem]:
     """Return the blocking findings."""
-    return [finding.problem for finding in preflight_findings(cluster, looks) if finding.fatal]
+    return [
+        replace(finding, message=finding.text, where="")
+        for finding in preflight_findings(cluster, looks)
+        if finding.fatal
+    ]
 
 
 def warnings(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[Problem]:
     """Return the findings that do not block an installation."""
-    return [finding.problem for finding in preflight_findings(cluster, looks) if not finding.fatal]
+    return [
+        replace(finding, message=finding.text, where="")
+        for finding in preflight_findings(cluster, looks)
+        if not finding.fatal
+    ]

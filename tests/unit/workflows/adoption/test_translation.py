@@ -3,7 +3,7 @@
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.workflows.adoption.obstacles import cluster_obstacles, host_obstacles, object_obstacles
+from kbootstrap.workflows.adoption.obstacles import cluster_obstacles, host_obstacles, object_obstacles, setting_of
 from kbootstrap.workflows.adoption.translation import Findings, Translation
 from tests.unit.workflows.adoption.recorded import CP1, Recorded, load
 
@@ -103,7 +103,7 @@ def test_an_obstacle_is_named(edit, what, setting):
     recorded = Recorded()
     edit(recorded)
     [found] = obstacles(recorded)
-    assert (what in found.what, "hunter2" in found.what, found.setting) == (True, False, setting), found
+    assert (what in found.message, "hunter2" in found.message, setting_of(found)) == (True, False, setting), found
 
 
 def test_the_output_of_containerd_config_default_is_no_obstacle():

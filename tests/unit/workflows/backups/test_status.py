@@ -8,11 +8,12 @@ from pathlib import PurePosixPath
 from rich.console import Console
 
 from kbootstrap.cli.commands.status import show_status
+from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.backups.overview import Overview, summarize
-from kbootstrap.workflows.status.diagnosis import HealthProblem, diagnose
+from kbootstrap.workflows.status.diagnosis import diagnose
 from tests.unit.workflows.status.test_status import CLUSTER, NOW, status
 
 CREATED = NOW - timedelta(hours=3)
@@ -31,7 +32,7 @@ def shown(backups: Overview | None) -> str:
     return console.file.getvalue()
 
 
-def problems(backups: Overview | None, schedule: str | None = None) -> list[HealthProblem]:
+def problems(backups: Overview | None, schedule: str | None = None) -> list[Problem]:
     section = {"recipients": ["age1" + "q" * 58], "schedule": schedule}
     settings = CLUSTER.settings.model_copy(update={"backup": Settings.model_validate({"backup": section}).backup})
     return diagnose(replace(status(), backups=backups), settings)
@@ -52,19 +53,19 @@ def test_last_valid_backup() -> None:
 def test_failed_run_reports_its_error() -> None:
     (problem,) = problems(overview(GOOD, last=FAILED))
     assert problem.where == "cp1"
-    assert "offsite: the credentials are refused" in problem.what
+    assert "offsite: the credentials are refused" in problem.message
     assert "the last backup failed" in shown(overview(GOOD, last=FAILED))
 
 
 def test_a_damaged_copy() -> None:
     damaged = replace(GOOD, verified=BackupCheck(False, "2026-11-21T03:30:00Z", "its digest is another"))
     (problem,) = problems(overview(damaged))
-    assert "its digest is another" in problem.what
+    assert "its digest is another" in problem.message
     assert "no valid backup is known" in shown(overview(damaged))
 
 
 def test_scheduled_but_never_taken() -> None:
-    assert [problem.what for problem in problems(overview(), "hourly")] == ["there is none yet"]
+    assert [problem.message for problem in problems(overview(), "hourly")] == ["there is none yet"]
     assert problems(overview()) == []
 
 
@@ -73,7 +74,7 @@ def test_overdue_backup() -> None:
     assert problems(in_time, "hourly") == []
     assert "overdue" not in shown(in_time)
     (problem,) = problems(late, "hourly")
-    assert problem.what == "overdue: the last valid one is 3:00:00 old, and one is due every 1:30:00"
+    assert problem.message == "overdue: the last valid one is 3:00:00 old, and one is due every 1:30:00"
     assert "(unproven), overdue" in shown(late)
 
 
@@ -99,11 +100,11 @@ def test_the_window_begins_at_the_first_usable_snapshot() -> None:
 def test_lagging_changes_are_a_problem_except_just_after_a_start() -> None:
     away = "saved offsite 8900 the credentials are refused"
     (problem,) = problems(continuous(away))
-    assert problem.what == "etcd's changes were last saved to offsite 0:01:40 ago: the credentials are refused"
+    assert problem.message == "etcd's changes were last saved to offsite 0:01:40 ago: the credentials are refused"
     assert "✗ changes saved to offsite" in shown(continuous(away))
     assert problems(continuous(away, "started 8990")) == []
     (problem,) = problems(continuous(away, "saved local 8900 "))
-    assert "last recorded 0:01:40 ago" in problem.what
+    assert "last recorded 0:01:40 ago" in problem.message
 
 
 def test_a_gap_is_shown_and_is_a_problem_if_no_snapshot_closes_it() -> None:
@@ -111,4 +112,4 @@ def test_a_gap_is_shown_and_is_a_problem_if_no_snapshot_closes_it() -> None:
     assert "(etcd was compacted), closed by a snapshot" in shown(continuous(gap))
     assert problems(continuous(gap, "waiting 8900")) == []
     (problem,) = problems(continuous(gap, "waiting 8000"))
-    assert "lacked a snapshot for 0:16:40" in problem.what
+    assert "lacked a snapshot for 0:16:40" in problem.message

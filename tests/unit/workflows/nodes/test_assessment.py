@@ -21,7 +21,6 @@ from kbootstrap.workflows.hosts import etcd as etcd_hosts
 from kbootstrap.workflows.hosts.etcd import STATUS
 from kbootstrap.workflows.nodes import assessment
 from kbootstrap.workflows.nodes.assessment import NodeAssessment, NodeRequest, assess_request, connect_and_assess
-from kbootstrap.workflows.status.diagnosis import HealthProblem
 from tests.fakes import FakeConnection
 from tests.unit.workflows.etcd import World, listed, world
 from tests.unit.workflows.rollouts import ctx
@@ -41,7 +40,7 @@ class Hosts:
         self.etcd, self.off, self.cluster = etcd, off, cluster
         self.remains: dict[str, tuple[str, ...]] = {host.name: KUBELET for host in cluster.hosts}
         self.journals: dict[str, str] = {}
-        self.problems: list[HealthProblem] = []
+        self.problems: list[Problem] = []
         for module in (assessment, etcd_hosts, alarms):
             monkeypatch.setattr(module, "read_facts", self.read)
         self.alarm = ""
@@ -174,9 +173,9 @@ def test_data_of_a_removed_member_is_not_a_resumed_replacement(monkeypatch: pyte
 def test_all_problems_are_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world(), "cp3", "w1")
     hosts.problems = [
-        HealthProblem("cp2", "its etcd database is large", "defrag"),
-        HealthProblem("cp3", "the node is not Ready", "look"),
-        HealthProblem("w1", "cannot be read", "look"),
+        Problem.of("cp2", "unhealthy", "its etcd database is large", "defrag"),
+        Problem.of("cp3", "unhealthy", "the node is not Ready", "look"),
+        Problem.of("w1", "unhealthy", "cannot be read", "look"),
     ]
     case = hosts.assess(REPLACE)
     assert [problem.message for problem in case.problems] == [
@@ -222,7 +221,7 @@ def test_a_member_and_a_node_that_have_left_the_inventory(monkeypatch: pytest.Mo
     hosts = Hosts(monkeypatch, world())
     hosts.etcd.members.append(listed(4))
     hosts.nodes += [SimpleNamespace(name="cp4"), SimpleNamespace(name="w9")]
-    hosts.problems = [HealthProblem("w9", "the node is not Ready", "look")]
+    hosts.problems = [Problem.of("w9", "unhealthy", "the node is not Ready", "look")]
     gone = NodeRequest(("cp4", "w9"), removes=True, gone=True)
     case = hosts.assess(gone).require()
     assert (case.sequence, case.nodes_to_delete(CLUSTER)) == (("w9", "cp4"), ("cp4", "w9"))
@@ -287,7 +286,7 @@ def test_the_hint_for_a_crash_looping_member_does_not_suggest_up(monkeypatch: py
 def test_under_a_corrupt_alarm_only_the_diverged_member_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world())
     hosts.alarm, hosts.hashes = "memberID:3 alarm:CORRUPT ", {"cp3": 8}
-    hosts.problems = [HealthProblem("cp1", "activating: kube-scheduler", "up")]
+    hosts.problems = [Problem.of("cp1", "unhealthy", "activating: kube-scheduler", "up")]
     hosts.stuck = [Problem("a pod can only be deleted once etcd accepts writes")]
     assert hosts.assess(NodeRequest(("cp3",), force=True)).require().corrupt == ("cp3",)
     assert "`kbootstrap node replace cp3 --force`" in messages_of(hosts.assess(NodeRequest(("cp1",), force=True)))
@@ -318,8 +317,8 @@ def test_removing_all_etcd_hosts_moves_etcd_to_the_control_plane(monkeypatch: py
     assert [host.name for host in order.remaining_cluster(external).etcd_members] == ["cp4"]
     hosts = Hosts(monkeypatch, world(), cluster=external)
     hosts.problems = [
-        HealthProblem("etcd", "0 of 1 members answer", "restore"),
-        HealthProblem("cp4", "inactive: etcd", "up"),
+        Problem.of("etcd", "unhealthy", "0 of 1 members answer", "restore"),
+        Problem.of("cp4", "unhealthy", "inactive: etcd", "up"),
     ]
     hosts.assess(order).require()
     with pytest.raises(InvalidInput, match="no etcd host is left"):

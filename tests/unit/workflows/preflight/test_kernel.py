@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.preflight import kernel
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.software import IN_CONTAINER, IS_MANAGED
 from tests.local_host import read_here
 from tests.unit.workflows.looks import cluster, facts
@@ -22,7 +22,7 @@ UNPRIVILEGED: Changed = {**LXC, kernel.IN_INITIAL_USER_NAMESPACE: False}
 GATE = {"kubelet": {"config": {"featureGates": {"KubeletInUserNamespace": True}}}}
 
 
-def found(changed: Changed, minor: int = 36, **settings: Any) -> list[PreflightFinding]:
+def found(changed: Changed, minor: int = 36, **settings: Any) -> list[Problem]:
     of = replace(cluster(Settings.model_validate(settings)), kubernetes=Version(1, minor, 1))
     return list(kernel.check_kernel(of, of.host("w1"), facts(of, of.host("w1"), changed)))
 

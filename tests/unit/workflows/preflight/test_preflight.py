@@ -76,7 +76,7 @@ def test_findings_of_all_hosts_are_reported_at_once() -> None:
     )
     with pytest.raises(PreflightFailed) as caught:
         require_preflight(CLUSTER, bad, ignore)
-    assert [problem.message.partition(":")[0] for problem in caught.value.problems] == ["cp2", "w1"]
+    assert [problem.where for problem in caught.value.problems] == ["cp2", "w1"]
     assert all(problem.hint for problem in caught.value.problems)
 
 

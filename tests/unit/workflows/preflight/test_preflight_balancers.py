@@ -9,6 +9,7 @@ import pytest
 
 from kbootstrap.components.footprint import expected_units
 from kbootstrap.components.host.packages import wanted_packages
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.network.neighbours import Neighbour
 from kbootstrap.facts.network.ports import Listener, Listeners
@@ -20,7 +21,6 @@ from kbootstrap.facts.system.services import Service
 from kbootstrap.model.cluster import Role
 from kbootstrap.model.sections.load_balancer import LoadBalancer, Lvs
 from kbootstrap.model.sections.settings import Settings
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.machine import machine_facts
 from kbootstrap.workflows.preflight.network import network_facts
 from kbootstrap.workflows.preflight.peers import check_peers, peer_facts
@@ -95,7 +95,7 @@ def test_services_that_would_take_ports_or_addresses_at_the_next_boot(unit: str)
     assert messages_for(theirs | {IS_MANAGED: True}) == []
 
 
-def heard(name: str, adverts: Sequence[Advert]) -> list[PreflightFinding]:
+def heard(name: str, adverts: Sequence[Advert]) -> list[Problem]:
     """Return the connectivity findings with these VRRP routers."""
     member = CLUSTER.host(name)
     facts = host_facts(CLUSTER, name).facts

@@ -7,13 +7,13 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.components.endpoint import keepalived
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import Identity, Interface
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Endpoint, Keepalived, Settings
 from kbootstrap.model.validation.network_checks import check_vips
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.preflight.finding import PreflightFinding
 from kbootstrap.workflows.preflight.network import check_network
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 from tests.golden.contexts import ctx
@@ -34,7 +34,7 @@ def with_vip(vip: IPv4Address, interface: str | None = None) -> Cluster:
     return cluster(Settings(endpoint=Endpoint(vip=vip), keepalived=Keepalived(interface=interface)))
 
 
-def found(of: Cluster, *interfaces: Interface, managed: bool = False) -> list[PreflightFinding]:
+def found(of: Cluster, *interfaces: Interface, managed: bool = False) -> list[Problem]:
     host = of.host("cp1")
     return list(check_network(of, host, facts(of, host, {IS_MANAGED: managed}, interfaces=interfaces)))
 

@@ -209,7 +209,7 @@ def test_restore_points_to_recover(state: dict[str, int] | None, has_data: bool,
 @pytest.mark.parametrize("responds", [True, False])
 def test_status_names_the_command(responds: bool) -> None:
     found = alone() if responds else alone(members=dict.fromkeys(("cp1", *LOST)))
-    [advice] = (problem.advice for problem in problems(found) if problem.where == "etcd")
+    [advice] = (problem.hint for problem in problems(found) if problem.where == "etcd")
     assert "`kbootstrap recover --without cp2 --without cp3`" in advice
 
 
@@ -222,7 +222,7 @@ def test_hosts_that_return_with_the_former_cluster() -> None:
     }
     assert current_list(CLUSTER, views) == current
     found = status({name: {STATUS: own, fact_of(name, EtcdMembers): known} for name, (own, known) in views.items()})
-    assert [(one.where, "before a restore or recovery" in one.what) for one in problems(found)] == [
+    assert [(one.where, "before a restore or recovery" in one.message) for one in problems(found)] == [
         ("cp1", True),
         ("cp2", True),
     ]

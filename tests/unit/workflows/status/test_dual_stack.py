@@ -55,7 +55,7 @@ def reported(containing, value):
 )
 def test_it_is_reported(containing, value, what):
     [found] = reported(containing, value)
-    assert (found.where, what in found.what) == ("cp1", True), found
+    assert (found.where, what in found.message) == ("cp1", True), found
 
 
 def test_a_host_needs_no_ipv6_default_route():

@@ -51,7 +51,7 @@ def status(changed, of=CLUSTER, unreachable=()):
 
 
 def weak(changed, of=CLUSTER):
-    return [f"{one.where}: {one.what}" for one in weak_points(status(changed, of), of.settings)]
+    return [f"{one.where}: {one.message}" for one in weak_points(status(changed, of), of.settings)]
 
 
 def test_a_sound_cluster_lacks_only_backups():
@@ -72,7 +72,7 @@ def test_a_sound_cluster_lacks_only_backups():
 def test_a_weak_point_is_no_problem(changed, expected):
     [found] = set(weak(changed)) - set(weak({}))
     assert expected in found
-    assert [one for one in diagnose(status(changed), CLUSTER.settings) if "runs Kubernetes" not in one.what] == []
+    assert [one for one in diagnose(status(changed), CLUSTER.settings) if "runs Kubernetes" not in one.message] == []
 
 
 def test_an_unreadable_encryption_file_is_not_taken_for_none():
@@ -101,9 +101,9 @@ def test_too_few_members(count, expected):
 )
 def test_advice_needs_no_command_that_is_refused(changed, what, advice):
     found = diagnose(status(changed, unreachable=("cp3",)), CLUSTER.settings)
-    assert any(what in one.what and advice in one.advice for one in found), found
+    assert any(what in one.message and advice in str(one.hint) for one in found), found
     refused = ("kbootstrap up", "kbootstrap node", "kbootstrap recover", "kbootstrap certs renew", "keepalived")
-    assert [one for one in found if any(command in one.advice for command in refused)] == []
+    assert [one for one in found if any(command in str(one.hint) for command in refused)] == []
 
 
 @pytest.mark.parametrize(
@@ -117,13 +117,13 @@ def test_advice_needs_no_command_that_is_refused(changed, what, advice):
 def test_failed_dns_queries(response, what, advice):
     settings = CLUSTER.settings.model_copy(update={"network": Network(cni="none")})
     found = diagnose(status({DnsQueries: (response,)}), settings)[-1]
-    assert (what in found.what, advice in found.advice) == (True, True), found
+    assert (what in found.message, advice in str(found.hint)) == (True, True), found
 
 
 def test_a_dns_service_without_endpoints_is_not_healthy():
     api = replace(status({}).api, dns=Replicas(2, 2))
     [found] = diagnose(status({DnsServers: None, ApiState: api}), CLUSTER.settings)
-    assert ("no endpoint" in found.what, found.advice.startswith("kubectl")) == (True, True), found
+    assert ("no endpoint" in found.message, str(found.hint).startswith("kubectl")) == (True, True), found
     assert diagnose(status({DnsQueries: (), ApiState: api}), CLUSTER.settings) == []
 
 

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
+from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, MaintenanceRecord
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.workflows.status.diagnosis import degraded, etcd_problems
-from kbootstrap.workflows.status.problem import HealthProblem
 from tests.unit.workflows.status.test_status import CLUSTER, everywhere, node, problems, status, view
 
 DRAINED = MaintenanceRecord(1, (Maintenance("cp3", "me@here", "today"),))
@@ -13,8 +13,9 @@ DRAINED = MaintenanceRecord(1, (Maintenance("cp3", "me@here", "today"),))
 
 def test_a_host_in_maintenance_is_reported_once_with_the_way_back() -> None:
     found = status({"cp1": {MAINTENANCE: DRAINED}}, unreachable=("cp3",))
-    expected = HealthProblem(
+    expected = Problem.of(
         "cp3",
+        "host-drained",
         "is in maintenance since today, drained by me@here",
         "once it is reachable, `kbootstrap node resume cp3` returns it to service",
     )
@@ -36,7 +37,7 @@ def test_an_outdated_or_damaged_copy_of_the_record_is_ignored() -> None:
 def test_a_lagging_node_is_named_with_the_command() -> None:
     found = status(everywhere(ApiState, view(node("w1", version="1.35.8"))))
     advice = "`kbootstrap upgrade --to 1.36.4` lets it catch up"
-    assert problems(found) == [HealthProblem("w1", "runs Kubernetes 1.35.8, other nodes 1.36.4", advice)]
+    assert problems(found) == [Problem.of("w1", "node-outdated", "runs Kubernetes 1.35.8, other nodes 1.36.4", advice)]
     assert found.last_run is not None
     rollback = replace(found.last_run, command="upgrade 1.36.4 -> 1.35.8", outcome="failed")
     assert [problem.where for problem in problems(replace(found, last_run=rollback))] == ["runs"]

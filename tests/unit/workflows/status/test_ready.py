@@ -49,8 +49,8 @@ def test_persistent_problem_fails_the_run_with_advice(monkeypatch):
     with pytest.raises(Unhealthy) as raised:
         finish(monkeypatch, [BROKEN])
     [problem] = raised.value.problems
-    assert problem.message == "w1: kube-proxy's rules are missing: Services do not work here"
-    assert (problem.hint, raised.value.exit_code) == ("next: `kbootstrap up` repairs it", 7)
+    assert problem.text == "w1: kube-proxy's rules are missing: Services do not work here"
+    assert (problem.hint, raised.value.exit_code) == ("`kbootstrap up` repairs it", 7)
 
 
 def test_problems_that_waiting_cannot_fix_fail_quickly(monkeypatch):

@@ -81,7 +81,7 @@ def seen(changed):
 
 def reported(**changed):
     return [
-        (t.where, t.what, t.advice)
+        (t.where, t.message, t.hint)
         for t in diagnose(build_full_status(CLUSTER, seen(changed), {}, NOW), CLUSTER.settings)
     ]
 

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
 from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
@@ -32,7 +33,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.workflows.hosts.gather import ReadFailure
-from kbootstrap.workflows.status.diagnosis import HealthProblem, diagnose
+from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.status.status import Status, build_status, status_facts
 from tests.unit.workflows.looks import FREE_SPACE, VIP, cluster, identity
 
@@ -130,7 +131,7 @@ def status(
     return build_status(CLUSTER, seen, dict.fromkeys(unreachable, ReadFailure("no route to host", "look")), NOW)
 
 
-def problems(status: Status) -> list[HealthProblem]:
+def problems(status: Status) -> list[Problem]:
     return diagnose(status, CLUSTER.settings)
 
 
@@ -161,7 +162,7 @@ def test_healthy_cluster_has_no_problems() -> None:
 def test_full_etcd_disk() -> None:
     full = replace(FREE_SPACE, mount="/var/lib/etcd", free_bytes=3 * 2**20)
     [problem] = problems(status({"cp2": {fact_of("cp2", DiskSpace): full}}))
-    assert (problem.where, problem.what) == (
+    assert (problem.where, problem.message) == (
         "cp2",
         "its etcd data disk is full: 3 MiB are left on /var/lib/etcd",
     )
@@ -208,7 +209,7 @@ def test_a_missing_host_may_hold_the_vip() -> None:
 def test_two_hosts_hold_the_vip() -> None:
     holder = facts(CLUSTER.host("cp1"))[Identity()]
     [problem] = problems(status({"cp2": {Identity(): replace(holder, hostname="cp2")}}))
-    assert "more than one host holds the VIP: cp1, cp2" in problem.what
+    assert "more than one host holds the VIP: cp1, cp2" in problem.message
 
 
 def test_an_external_ip_of_a_service_is_not_the_vip() -> None:
@@ -229,7 +230,7 @@ def test_each_further_vip_needs_one_holder(holders, expected) -> None:
         seen[name] = facts(CLUSTER.host(name), {Identity(): replace(own, interfaces=(*own.interfaces, link))})
     found = build_status(cluster(Settings(endpoint=endpoint)), seen, {}, NOW)
     assert found.other_vips == {"198.18.0.99": holders, "2001:2::100": holders}
-    assert [(one.where, one.what) for one in problems(found)] == [
+    assert [(one.where, one.message) for one in problems(found)] == [
         (vip, what) for vip in found.other_vips for what in expected
     ]
 
@@ -238,7 +239,7 @@ def test_no_quorum() -> None:
     etcd = fact_of("cp1", EtcdStatus)
     found = status({"cp1": {etcd: None}, "cp2": {etcd: None}})
     first = problems(found)[0]
-    assert (first.where, first.what) == (
+    assert (first.where, first.message) == (
         "etcd",
         "1 of 3 members respond, quorum is 2: nothing can be written",
     )
@@ -247,13 +248,13 @@ def test_no_quorum() -> None:
 def test_members_without_a_leader() -> None:
     etcd = fact_of("cp1", EtcdStatus)
     found = status({name: {etcd: member(name, leader=0)} for name in MEMBERS})
-    assert [problem.what for problem in problems(found)] == ["no member has a leader: nothing can be written"]
+    assert [problem.message for problem in problems(found)] == ["no member has a leader: nothing can be written"]
 
 
 def test_member_that_still_lists_a_removed_one() -> None:
     others = tuple(ListedMember(number, "", (), (), learner=False) for number in (0, 1, 7))
     [problem] = problems(status({"cp2": {fact_of("cp2", EtcdMembers): others}}))
-    assert (problem.where, problem.advice) == ("cp2", "`kbootstrap node replace cp2 --force`")
+    assert (problem.where, problem.hint) == ("cp2", "`kbootstrap node replace cp2 --force`")
 
 
 def test_lone_member_without_a_leader_indicates_that_the_others_are_down() -> None:
@@ -273,28 +274,28 @@ def test_lone_member_without_a_leader_indicates_that_the_others_are_down() -> No
 def test_members_that_need_attention(changed: dict[str, Any], words: str) -> None:
     [problem] = problems(status({"cp3": {fact_of("cp3", EtcdStatus): member("cp3", **changed)}}))
     assert problem.where == "cp3"
-    assert words in problem.what
+    assert words in problem.message
 
 
 def test_member_that_is_cut_off_from_the_leader() -> None:
     [problem] = problems(status({"cp3": {fact_of("cp3", EtcdStatus): member("cp3", leader=0)}}))
-    assert problem.advice.endswith("on cp2, the leader, and if that helps, `kbootstrap node replace cp2 --force`")
+    assert str(problem.hint).endswith("on cp2, the leader, and if that helps, `kbootstrap node replace cp2 --force`")
 
 
 def test_unreadable_host_may_be_permanently_lost() -> None:
     [problem] = problems(status(unreachable=("w1",)))
-    assert problem.advice == "look; if it is lost permanently: `kbootstrap node replace w1`, or `node remove w1 --gone`"
+    assert problem.hint == "look; if it is lost permanently: `kbootstrap node replace w1`, or `node remove w1 --gone`"
 
 
 def test_stopped_services_are_reported_once_per_host() -> None:
     failed = UnitStatus(True, "failed", "failed", "enabled", False, "", "")
     [problem] = problems(status({"w1": {UnitState("kubelet.service"): failed, UnitState("flanneld.service"): failed}}))
-    assert (problem.where, problem.what) == ("w1", "failed (failed): kubelet, flanneld")
+    assert (problem.where, problem.message) == ("w1", "failed (failed): kubelet, flanneld")
 
 
 def test_an_empty_host() -> None:
     found = status(everywhere(UnitState, NO_UNIT))
-    assert [problem.what for problem in problems(found) if problem.where == "w1"] == [
+    assert [problem.message for problem in problems(found) if problem.where == "w1"] == [
         "not installed: containerd, kubelet, kube-proxy, flanneld"
     ]
 
@@ -306,25 +307,25 @@ def test_an_apiserver_that_is_not_ready() -> None:
         if isinstance(fact, Health) and "0.12:6443" in fact.url
     )
     [problem] = problems(status({"cp2": {own: HealthResult(500, 0.1)}}))
-    assert problem.what == "kube-apiserver.service is not healthy: HTTP 500"
+    assert problem.message == "kube-apiserver.service is not healthy: HTTP 500"
 
 
 def test_endpoint_responds_to_no_host() -> None:
     found = status(everywhere(Health, HealthResult(0, 2.0, "Connection timed out")))
-    assert "no host gets a response" in problems(found)[0].what
+    assert "no host gets a response" in problems(found)[0].message
     assert found.endpoint.failed["w1"] == "Connection timed out"
 
 
 def test_endpoint_responds_to_some_hosts() -> None:
     health = fact_of("w1", Health)
     [problem] = problems(status({"w1": {health: HealthResult(0, 2.0, "Connection timed out")}}))
-    assert problem.what == "cannot reach the API endpoint: Connection timed out"
+    assert problem.message == "cannot reach the API endpoint: Connection timed out"
 
 
 def test_nodes_that_are_not_ready_or_missing() -> None:
     sick = ApiView((node("cp1"), node("cp2"), node("w1", ready="Unknown", message="Kubelet stopped posting.")), ())
     found = status(everywhere(ApiState, sick))
-    assert [(problem.where, problem.what) for problem in problems(found)] == [
+    assert [(problem.where, problem.message) for problem in problems(found)] == [
         ("cp3", "is not a node of the cluster"),
         ("w1", "the node is not Ready: Kubelet stopped posting."),
     ]
@@ -334,7 +335,7 @@ def test_node_without_a_host_gets_removal_advice() -> None:
     there = ApiView((*map(node, ("cp1", "cp2", "cp3", "w1")), node("w9", ready="Unknown")), ())
     [problem] = problems(status(everywhere(ApiState, there)))
     assert problem.where == "w9"
-    assert "`kbootstrap node remove w9 --gone`" in problem.advice
+    assert "`kbootstrap node remove w9 --gone`" in str(problem.hint)
 
 
 def test_any_control_plane_host_can_list_the_nodes() -> None:
@@ -346,7 +347,7 @@ def test_any_control_plane_host_can_list_the_nodes() -> None:
 @pytest.mark.parametrize(("days", "words"), [(12, "expires in 12 days"), (-1, "has expired")])
 def test_expiring_certificates(days: int, words: str) -> None:
     [problem] = problems(status({"w1": {CertificateFiles(): certificate("kubelet.conf", days)}}))
-    assert problem.what == f"the certificate /etc/kubernetes/kubelet.conf {words}"
+    assert problem.message == f"the certificate /etc/kubernetes/kubelet.conf {words}"
 
 
 def test_a_certificate_that_would_not_be_renewed_yet_is_not_reported() -> None:
@@ -357,7 +358,7 @@ def test_a_certificate_that_would_not_be_renewed_yet_is_not_reported() -> None:
 def test_a_short_lived_certificate_does_not_hide_one_that_is_due() -> None:
     short = CertificateFile(paths.KUBERNETES / "a.conf", issue_certificate(CA, CertificateSpec("w1"), NOW, 5)[0])
     [problem] = problems(status({"w1": {CertificateFiles(): (short, *certificate("kubelet.conf", 12))}}))
-    assert problem.what == "the certificate /etc/kubernetes/kubelet.conf expires in 12 days"
+    assert problem.message == "the certificate /etc/kubernetes/kubelet.conf expires in 12 days"
 
 
 def test_expiring_ca_is_reported_instead_of_its_leaves() -> None:
@@ -372,21 +373,21 @@ def test_expiring_ca_is_reported_instead_of_its_leaves() -> None:
 def test_the_newest_scheduled_renewal_counts() -> None:
     old, failed = Renewal(NOW - timedelta(days=36), "ada@ops"), Renewal(NOW - timedelta(days=1), "ada@ops", "no key")
     [stopped] = problems(status({"w1": {LastRenewal(): old}}))
-    assert "scheduled renewal has stopped" in stopped.what
+    assert "scheduled renewal has stopped" in stopped.message
     [failure] = problems(status({"w1": {LastRenewal(): old}, "cp1": {LastRenewal(): failed}}))
-    assert failure.what.endswith("ada@ops) failed: no key")
+    assert failure.message.endswith("ada@ops) failed: no key")
     assert problems(status({"w1": {LastRenewal(): failed}, "cp1": {LastRenewal(): Renewal(NOW, "ada@ops")}})) == []
 
 
 def test_interrupted_run() -> None:
     [problem] = problems(status(everywhere(LastLines, STARTED)))
-    assert "was interrupted" in problem.what
+    assert "was interrupted" in problem.message
 
 
 def test_interrupted_drill_is_not_resumed() -> None:
     [problem] = problems(status(everywhere(LastLines, STARTED.replace('"up"', '"drill run nginx-stop"'))))
-    assert "`drill run nginx-stop`" in problem.what
-    assert problem.advice == "the next drill cleans up after it"
+    assert "`drill run nginx-stop`" in problem.message
+    assert problem.hint == "the next drill cleans up after it"
 
 
 @pytest.mark.parametrize("outcome", ["failed", "interrupted"])
@@ -426,13 +427,13 @@ def test_ready_apiserver_left_out_of_rotation_by_a_failed_run() -> None:
     found = proxied("out", "planned, for 731 s more; ready")
     [problem] = problems(status(found))
     assert problem.where == "cp1"
-    assert "gets no connections from cp1, cp2, cp3" in problem.what
-    assert problem.advice == "`kbootstrap up` puts it back into rotation"
+    assert "gets no connections from cp1, cp2, cp3" in problem.message
+    assert problem.hint == "`kbootstrap up` puts it back into rotation"
 
 
 def test_a_ready_apiserver_that_proxies_cannot_reach() -> None:
     [problem] = problems(status(proxied("unready", "Connection timed out")))
-    assert (problem.where, "open TCP port 6443" in problem.advice) == ("cp1", True)
+    assert (problem.where, "open TCP port 6443" in str(problem.hint)) == ("cp1", True)
     assert problems(status(proxied("unready", "recovering"))) == []
 
 
@@ -444,23 +445,23 @@ def test_apiserver_is_out_of_rotation_during_maintenance() -> None:
 
 def test_a_node_that_a_failed_run_left_cordoned() -> None:
     [problem] = problems(status(everywhere(ApiState, view(node("w1", schedulable=False, cordoned_by="r1")))))
-    assert (problem.where, problem.advice) == ("w1", "`kbootstrap up` uncordons it")
+    assert (problem.where, problem.hint) == ("w1", "`kbootstrap up` uncordons it")
     assert problems(status(everywhere(ApiState, view(node("w1", schedulable=False))))) == []  # cordoned by a user
 
 
 def test_ready_nodes_that_verify_would_reject() -> None:
     nodes = view(node("w1", pressures=("DiskPressure",)), node("w9"))
     pressed, foreign = problems(status(everywhere(ApiState, nodes)))
-    assert (pressed.where, pressed.what) == ("w1", "the node reports DiskPressure")
-    assert (foreign.where, "`kbootstrap node remove w9 --gone`" in foreign.advice) == ("w9", True)
+    assert (pressed.where, pressed.message) == ("w1", "the node reports DiskPressure")
+    assert (foreign.where, "`kbootstrap node remove w9 --gone`" in str(foreign.hint)) == ("w9", True)
 
 
 def test_unavailable_api_service() -> None:
     dead = ApiService("v1beta1.metrics.k8s.io", "kube-system/metrics-server", "no endpoints")
     [problem] = problems(status(everywhere(ApiState, replace(view(), unavailable_services=(dead,)))))
     assert problem.where == "APIService v1beta1.metrics.k8s.io"
-    assert "no endpoints" in problem.what
-    assert "kube-system/metrics-server" in problem.advice
+    assert "no endpoints" in problem.message
+    assert "kube-system/metrics-server" in str(problem.hint)
 
 
 @pytest.mark.parametrize(
@@ -477,7 +478,7 @@ def test_an_add_on(pods: tuple[int, int] | None, says: list[str]) -> None:
     addon_fact = next(fact for fact in status_facts(of, of.control_planes[0]) if isinstance(fact, WorkloadReplicas))
     answer = dict.fromkeys(addon_fact.workloads, Replicas(*pods)) if pods else {}
     seen = {host.name: facts(host, {addon_fact: answer}) for host in of.hosts}
-    assert [problem.what for problem in problems(build_status(of, seen, {}, NOW))] == says
+    assert [problem.message for problem in problems(build_status(of, seen, {}, NOW))] == says
 
 
 @pytest.mark.parametrize(
@@ -490,13 +491,13 @@ def test_a_chart(state: str, says: list[str]) -> None:
     former = Revision(ReleaseKey("shop", "web"), 1, "failed")
     answer = (former, replace(former, number=2, status=state)) if state else ()
     seen = {host.name: facts(host, {HelmReleases(): answer}) for host in of.hosts}
-    assert [problem.what for problem in problems(build_status(of, seen, {}, NOW))] == says
+    assert [problem.message for problem in problems(build_status(of, seen, {}, NOW))] == says
 
 
 @pytest.mark.parametrize(("ready", "says"), [(1, ["1 of 2 pods are ready"]), (2, [])])
 def test_coredns_without_all_its_pods(ready: int, says: list[str]) -> None:
     found = status(everywhere(ApiState, replace(view(), dns=Replicas(2, ready))))
-    assert [problem.what for problem in problems(found)] == says
+    assert [problem.message for problem in problems(found)] == says
 
 
 @pytest.mark.parametrize(
@@ -515,7 +516,7 @@ def test_advice_for_a_failed_run(command: str, due: tuple[str, ...], next_step: 
     for name in due:
         found[name][RebootDue()] = BootState("r1")
     [problem] = problems(status(found))
-    assert problem.advice == next_step
+    assert problem.hint == next_step
 
 
 def test_damaged_marker_files_are_ignored() -> None:

@@ -76,7 +76,7 @@ def status_with_responses(
 
 
 def messages(status: Status, cluster: Cluster) -> list[tuple[str, str]]:
-    return [(one.where, one.what) for one in diagnose(status, cluster.settings) if "endpoint" in one.what]
+    return [(one.where, one.message) for one in diagnose(status, cluster.settings) if "endpoint" in one.message]
 
 
 @pytest.mark.parametrize("topology", ["lvs-dr", "lvs-tunnel", "lvs-nat"])
