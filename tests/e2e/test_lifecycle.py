@@ -1,8 +1,8 @@
 """The full lifecycle of one cluster: the end-to-end test of `make test`. Each test continues from the previous one.
 
-The cluster is installed as users do: with default settings, an empty cache and no Go. Only the control machine reaches
-the stand-in for the internet, and only to install and to upgrade. An application and its data must survive every step.
-After the reset, the latest release creates a cluster on the same hosts, and this version takes it over.
+The latest release creates the cluster, and this version takes it over. An application and its data must survive every
+step. This version first creates a second cluster on w2 as users do: with default settings, an empty cache and no Go.
+Only the control machine reaches the stand-in for the internet, and only for that installation and for the upgrade.
 """
 
 import json
@@ -10,6 +10,7 @@ import re
 import tarfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -19,7 +20,8 @@ import pytest
 
 from kbootstrap import __version__
 from kbootstrap.engine.version_record import PATH as VERSION_RECORD
-from kbootstrap.lab.spec import standard
+from kbootstrap.lab.spec import HostSpec, standard
+from kbootstrap.model.cluster import Role
 from kbootstrap.pki.paths import ENCRYPTION_CONFIG
 from tests.e2e import applications
 from tests.e2e.bed import CHANGES, Bed
@@ -64,7 +66,7 @@ def internet() -> Iterator[Internet]:
 
 @pytest.fixture(scope="module")
 def life(beds: BedFactory, internet: Internet, tmp_path_factory: pytest.TempPathFactory) -> Life:
-    """A cluster with data and an application. The host w2 is still bare, and not in the inventory."""
+    """Five bare hosts."""
     key = pyrage.x25519.Identity.generate()
     identity = tmp_path_factory.mktemp("key") / "age.txt"
     identity.touch(0o600)
@@ -74,13 +76,7 @@ def life(beds: BedFactory, internet: Internet, tmp_path_factory: pytest.TempPath
         {"backup": {"recipients": [str(key.to_public())]}},
         **internet.environment(),
     )
-    bare = installed_state(bed)
-    with internet.reachable():
-        install(without_w2(bed))
-        bed.note(internet.summary())
-        assert {"cdn.dl.k8s.io", "github.com", "cdn.registry.k8s.io"} <= internet.hosts_asked()
-        assert not not_allowed(internet.hosts_asked())
-    return Life(bed, identity, bare)
+    return Life(bed, identity, installed_state(bed))
 
 
 @pytest.fixture
@@ -95,17 +91,36 @@ def _no_internet_is_needed(internet: Internet) -> Iterator[None]:
     assert not internet.server.requests
 
 
-def without_w2(bed: Bed) -> Bed:
-    hosts = {name: host for name, host in bed.spec.hosts.items() if name != "w2"}
-    return replace(bed, spec=bed.spec.model_copy(update={"hosts": hosts}))
+@pytest.fixture(scope="module")
+def staging(life: Life) -> Bed:
+    """The inventory of another cluster, whose only host is w2."""
+    spec = life.bed.spec
+    hosts = {"w2": spec.hosts["w2"].model_copy(update={"roles": (Role.CONTROL_PLANE,)})}
+    return _second_inventory(
+        life.bed, "staging", hosts, cluster={"name": "staging", "endpoint": {"vip": str(SUBNET[99])}}
+    )
 
 
-def install(bed: Bed) -> None:
-    """Create the cluster, with data and an application."""
+@pytest.fixture(scope="module")
+def taken(life: Life) -> Bed:
+    """The inventory of the release, without w2.
+
+    The release installs what this version has downloaded, because its pinned digests are not those of the stand-in.
+    """
+    release = lab_release()
+    projects = {entry.project for entry in release.entries.values() if not entry.optional} - {"kubernetes", "agnhost"}
+    hosts = {name: host for name, host in life.bed.spec.hosts.items() if name != "w2"}
+    return _second_inventory(
+        life.bed, "release", hosts, artifacts={"versions": {name: release.versions[name] for name in projects}}
+    )
+
+
+def _second_inventory(bed: Bed, directory: str, hosts: dict[str, HostSpec], **settings: object) -> Bed:
+    spec = bed.spec.model_copy(update={"hosts": hosts})
+    bed = replace(bed, spec=spec, settings={**bed.settings, **settings}, directory=bed.directory / directory)
+    bed.directory.mkdir()
     bed.write({})
-    bed.run("up").expect(0, "is ready")
-    write_before(bed)
-    applications.deploy(bed)
+    return bed
 
 
 def require_healthy(bed: Bed) -> None:
@@ -116,8 +131,47 @@ def require_healthy(bed: Bed) -> None:
     applications.wait_for_answers(bed)
 
 
-def test_the_plan_is_empty(bed: Bed) -> None:
-    without_w2(bed).require_converged()
+def test_an_installation_downloads_what_it_needs(staging: Bed, internet: Internet) -> None:
+    with internet.reachable():
+        staging.run("up").expect(0, "is ready")
+        staging.note(internet.summary())
+        assert {"cdn.dl.k8s.io", "github.com", "cdn.registry.k8s.io"} <= internet.hosts_asked()
+        assert not not_allowed(internet.hosts_asked())
+    staging.require_converged()
+
+
+def test_the_release_creates_the_cluster(taken: Bed) -> None:
+    """With data, an application, a backup and a saved plan."""
+    released = with_release(taken, LATEST)
+    released.run("up").expect(0, "is ready")
+    write_before(taken)
+    applications.deploy(taken)
+    released.run("backup", "run").expect()
+    taken.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
+    released.run("plan", "--out", "released.plan").expect(CHANGES)
+    taken.write({})
+
+
+def test_a_host_leaves_its_cluster(life: Life, staging: Bed) -> None:
+    staging.run("reset", "--yes").expect()
+    assert installed_state(staging) == {"w2": life.bare["w2"]}
+
+
+def test_the_saved_plan_of_the_release_is_read(taken: Bed) -> None:
+    """The plan is refused as outdated, because the label that it would set is no longer in the inventory."""
+    taken.run("up", "--plan", "released.plan").expect(1, "since the plan was created", "label node w1")
+
+
+def test_takeover(taken: Bed) -> None:
+    take_over(taken)
+    taken.run("status").expect(0, "healthy")
+    taken.run("up").expect(0, "Nothing to change")
+    assert taken.ssh("cp2", f"cat {VERSION_RECORD}") == __version__
+
+
+def test_the_backup_and_the_history_of_the_release_are_read(life: Life, taken: Bed) -> None:
+    taken.run("backup", "rehearse", "latest", "--identity", str(life.identity)).expect(0, "proven")
+    taken.run("history").expect(0, "up")
 
 
 def test_a_new_worker(bed: Bed) -> None:
@@ -152,7 +206,7 @@ def test_dry_runs_change_nothing(life: Life, internet: Internet) -> None:
         return bed.on_all(STATE), nodes, bed.inventory.read_text()
 
     before = state()
-    for command, code, text in (
+    expected = (
         ("up", 0, "Nothing to change"),
         ("certs renew", 0, "Nothing to change"),
         ("certs renew --all", CHANGES, "One host at a time"),
@@ -164,8 +218,9 @@ def test_dry_runs_change_nothing(life: Life, internet: Internet) -> None:
         ("restore --undo", 5, "nothing to undo"),
         ("reset", CHANGES, "All its data will be lost"),
         ("backup prune", 0, "would be deleted"),
-    ):
-        bed.run(*command.split(), "--dry-run").expect(code, text)
+    )
+    with ThreadPoolExecutor(3) as pool:  # a dry run takes no lock
+        list(pool.map(lambda one: bed.run(*one[0].split(), "--dry-run").expect(*one[1:]), expected))
     assert not internet.server.requests
     with internet.reachable():
         upgrade = bed.run("upgrade", "--to", NEWER, "--force", "--delete-emptydir-data", "--dry-run")
@@ -260,46 +315,4 @@ def test_backup_and_restore(life: Life) -> None:
 def test_reset(life: Life) -> None:
     assert installed_state(life.bed) != life.bare
     life.bed.run("reset", "--yes").expect()
-    assert installed_state(life.bed) == life.bare
-
-
-@pytest.fixture(scope="module")
-def taken(life: Life) -> Bed:
-    """A cluster with data, an application, a backup and a saved plan, all created by the latest release.
-
-    The release installs what this version has downloaded, because its pinned digests are not those of the stand-in.
-    """
-    release = lab_release()
-    projects = {entry.project for entry in release.entries.values() if not entry.optional} - {"kubernetes", "agnhost"}
-    settings = {**life.bed.settings, "artifacts": {"versions": {name: release.versions[name] for name in projects}}}
-    bed = replace(without_w2(life.bed), settings=settings, directory=life.bed.directory / "release")
-    bed.directory.mkdir()
-    released = with_release(bed, LATEST)
-    install(released)
-    released.run("backup", "run").expect()
-    bed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
-    released.run("plan", "--out", "released.plan").expect(CHANGES)
-    bed.write({})
-    return bed
-
-
-def test_the_saved_plan_of_the_release_is_read(taken: Bed) -> None:
-    """The plan is refused as outdated, because the label that it would set is no longer in the inventory."""
-    taken.run("up", "--plan", "released.plan").expect(1, "since the plan was created", "label node w1")
-
-
-def test_takeover(taken: Bed) -> None:
-    take_over(taken)
-    require_healthy(taken)
-    taken.run("up").expect(0, "Nothing to change")
-    assert taken.ssh("cp2", f"cat {VERSION_RECORD}") == __version__
-
-
-def test_the_backup_and_the_history_of_the_release_are_read(life: Life, taken: Bed) -> None:
-    taken.run("backup", "rehearse", "latest", "--identity", str(life.identity)).expect(0, "proven")
-    taken.run("history").expect(0, "up")
-
-
-def test_reset_removes_what_the_release_installed(life: Life, taken: Bed) -> None:
-    taken.run("reset", "--yes").expect()
     assert installed_state(life.bed) == life.bare
