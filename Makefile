@@ -90,10 +90,10 @@ binaries: lab-packages $(VENV)/.installed
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
 	@GOGC=400 $(BIN)/pytest --numprocesses=auto --dist=worksteal tests/unit/contracts
 
-suites: $(VENV)/.installed ## List the end-to-end suites
+suites: $(VENV)/.installed ## List the journeys and end-to-end suites, with their last passes
 	@$(SUITES)
 
-test-%: installed ## Run one end-to-end suite (as root); test-long runs them all and takes many hours
+test-%: installed ## Run a journey or a suite (as root); test-journeys and test-long (many hours) run them all
 	@$(SUITES) $*
 
 bench: lab-packages $(VENV)/.installed ## Benchmark against other ways to do the same work; writes docs/benchmarks.md

@@ -1,8 +1,10 @@
 """Every end-to-end suite, with its test modules and what they need. `make test-NAME` runs one.
 
 A module belongs to exactly one suite. To split a module over several, give each of them a `select` expression.
+A journey runs modules of several suites on one cluster, and only the variants that its seed draws.
 """
 
+import random
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -22,6 +24,8 @@ MONITORING_IMAGES = (
     *("node_exporter", "victoria-logs", "vlagent"),
 )
 PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", "kube-router", *BACKUPS)
+JOURNEY = ("age", "helm", *VOLUMES)
+"""What the cluster of a journey needs."""
 QEMU = ("qemu-system-x86",)
 VAGRANT = (
     *("vagrant", "vagrant-libvirt", "libvirt-daemon", "libvirt-daemon-driver-qemu", "libvirt-clients"),
@@ -35,7 +39,7 @@ class Suite:
 
     summary: str
     minutes: int
-    """Approximate duration on two CPUs, with all binaries in the cache."""
+    """The estimated duration on two CPUs, with all binaries in the cache. Shown until a pass is recorded."""
     modules: str
     """In the order they run, separated by spaces: `drift` is `test_drift.py`."""
     select: str = ""
@@ -60,7 +64,7 @@ _LVS_CHANGES = "(an_upgrade_causes or lvs_is_taken_out)"
 
 SUITES = {
     "lifecycle": Suite(
-        "One cluster from its downloads to its reset, and a takeover; part of `make test`",
+        "A cluster of the latest release, from its takeover to its reset; part of `make test`",
         12,
         "lifecycle",
         artifacts=("age", "crane"),
@@ -110,14 +114,14 @@ SUITES = {
         "Encryption keys and CAs are edited and damaged by hand; their backup is restored",
         12,
         "keys",
-        artifacts=("age",),
+        artifacts=JOURNEY,
         stop_at_failure=True,
     ),
     "rotation": Suite(
-        "All keys are replaced; an older backup is restored", 22, "rotation", artifacts=("age",), select="not killed"
+        "All keys are replaced; an older backup is restored", 22, "rotation", artifacts=JOURNEY, select="not killed"
     ),
     "rotation-kill": Suite(
-        "A rotation is paused, and killed at ten moments", 20, "rotation", artifacts=("age",), select="killed"
+        "A rotation is paused, and killed at ten moments", 20, "rotation", artifacts=JOURNEY, select="killed"
     ),
     "rotation-obstacles": Suite(
         "Rotations with a frozen Secret, a company's CA and expired CAs; dedicated etcd, the registry",
@@ -126,17 +130,21 @@ SUITES = {
         artifacts=("metrics-server", "age", *REGISTRY),
         stop_at_failure=True,
     ),
-    "failover": Suite("Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs"),
-    "revocation": Suite(
-        "Kubeconfigs are revoked, also without the API and across a restore", 10, "revocation", artifacts=("age",)
+    "failover": Suite(
+        "Control-plane hosts lose power; certificates are renewed and expire", 14, "ha certs", artifacts=JOURNEY
     ),
-    "certificates": Suite("A timer renews short certificates; CAs from a company's PKI", 12, "own_ca renewal"),
-    "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes"),
+    "revocation": Suite(
+        "Kubeconfigs are revoked, also without the API and across a restore", 10, "revocation", artifacts=JOURNEY
+    ),
+    "certificates": Suite(
+        "A timer renews short certificates; CAs from a company's PKI", 12, "own_ca renewal", artifacts=JOURNEY
+    ),
+    "nodes": Suite("Hosts are lost, replaced, added and removed", 18, "nodes", artifacts=JOURNEY),
     "etcd": Suite(
         "etcd moves to its own hosts and back; alarms and damaged members",
         18,
         "etcd_moves role_change",
-        artifacts=("age",),
+        artifacts=JOURNEY,
     ),
     "changes": Suite(
         "A running cluster gets another VIP, domain, service CIDR and endpoint mode",
@@ -212,18 +220,27 @@ SUITES = {
         25,
         "damage_walk",
         stop_at_failure=True,
+        artifacts=JOURNEY,
     ),
     "repairs": Suite(
         "Damage to nodes and objects: `status` names each kind, and its advice repairs it",
         22,
         "repairs",
-        artifacts=(*VOLUMES, "helm", "age"),
+        artifacts=JOURNEY,
     ),
     "repairs-etcd": Suite(
-        "The same for etcd and the API's endpoint", 16, "repairs_etcd", select="not test_a_member_is_replaced"
+        "The same for etcd and the API's endpoint",
+        16,
+        "repairs_etcd",
+        select="not test_a_member_is_replaced",
+        artifacts=JOURNEY,
     ),
     "repairs-members": Suite(
-        "The same for etcd members that must be replaced", 24, "repairs_etcd", select="test_a_member_is_replaced"
+        "The same for etcd members that must be replaced",
+        24,
+        "repairs_etcd",
+        select="test_a_member_is_replaced",
+        artifacts=JOURNEY,
     ),
     "losses": Suite(
         "Confirmation of losses, drift in the cluster, a dead host's volumes",
@@ -235,14 +252,20 @@ SUITES = {
     "takeover": Suite(
         "Clusters and plans of the first release; backups of each release", 11, "takeover", artifacts=("age",)
     ),
-    "upgrades": Suite("An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,)),
+    "upgrades": Suite(
+        "An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,), artifacts=JOURNEY
+    ),
     "away": Suite(
         "A host is drained, powered off and resumed; an upgrade without two hosts",
         14,
         "maintenance upgrade_away",
         versions=(NEWER,),
+        artifacts=JOURNEY,
     ),
-    "patch": Suite("OS updates of nginx and libc under probes; hooks; a killed run", 8, "patch"),
+    "patch": Suite("OS updates of nginx and libc under probes; hooks; a killed run", 8, "patch", artifacts=JOURNEY),
+    "single": Suite(
+        "An upgrade and a rotation with one control-plane host", 8, "upgrade_single rotation_single", versions=(NEWER,)
+    ),
     "upgrade-path": Suite(
         "Upgrades through four versions; etcd downgrades", 22, "upgrade_path etcd_versions", versions=PATH
     ),
@@ -264,10 +287,8 @@ SUITES = {
     "total-loss": Suite(
         "All hosts are lost under writes, five times", 20, "drills_total_loss", artifacts=(*VOLUMES, *BACKUPS)
     ),
-    "recover": Suite("Recovery from a surviving etcd member", 20, "recover", artifacts=(*VOLUMES, *BACKUPS)),
-    "defrag": Suite(
-        "Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=(*VOLUMES, *BACKUPS)
-    ),
+    "recover": Suite("Recovery from a surviving etcd member", 20, "recover recover_dedicated", artifacts=JOURNEY),
+    "defrag": Suite("Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=JOURNEY),
     "addons": Suite(
         "Add-ons, Helm charts, tenants, network policies, autoscaling",
         20,
@@ -362,5 +383,41 @@ SUITES = {
     ),
     "vagrant-live": Suite(
         "`verify --live-only` on them", 23, "cluster", select="live-only", directory="vagrant", packages=VAGRANT
+    ),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Journey:
+    """Modules that run in order on one cluster. Of `a|b` in its `route`, the seed draws one."""
+
+    summary: str
+    minutes: int
+    route: str
+
+    @property
+    def parts(self) -> list[str]:
+        return self.route.replace("|", " ").split()
+
+    def draw_parts(self, seed: str) -> list[str]:
+        return [random.Random(f"{seed}/{choice}").choice(choice.split("|")) for choice in self.route.split()]
+
+    def as_suite(self, parts: list[str]) -> Suite:
+        return Suite(self.summary, self.minutes, " ".join(parts), versions=(NEWER,), artifacts=JOURNEY)
+
+
+JOURNEYS = {
+    "journey-hosts": Journey(
+        "Hosts are patched, upgraded, replaced, added and removed",
+        45,
+        "patch upgrade|upgrade_away maintenance|etcd_moves nodes upgrade_single",
+    ),
+    "journey-keys": Journey(
+        "Keys are revoked, rotated, renewed and damaged", 25, "revocation rotation certs|renewal|keys rotation_single"
+    ),
+    "journey-repairs": Journey(
+        "Nodes and etcd are damaged, repaired, recovered and restored",
+        35,
+        "ha|etcd_maintenance repairs recover repairs_etcd",
     ),
 }

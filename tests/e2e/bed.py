@@ -24,10 +24,13 @@ from tests.e2e.versions import SUBSTITUTES
 PROGRAM = Path(os.environ.get("KBOOTSTRAP", Path(sys.executable).with_name("kbootstrap")))
 """The CLI under test. Set `KBOOTSTRAP` to test another one, such as an installed package."""
 
+SLOWDOWN = int(os.environ.get("SLOWDOWN") or 1)
+"""Multiplies the timeouts, for a machine that has other work."""
+
 UP_SECONDS = 600
 """Timeout for `up`, long enough for a busy machine."""
 
-LONG_TIMEOUTS = {"timeouts": {"scale": 2}, "kube_apiserver": {"shutdown_delay_seconds": 4}}
+LONG_TIMEOUTS = {"timeouts": {"scale": 2 * SLOWDOWN}, "kube_apiserver": {"shutdown_delay_seconds": 4}}
 """Longer timeouts, because test machines are busy; they do not slow down a successful wait. The shutdown delay always
 elapses in full, so it is kept short: every proxy detects a stopping apiserver within 2 s.
 """
@@ -122,6 +125,14 @@ class Bed:
         bed.boot()
         return bed
 
+    def with_hosts(self, **counts: int) -> "Bed":
+        """Boot the hosts that `standard` has with these counts, and return the bed with them in its inventory."""
+        hosts = {**standard(subnet=self.spec.subnet, **counts).hosts, **self.spec.hosts}
+        Lab.up(self.spec.model_copy(update={"hosts": {**self.lab.spec.hosts, **hosts}}))
+        bed = replace(self, spec=self.spec.model_copy(update={"hosts": hosts}))
+        bed.write({})
+        return bed
+
     def change(self, more: Mapping[str, Any]) -> None:
         """Merge `more` into the current inventory."""
         wanted = _merged(yaml.safe_load(self.inventory.read_text()), more)
@@ -144,7 +155,7 @@ class Bed:
         started = time.monotonic()
         with self.start(*arguments) as process:
             try:
-                out, err = process.communicate(timeout=timeout)
+                out, err = process.communicate(timeout=timeout * SLOWDOWN)
             except subprocess.TimeoutExpired as late:
                 process.kill()
                 out, err = process.communicate()
@@ -195,7 +206,7 @@ class Bed:
             input=f"{login}\n{stdin}" if login == "deploy" else stdin,
             capture_output=True,
             text=True,
-            timeout=timeout,
+            timeout=timeout * SLOWDOWN,
             check=False,
         )
         if check and done.returncode != 0:

@@ -13,12 +13,16 @@ import pytest
 
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.lab.spec import LabSpec, standard
-from tests.e2e.bed import CHANGES, Bed, Outcome
+from tests.e2e.bed import CHANGES, SLOWDOWN, Bed, Outcome
 from tests.e2e.continuous import Continuous, continuous_cluster
+from tests.e2e.journey import Journey
 from tests.e2e.observe import footprint, installed_state
+from tests.e2e.variants import not_drawn
 
 PREFIX = "e2e-"
 """Name prefix of every lab in these tests."""
+
+REPAIRS_SUBNET = IPv4Network("198.18.67.0/24")
 
 BEDS = pytest.StashKey[list[Bed]]()
 NOTES = pytest.StashKey[list[str]]()
@@ -104,7 +108,11 @@ def pytest_configure(config: pytest.Config) -> None:
     config.stash[NOTES] = []
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if seed := os.environ.get("SEED"):
+        left_out = not_drawn(items, seed)
+        config.hook.pytest_deselected(items=left_out)
+        items[:] = [item for item in items if item not in left_out]
     for item in items:
         if Path(__file__).parent in item.path.parents:
             item.add_marker(pytest.mark.lab)
@@ -173,9 +181,10 @@ def _noting(config: pytest.Config) -> Callable[[str], None]:
 
 
 @pytest.fixture(scope="module")
-def beds(request: pytest.FixtureRequest, new_bed: BedFactory) -> Iterator[BedFactory]:
-    """Creates booted beds for one module. The shared cluster is removed first, to free the CPUs."""
+def beds(request: pytest.FixtureRequest, new_bed: BedFactory, journey: Journey) -> Iterator[BedFactory]:
+    """Creates booted beds for one module. Shared clusters are removed first, to free the CPUs."""
     made: list[Bed] = []
+    journey.end()
     if SHARED in request.config.stash:
         request.config.stash[SHARED].remove()
 
@@ -224,6 +233,41 @@ def plain(new_bed: BedFactory) -> Iterator[Bed]:
         bed.lab.down()
 
 
+@pytest.fixture(scope="session")
+def journey(request: pytest.FixtureRequest, new_bed: BedFactory) -> Iterator[Journey]:
+    running = Journey(new_bed, lambda: request.session.testsfailed)
+    yield running
+    running.end()
+
+
+@pytest.fixture(scope="module")
+def hosts_journey(journey: Journey) -> Iterator[Bed]:
+    """The cluster of the journey `hosts`, on five differently configured hosts."""
+    spec, settings = ordinary_hosts(f"{PREFIX}hosts", IPv4Network("198.18.60.0/24"))
+    settings["etcd"] = {"extra_args": {"compact-hash-check-time": "5s"}}
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("DEPLOY_SUDO", "deploy")  # probes connect from this process
+        with journey.part(spec, settings) as bed:
+            yield bed
+
+
+@pytest.fixture(scope="module")
+def keys_journey(journey: Journey) -> Iterator[Bed]:
+    """The cluster of the journey `keys`, on five hosts, of which cp2 is reached through sudo."""
+    spec = standard(name=f"{PREFIX}keys", subnet=IPv4Network("198.18.102.0/24"))
+    spec.hosts["cp2"] = spec.hosts["cp2"].model_copy(update={"login": "admin"})
+    with journey.part(spec, {}) as bed:
+        yield bed
+
+
+@pytest.fixture(scope="module")
+def repairs_journey(journey: Journey) -> Iterator[Bed]:
+    """The cluster of the journey `repairs`, on five hosts, with continuous backups."""
+    spec = standard(name=f"{PREFIX}repairs", subnet=REPAIRS_SUBNET)
+    with journey.part(spec, {"backup": {"continuous": True}}) as bed:
+        yield bed
+
+
 def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> float:
     """Wait for a condition and return the elapsed time; fail the test after `seconds`.
 
@@ -232,7 +276,7 @@ def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> flo
     began = polled = time.monotonic()
     while not reached():
         now = time.monotonic()
-        assert now - began < seconds, f"not within {seconds} s: {what}"
+        assert now - began < seconds * SLOWDOWN, f"not within {seconds} s: {what}"
         time.sleep(max(0.2, now - polled))
         polled = time.monotonic()
     return time.monotonic() - began

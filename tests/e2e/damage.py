@@ -117,7 +117,7 @@ def follow_advice(bed: Bed) -> list[str]:
     done: list[str] = []
     log: list[str] = []
     for _ in range(ROUNDS):
-        found = _lasting_problems(bed)
+        found = lasting_problems(bed)
         if not found:
             return done
         log.append(json.dumps(found, indent=1))
@@ -137,7 +137,7 @@ def follow_advice(bed: Bed) -> list[str]:
     return done
 
 
-def _lasting_problems(bed: Bed) -> list[dict[str, str]]:
+def lasting_problems(bed: Bed) -> list[dict[str, str]]:
     """Wait out problems without a command, and transient ones such as a timeout on a busy machine."""
     before, found, deadline = [], problems(bed), time.monotonic() + 90
     while found and not (_command(found) and _command(found) == _command(before)) and time.monotonic() < deadline:

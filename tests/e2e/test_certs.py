@@ -6,6 +6,8 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import pytest
+
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
@@ -30,39 +32,46 @@ def certificates(bed: Bed, code: int = 0) -> list[dict[str, Any]]:
     return found
 
 
-def test_all_certificates_are_listed_and_valid(shared: Bed) -> None:
-    found = certificates(shared)
-    assert {one["host"] for one in found} == set(shared.spec.hosts)
+@pytest.fixture(scope="module")
+def bed(keys_journey: Bed) -> Bed:
+    return keys_journey
+
+
+def test_all_certificates_are_listed_and_valid(bed: Bed) -> None:
+    found = certificates(bed)
+    assert {one["host"] for one in found} == set(bed.spec.hosts)
     assert min(one["days_left"] for one in found) > 360
-    shared.run("certs", "check", "--days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
+    bed.run("certs", "check", "--days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
 
 
-def test_all_certificates_are_renewed_without_a_failed_request(shared: Bed) -> None:
-    units, serials = running_units(shared), _serials(shared)
-    with probing(_reader(shared)) as probe:
-        renewed = shared.run("certs", "renew", "--all").expect()
-    shared.note(f"{renewed.timing}\n{probe.summary(probe.requests[0].began)}")
+@pytest.mark.variant("renewal")
+def test_all_certificates_are_renewed_without_a_failed_request(bed: Bed) -> None:
+    units, serials = running_units(bed), _serials(bed)
+    with probing(_reader(bed)) as probe:
+        renewed = bed.run("certs", "renew", "--all").expect()
+    bed.note(f"{renewed.timing}\n{probe.summary(probe.requests[0].began)}")
     assert probe.failures() == [], probe.summary(probe.requests[0].began)
-    assert not _serials(shared) & serials
-    after = running_units(shared)
+    assert not _serials(bed) & serials
+    after = running_units(bed)
     restarted = {line.split("Id=")[1].split(".")[0] for host in units for line in units[host] ^ after[host]}
     assert restarted == set(USERS.split())
-    shared.require_converged()
+    bed.require_converged()
 
 
-def test_a_cluster_recovers_from_expired_certificates(shared: Bed) -> None:
+@pytest.mark.variant("renewal")
+def test_a_cluster_recovers_from_expired_certificates(bed: Bed) -> None:
     """The etcd members reject each other, so none can be healthy until all have new certificates."""
-    for host, script in _expiring(shared).items():
-        shared.ssh(host, "sh -eu", stdin=script)
-    shared.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
-    assert "is healthy" not in shared.ssh("cp1", "etcdctl --command-timeout=5s endpoint health 2>&1", check=False)
-    faulty = [one for one in certificates(shared, BROKEN) if one["faults"]]
+    for host, script in _expiring(bed).items():
+        bed.ssh(host, "sh -eu", stdin=script)
+    bed.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
+    assert "is healthy" not in bed.ssh("cp1", "etcdctl --command-timeout=5s endpoint health 2>&1", check=False)
+    faulty = [one for one in certificates(bed, BROKEN) if one["faults"]]
     assert {why for one in faulty for why in one["faults"]} == {"it has expired"}
-    shared.run("status").expect(BROKEN, "has expired", "`kbootstrap certs renew`")
-    renewed = shared.run("certs", "renew").expect()
-    shared.note(renewed.timing)
-    certificates(shared)
-    shared.require_converged()
+    bed.run("status").expect(BROKEN, "has expired", "`kbootstrap certs renew`")
+    renewed = bed.run("certs", "renew").expect()
+    bed.note(renewed.timing)
+    certificates(bed)
+    bed.require_converged()
 
 
 def _reader(bed: Bed) -> Probe:

@@ -6,19 +6,15 @@ healthy cluster, and the data is intact.
 
 import random
 import time
-from ipaddress import IPv4Network
 
 import pytest
 import yaml
 
-from kbootstrap.lab.spec import standard
 from tests.e2e import damage
 from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.test_walk import REFUSED, SEED, STEPS, change, leave_out, reorder
 
 SEEDS = SEED.split(",")
-SUBNET = IPv4Network("198.18.62.0/24")
 SPREAD_SECONDS = 8
 """Time for damage to take effect."""
 
@@ -60,11 +56,8 @@ KINDS = {
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    made = beds(standard(name=f"{PREFIX}damage", subnet=SUBNET, workers=1), {"timeouts": {"scale": 3}})
-    made.run("up").expect()
-    damage.write_data(made)
-    return made
+def bed(repairs_journey: Bed) -> Bed:
+    return repairs_journey
 
 
 @pytest.mark.parametrize("number", range(1, STEPS + 1))

@@ -13,7 +13,6 @@ from kbootstrap.components.control_plane.defrag import SCRIPT, SERVICE, TIMER
 from tests.e2e import damage
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
-from tests.e2e.continuous import Continuous
 from tests.e2e.test_etcd_moves import under_probes
 
 MIB = 2**20
@@ -21,9 +20,9 @@ PUT = "head -c 1000000 /dev/zero | etcdctl --command-timeout=60s put /filler"
 GAP = f"cat {RECORDER_STATE}/gap 2>/dev/null || :"
 
 
-@pytest.fixture
-def bed(continuous: Continuous) -> Bed:
-    return continuous.bed
+@pytest.fixture(scope="module")
+def bed(repairs_journey: Bed) -> Bed:
+    return repairs_journey
 
 
 @contextmanager
@@ -82,6 +81,7 @@ def kill_during_defrag(bed: Bed) -> None:
     wait_until(lambda: states("kube-apiserver") == {"active"}, seconds=30, what="the apiserver runs again")
 
 
+@pytest.mark.variant("defrag")
 def test_defrag_fails_no_request(bed: Bed) -> None:
     fragment(bed)
     bed.note(bed.run("etcd", "status").expect(0, "leader", "healthy").out)
@@ -91,6 +91,7 @@ def test_defrag_fails_no_request(bed: Bed) -> None:
     bed.run("history").expect(0, "etcd defrag", "etcd compact")
 
 
+@pytest.mark.variant("defrag")
 def test_the_timer_defragments_in_turn_and_refuses_with_a_dead_member(bed: Bed) -> None:
     start, log = f"systemctl start {SERVICE}", f"journalctl -u {SERVICE} -n 20 -o cat"
     with with_settings(bed, {"defrag": {"schedule": "*-01-01 03:30", "min_unused_bytes": "10Mi"}}):
@@ -115,6 +116,7 @@ def test_the_timer_defragments_in_turn_and_refuses_with_a_dead_member(bed: Bed) 
     assert bed.ssh("cp1", "systemctl list-units --all --no-legend 'etcd-defrag*'") == ""
 
 
+@pytest.mark.variant("defrag")
 def test_the_advice_of_status_repairs_nospace(bed: Bed) -> None:
     with with_settings(bed, {"quota_bytes": 64 * MIB}):
         bed.ssh("cp1", f"for n in $(seq 100); do {PUT} || break; done", timeout=300)

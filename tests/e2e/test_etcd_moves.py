@@ -5,23 +5,18 @@ import json
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
-from ipaddress import IPv4Network
+from dataclasses import dataclass, field
 from uuid import uuid4
 
-import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.lab.lab import Lab
-from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import wait_until
+from tests.e2e.journey import QUOTA
 from tests.e2e.probe import InTurn, probing
 from tests.e2e.test_nodes import voters
 
-SUBNET = IPv4Network("198.18.104.0/24")
 STACKED, DEDICATED = ["cp1", "cp2", "cp3"], ["etcd1", "etcd2", "etcd3"]
-QUOTA = 64 * 2**20
 DATA = "/var/lib/etcd"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 REMOVED = "remove the etcd member"
@@ -81,22 +76,13 @@ def require_members(bed: Bed, hosts: list[str]) -> None:
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    settings = {
-        "etcd": {"quota_bytes": QUOTA, "extra_args": {"compact-hash-check-time": "5s"}},
-        "backup": {"recipients": [str(pyrage.x25519.Identity.generate().to_public())], "schedule": "daily"},
-    }
-    made = beds(standard(name=f"{PREFIX}etcd", subnet=SUBNET, control_planes=3, workers=0), settings)
-    made.run("up").expect()
-    made.kubectl("create configmap first --from-literal=kept=yes")
-    return made
+def bed(hosts_journey: Bed) -> Bed:
+    hosts_journey.kubectl("create configmap first --from-literal=kept=yes")
+    return hosts_journey
 
 
 def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
-    spec = standard(name=bed.spec.name, subnet=SUBNET, control_planes=3, workers=0, etcd=3)
-    Lab.up(spec)
-    six = replace(bed, spec=spec)
-    six.write({})
+    six = bed.with_hosts(etcd=3)
     due = six.plan()
     assert all({REMOVED, "restart kube-apiserver.service"} <= {*due[name]} for name in STACKED), due
     assert all("join etcd as a learner" in due[name] for name in DEDICATED), due
@@ -108,7 +94,7 @@ def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
         six.run("up").expect(0, "is ready")
     require_members(six, DEDICATED)
     assert set(six.on_all(f"ls {DATA}/removed-*/member", STACKED).values()) == {"snap\nwal"}
-    active = six.on_all("systemctl is-active etcd etcd-backup.timer | sort -u")
+    active = six.on_all("systemctl is-active etcd etcd-backup.timer | sort -u", [*STACKED, *DEDICATED])
     assert active == {**dict.fromkeys(STACKED, "inactive"), **dict.fromkeys(DEDICATED, "active")}
 
     bed.write({})
@@ -120,11 +106,12 @@ def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
         six.kill_after(remove, "its etcd member is removed")
         six.note(six.run(*remove).expect(0, "etcd moves to cp1, cp2, cp3").timing)
     require_members(bed, STACKED)
-    assert set(bed.on_all("systemctl is-active etcd-backup.timer").values()) == {"active"}
+    assert set(bed.on_all("systemctl is-active etcd-backup.timer", STACKED).values()) == {"active"}
     for name in DEDICATED:
         six.lab.power_off(name)
 
 
+@pytest.mark.variant("repair")
 def test_up_raises_the_quota_and_disarms_nospace(bed: Bed) -> None:
     fill = "head -c 1000000 /dev/urandom | etcdctl --command-timeout=60s put /filler/$n"
     bed.ssh("cp1", f"for n in $(seq 100); do {fill} || break; done", timeout=300)
@@ -136,6 +123,7 @@ def test_up_raises_the_quota_and_disarms_nospace(bed: Bed) -> None:
     assert bed.ssh("cp1", "/opt/kbootstrap/libexec/kube-endpoint show | cut -f2").split() == ["in"] * 3
 
 
+@pytest.mark.variant("repair")
 def test_a_diverged_member_is_replaced(bed: Bed) -> None:
     bed.ssh("cp1", "etcdctl put /canary $(printf 'canary-0%.0s' $(seq 2000)) && sleep 2")
     database = f"{DATA}/member/snap/db"
@@ -152,6 +140,7 @@ def test_a_diverged_member_is_replaced(bed: Bed) -> None:
     assert bed.ssh("cp3", "etcdctl get /canary --consistency=s | grep -c X || :") == "0"
 
 
+@pytest.mark.variant("repair")
 def test_a_rolled_back_member_is_replaced(bed: Bed) -> None:
     bed.ssh(
         "cp1",

@@ -26,93 +26,101 @@ etcdctl endpoint health >/dev/null 2>&1 && echo healthy
 curl --silent --max-time 3 --cacert /etc/kubernetes/pki/ca.crt https://{address}:6443/readyz"""
 
 
+@pytest.fixture(scope="module")
+def bed(repairs_journey: Bed) -> Bed:
+    return repairs_journey
+
+
 @pytest.fixture
-def probe(shared: Bed) -> Probe:
-    return Probe(str(shared.spec.vip), 6443, shared.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
+def probe(bed: Bed) -> Probe:
+    return Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
 
 
 @pytest.mark.parametrize("holds_vip", [True, False], ids=["the VIP's holder", "another one"])
-def test_a_control_plane_host_loses_its_power(shared: Bed, probe: Probe, holds_vip: bool) -> None:
-    [holder] = vip_holders(shared)
-    victim = holder if holds_vip else next(host for host in shared.control_planes if host != holder)
-    others = [host for host in shared.control_planes if host != victim]
+@pytest.mark.variant("fault", draw=2)
+def test_a_control_plane_host_loses_its_power(bed: Bed, probe: Probe, holds_vip: bool) -> None:
+    [holder] = vip_holders(bed)
+    victim = holder if holds_vip else next(host for host in bed.control_planes if host != holder)
+    others = [host for host in bed.control_planes if host != victim]
     try:
         with probing(probe):
             time.sleep(1)
             cut = time.monotonic()
-            shared.lab.power_off(victim)
+            bed.lab.power_off(victim)
             time.sleep(WATCHED_SECONDS)
-        shared.note(probe.summary(cut))
+        bed.note(probe.summary(cut))
         assert not [request for request in probe.failures() if request.ended < cut]
         assert probe.outage(cut) <= LONGEST_OUTAGE
         assert probe.silence() <= LONGEST_OUTAGE
         assert not probe.slow(SLOW, cut + NOTICED_SECONDS)
-        assert len(vip_holders(shared, others)) == 1
+        assert len(vip_holders(bed, others)) == 1
     finally:
-        shared.lab.power_on(victim)
+        bed.lab.power_on(victim)
     on = time.monotonic()
-    shared.lab.wait_ssh([victim])
-    wait_until(lambda: is_healthy(shared, victim), seconds=HEALED_SECONDS, what=f"etcd and the apiserver of {victim}")
+    bed.lab.wait_ssh([victim])
+    wait_until(lambda: is_healthy(bed, victim), seconds=HEALED_SECONDS, what=f"etcd and the apiserver of {victim}")
     wait_until(
-        lambda: shared.ready_nodes(host=others[0]) == sorted(shared.nodes),
+        lambda: bed.ready_nodes(host=others[0]) == sorted(bed.nodes),
         seconds=HEALED_SECONDS - (time.monotonic() - on),
         what="all nodes are Ready",
     )
-    shared.note(f"healed in {time.monotonic() - on:.1f} s")
-    assert len(vip_holders(shared)) == 1
-    shared.run("up").expect(0, "Nothing to change")
+    bed.note(f"healed in {time.monotonic() - on:.1f} s")
+    assert len(vip_holders(bed)) == 1
+    bed.run("up").expect(0, "Nothing to change")
 
 
-def test_an_etcd_member_is_stopped(shared: Bed, probe: Probe) -> None:
+@pytest.mark.variant("fault", draw=2)
+def test_an_etcd_member_is_stopped(bed: Bed, probe: Probe) -> None:
     """The member's apiserver runs but cannot serve: the proxies stop routing to it and close its connections."""
-    kept = f"ss -Htnp state established dst {shared.spec.hosts['cp2'].address}:6443 | grep nginx || :"
+    kept = f"ss -Htnp state established dst {bed.spec.hosts['cp2'].address}:6443 | grep nginx || :"
     try:
         with probing(probe):
             cut = time.monotonic()
-            shared.ssh("cp2", "systemctl stop etcd")
+            bed.ssh("cp2", "systemctl stop etcd")
             time.sleep(WATCHED_SECONDS)
-        shared.note(probe.summary(cut)[:1000])
+        bed.note(probe.summary(cut)[:1000])
         assert probe.outage(cut) <= LONGEST_WITHOUT_ETCD
-        assert states(shared, "cp2") == {"unready"}
-        assert set(shared.on_all(kept, shared.control_planes).values()) == {""}
+        assert states(bed, "cp2") == {"unready"}
+        assert set(bed.on_all(kept, bed.control_planes).values()) == {""}
     finally:
-        shared.ssh("cp2", "systemctl start etcd")
-        wait_until(lambda: is_healthy(shared, "cp2"), seconds=HEALED_SECONDS, what="etcd and the apiserver of cp2")
-        wait_until(lambda: states(shared, "cp2") == {"in"}, seconds=HEALED_SECONDS, what="cp2 is in")
+        bed.ssh("cp2", "systemctl start etcd")
+        wait_until(lambda: is_healthy(bed, "cp2"), seconds=HEALED_SECONDS, what="etcd and the apiserver of cp2")
+        wait_until(lambda: states(bed, "cp2") == {"in"}, seconds=HEALED_SECONDS, what="cp2 is in")
 
 
-def test_an_apiserver_is_restarted_out_of_rotation(shared: Bed, probe: Probe) -> None:
+@pytest.mark.variant("fault", draw=2)
+def test_an_apiserver_is_restarted_out_of_rotation(bed: Bed, probe: Probe) -> None:
     """No client notices, not even the leading controller-manager on the same host, which must keep watching nodes."""
-    lease = shared.kubectl("-n kube-system get lease kube-controller-manager --output=jsonpath={.spec.holderIdentity}")
-    called = shared.on_all("hostname", shared.control_planes)  # cloud hosts have their own hostnames
+    lease = bed.kubectl("-n kube-system get lease kube-controller-manager --output=jsonpath={.spec.holderIdentity}")
+    called = bed.on_all("hostname", bed.control_planes)  # cloud hosts have their own hostnames
     host = next(host for host, name in called.items() if name == lease.partition("_")[0])
-    address = shared.spec.hosts[host].address
+    address = bed.spec.hosts[host].address
     with probing(probe):
         began = time.monotonic()
-        shared.on_all(f"{PROGRAM} out {address} 120", shared.control_planes)
-        assert states(shared, host) == {"out"}
-        shared.ssh(host, "systemctl restart kube-apiserver", timeout=120)
-        shared.on_all(f"{PROGRAM} in {address} 60", shared.control_planes)
+        bed.on_all(f"{PROGRAM} out {address} 120", bed.control_planes)
+        assert states(bed, host) == {"out"}
+        bed.ssh(host, "systemctl restart kube-apiserver", timeout=120)
+        bed.on_all(f"{PROGRAM} in {address} 60", bed.control_planes)
         time.sleep(1)
-    shared.note(probe.summary(began)[:1000])
-    assert states(shared, host) == {"in"}
+    bed.note(probe.summary(began)[:1000])
+    assert states(bed, host) == {"in"}
     assert probe.failures() == []
     since = f"--since=-{time.monotonic() - began:.0f}s"
-    output = shared.ssh(host, f"journalctl --unit=kube-controller-manager --output=cat {since}")
+    output = bed.ssh(host, f"journalctl --unit=kube-controller-manager --output=cat {since}")
     assert "Failed to watch" not in output, output
 
 
-def test_the_last_apiserver_stays_in_rotation(shared: Bed) -> None:
-    first, second, third = (shared.spec.hosts[name].address for name in shared.control_planes)
+def test_the_last_apiserver_stays_in_rotation(bed: Bed) -> None:
+    first, second, third = (bed.spec.hosts[name].address for name in bed.control_planes)
     try:
-        shared.ssh("cp1", f"{PROGRAM} out {first} 60 && {PROGRAM} out {second} 60")
-        refused = shared.ssh("cp1", f"{PROGRAM} out {third} 60 2>&1; echo $?", check=False)
+        bed.ssh("cp1", f"{PROGRAM} out {first} 60 && {PROGRAM} out {second} 60")
+        refused = bed.ssh("cp1", f"{PROGRAM} out {third} 60 2>&1; echo $?", check=False)
         assert refused.endswith("1")
         assert f"{third} stays in: no other apiserver is in and ready" in refused
     finally:
         for address in (first, second):
-            shared.ssh("cp1", f"{PROGRAM} in {address} 30")
-    assert states(shared, "cp1") == {"in"}
+            bed.ssh("cp1", f"{PROGRAM} in {address} 30")
+    assert states(bed, "cp1") == {"in"}
 
 
 def states(bed: Bed, host: str) -> set[str]:

@@ -8,33 +8,25 @@ import json
 import secrets
 from dataclasses import replace
 from datetime import UTC, datetime
-from ipaddress import IPv4Network
 from shlex import quote
 
-import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.control_plane.backup import SCRIPT
-from kbootstrap.lab.spec import standard
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import issued_by
 from kbootstrap.pki.issue import create_ca
 from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.journey import IDENTITY
 
-SUBNET = IPv4Network("198.18.102.0/24")
 CONFIG = paths.ENCRYPTION_CONFIG
-KEY = pyrage.x25519.Identity.generate()
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    spec = standard(name=f"{PREFIX}keys", subnet=SUBNET, control_planes=3, workers=0)
-    bed = beds(spec, {"backup": {"recipients": [str(KEY.to_public())]}, "timeouts": {"scale": 4}})
-    bed.run("up").expect(0, "is ready")
-    bed.kubectl("create secret generic first --from-literal=value=first")
-    return bed
+def bed(keys_journey: Bed) -> Bed:
+    keys_journey.kubectl("create secret generic first --from-literal=value=first")
+    return keys_journey
 
 
 def with_first_key(bed: Bed, provider: str, name: str) -> str:
@@ -58,7 +50,7 @@ def own_server(bed: Bed, host: str) -> str:
 def require_readable(bed: Bed, *names: str) -> None:
     for host in bed.control_planes:
         found = bed.kubectl(f"{own_server(bed, host)} get secrets -o jsonpath={{.items[*].data.value}}", host=host)
-        assert {base64.b64decode(value).decode() for value in found.split()} == set(names), host
+        assert {base64.b64decode(value).decode() for value in found.split()} == {"kept", *names}, host
 
 
 def test_a_key_on_two_hosts_and_damaged_files_on_the_third(bed: Bed) -> None:
@@ -82,30 +74,30 @@ def test_a_key_in_one_file_and_a_new_ca_in_a_bundle(bed: Bed) -> None:
     for host in bed.control_planes:
         bed.ssh(host, f"cat >>{paths.CA_CERTIFICATE}", stdin=new.certificate.decode())
         bed.ssh(host, f"cat >{paths.CA_KEY}", stdin=new.key.decode())
-    for titles in bed.plan().values():
-        assert titles.count("restart kube-apiserver.service") == 2
+    planned = bed.plan()
+    for host in bed.control_planes:
+        assert planned[host].count("restart kube-apiserver.service") == 2
     bed.run("up", timeout=1500).expect(0, "is ready")
     assert create_secret(bed, "third", "cp3") == "aescbc:key3"
     require_readable(bed, "first", "second", "third")
     assert issued_by(bed.ssh("cp1", f"cat {paths.PKI}/apiserver.crt").encode(), new)
-    assert set(bed.on_all("curl -sk https://127.0.0.1:10257/healthz").values()) == {"ok"}
+    assert set(bed.on_all("curl -sk https://127.0.0.1:10257/healthz", bed.control_planes).values()) == {"ok"}
     bed.run("certs", "check").expect()
     bed.run("kubeconfig", "--output", str(bed.directory / "admin.conf")).expect()
     bed.require_converged()
 
 
 def test_its_backup_restores_from_a_machine_that_cannot_run_the_binaries(bed: Bed) -> None:
-    identity, wrapper, cache = bed.directory / "backup.key", bed.directory / "noexec", quote(str(default_cache().root))
-    identity.write_text(f"{KEY}\n")
+    wrapper, cache = bed.directory / "noexec", quote(str(default_cache().root))
     script = f'mount --bind -o noexec {cache} {cache} && exec {quote(str(bed.program))} "$@"'
     wrapper.write_text(f'#!/bin/sh\nexec unshare --mount sh -c {quote(script)} sh "$@"\n')
     wrapper.chmod(0o755)
     noexec = replace(bed, program=wrapper)
     bed.run("backup", "run").expect()
-    rehearsed = noexec.run("backup", "rehearse", "--identity", str(identity)).expect(0, "proven")
+    rehearsed = noexec.run("backup", "rehearse", "--identity", IDENTITY).expect(0, "proven")
     assert "rehearsing on cp3" in " ".join(rehearsed.text.split())
     bed.kubectl("delete secret second third")
-    restored = noexec.run("restore", "--identity", str(identity), "--yes", timeout=1500)
+    restored = noexec.run("restore", "--identity", IDENTITY, "--yes", timeout=1500)
     assert "checking the snapshot on cp1" in " ".join(restored.expect().text.split())
     require_readable(bed, "first", "second", "third")
     bed.require_converged()

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from kbootstrap.cli.arguments.options import load
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
@@ -30,55 +32,60 @@ def require_out(bed: Bed, host: str) -> None:
     assert not bed.kubectl(f"get pods --all-namespaces --no-headers --field-selector=spec.nodeName={host}")
 
 
-def test_the_vip_holder_is_drained_powered_off_and_resumed(plain: Bed) -> None:
-    [holder] = vip_holders(plain)
-    other = next(name for name in plain.control_planes if name != holder)
-    member = plain.ssh(holder, "etcdctl endpoint status | cut -d, -f2")
-    plain.on_all(f"etcdctl move-leader {member} 2>&1 || :", plain.control_planes)
-    cluster = load(plain.inventory)
-    plain.note(plain.run("node", "drain", holder, "--plan").expect(2, "hand over its virtual IPs").text)
-    assert vip_holders(plain) == [holder]
+@pytest.fixture(scope="module")
+def bed(hosts_journey: Bed) -> Bed:
+    return hosts_journey
+
+
+def test_the_vip_holder_is_drained_powered_off_and_resumed(bed: Bed) -> None:
+    [holder] = vip_holders(bed)
+    other = next(name for name in bed.control_planes if name != holder)
+    member = bed.ssh(holder, "etcdctl endpoint status | cut -d, -f2")
+    bed.on_all(f"etcdctl move-leader {member} 2>&1 || :", bed.control_planes)
+    cluster = load(bed.inventory)
+    bed.note(bed.run("node", "drain", holder, "--plan").expect(2, "hand over its virtual IPs").text)
+    assert vip_holders(bed) == [holder]
     with connect_targets(cluster) as connections:
         assert leads_etcd(connections[holder])
         others = {name: connection for name, connection in connections.items() if name != holder}
         with probe_cluster(cluster, others, lambda _: None, ProbeSettings(rate=10, entry="endpoint")) as recording:
-            plain.note(plain.run("node", "drain", holder).expect(0, "may be shut down").timing)
+            bed.note(bed.run("node", "drain", holder).expect(0, "may be shut down").timing)
             try:
-                require_out(plain, holder)
+                require_out(bed, holder)
                 assert not leads_etcd(connections[holder])
-                with plain.without_power(holder):
+                with bed.without_power(holder):
                     time.sleep(POWERLESS_SECONDS)
-                    plain.note(plain.run("status").expect(7, f"`kbootstrap node resume {holder}`").text)
-                    plain.run("up").expect(0, "is in maintenance and is skipped")
-                plain.run("node", "drain", other).expect(5, "quorum")
-                plain.run("reboot", "--plan").expect(5, "quorum")
-                plain.run("reboot", "--limit", holder).expect(5, "in maintenance")
-                plain.run("up").expect(0, "is in maintenance and is skipped")
-                require_out(plain, holder)
-                plain.note(plain.run("node", "resume", holder, "--plan").expect(2, "start kube-apiserver").text)
+                    bed.note(bed.run("status").expect(7, f"`kbootstrap node resume {holder}`").text)
+                    bed.run("up").expect(0, "is in maintenance and is skipped")
+                bed.run("node", "drain", other).expect(5, "quorum")
+                bed.run("reboot", "--plan").expect(5, "quorum")
+                bed.run("reboot", "--limit", holder).expect(5, "in maintenance")
+                bed.run("up").expect(0, "is in maintenance and is skipped")
+                require_out(bed, holder)
+                bed.note(bed.run("node", "resume", holder, "--plan").expect(2, "start kube-apiserver").text)
             finally:
-                plain.note(plain.run("node", "resume", holder).expect(0, "is in service").timing)
+                bed.note(bed.run("node", "resume", holder).expect(0, "is in service").timing)
     report = Report.of("maintenance", [], recording.observation())
-    plain.note(report.verdict)
-    plain.run("status").expect(0, "healthy")
-    assert not is_cordoned(plain, holder)
-    plain.run("up").expect()  # cluster objects are applied from the first host again
-    plain.require_converged()
+    bed.note(report.verdict)
+    bed.run("status").expect(0, "healthy")
+    assert not is_cordoned(bed, holder)
+    bed.run("up").expect()  # cluster objects are applied from the first host again
+    bed.require_converged()
     assert report.summary.unnoticed, report.summary.problems
 
 
-def test_a_cordon_by_hand_is_kept(plain: Bed) -> None:
-    plain.kubectl("cordon w2")
+def test_a_cordon_by_hand_is_kept(bed: Bed) -> None:
+    bed.kubectl("cordon w2")
     try:
-        plain.run("node", "drain", "w2").expect()
-        plain.run("node", "resume", "w2").expect(0, "stays cordoned")
-        assert is_cordoned(plain, "w2")
+        bed.run("node", "drain", "w2").expect()
+        bed.run("node", "resume", "w2").expect(0, "stays cordoned")
+        assert is_cordoned(bed, "w2")
     finally:
-        plain.kubectl("uncordon w2")
+        bed.kubectl("uncordon w2")
 
 
-def test_resume_undoes_an_interrupted_drain(plain: Bed) -> None:
-    plain.kill_after(("node", "drain", "cp3"), "disable keepalived")
-    plain.run("node", "resume", "cp3").expect(0, "is not in maintenance")
-    plain.run("status").expect(0, "healthy")
-    assert not is_cordoned(plain, "cp3")
+def test_resume_undoes_an_interrupted_drain(bed: Bed) -> None:
+    bed.kill_after(("node", "drain", "cp3"), "disable keepalived")
+    bed.run("node", "resume", "cp3").expect(0, "is not in maintenance")
+    bed.run("status").expect(0, "healthy")
+    assert not is_cordoned(bed, "cp3")

@@ -5,22 +5,20 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from ipaddress import IPv4Network
 from typing import Any
 
 import pytest
 import yaml
 
-from kbootstrap.lab.lab import Lab
-from kbootstrap.lab.spec import standard
 from tests.e2e.bed import CHANGES, Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import wait_until
 from tests.e2e.observe import vip_holders
 from tests.e2e.probe import Probe, probing
 
-SUBNET = IPv4Network("198.18.60.0/24")
 GONE_SECONDS = 5
 """Time after a power loss by which every proxy has detected it and the VIP has moved."""
+REGISTRATION_SECONDS = 30
+"""A running kubelet tries to register at least every 7 s."""
 MOMENTS = (20, 50, 50)
 """Number of changes after which each attempt is killed: during the etcd, control plane and node phases."""
 
@@ -60,34 +58,23 @@ def require_whole(bed: Bed) -> None:
     bed.require_converged()
 
 
-def test_a_control_plane_host_is_lost_and_replaced(shared: Bed) -> None:
-    [lost] = vip_holders(shared)
-    lose(shared, lost)
-    with unnoticed(shared, but=lost):
-        refused = shared.run("up").expect(5, f"kbootstrap node replace {lost}", "nothing was changed")
-        assert "Traceback" not in refused.text
-        assert shared.ssh(lost, "ls /opt /etc/kubernetes /var/lib/etcd 2>/dev/null | grep -c kube || :") == "0"
-        done = shared.run("node", "replace", lost, "--yes", "--no-verify").expect()
-    shared.note(done.timing)
-    require_whole(shared)
-    shared.run("node", "replace", lost, "--yes").expect(5, "it is still part of the cluster")
-
-
 @pytest.fixture(scope="module")
-def own(beds: BedFactory) -> Bed:
-    """A cluster whose hosts change from test to test."""
-    bed = beds(standard(name=f"{PREFIX}nodes", subnet=SUBNET, control_planes=3, workers=1))
-    bed.run("up").expect()
-    return bed
+def bed(hosts_journey: Bed) -> Bed:
+    return hosts_journey
 
 
-def grown(bed: Bed, control_planes: int, workers: int) -> Bed:
-    """Return the bed with additional bare hosts."""
-    spec = standard(name=bed.spec.name, subnet=SUBNET, control_planes=control_planes, workers=workers)
-    Lab.up(spec)
-    larger = replace(bed, spec=spec)
-    larger.write({})
-    return larger
+@pytest.mark.variant("replacement")
+def test_a_control_plane_host_is_lost_and_replaced(bed: Bed) -> None:
+    [lost] = vip_holders(bed)
+    lose(bed, lost)
+    with unnoticed(bed, but=lost):
+        refused = bed.run("up").expect(5, f"kbootstrap node replace {lost}", "nothing was changed")
+        assert "Traceback" not in refused.text
+        assert bed.ssh(lost, "ls /opt /etc/kubernetes /var/lib/etcd 2>/dev/null | grep -c kube || :") == "0"
+        done = bed.run("node", "replace", lost, "--yes", "--no-verify").expect()
+    bed.note(done.timing)
+    require_whole(bed)
+    bed.run("node", "replace", lost, "--yes").expect(5, "it is still part of the cluster")
 
 
 def left(bed: Bed, *names: str) -> Bed:
@@ -109,10 +96,10 @@ def move(bed: Bed, host: str) -> None:
 
     It sends from the new one, and the lab's SSH still finds it at the old one.
     """
-    new, old = str(SUBNET[250]), yaml.safe_load(bed.inventory.read_text())["hosts"][host]["address"]
+    new, old = str(bed.spec.subnet[250]), yaml.safe_load(bed.inventory.read_text())["hosts"][host]["address"]
     device = f"$(ip -oneline -4 address show to {old} | awk '{{ print $2 }}')"
     first_new = " && ".join(
-        f"ip address {verb} {address}/{SUBNET.prefixlen} dev $device"
+        f"ip address {verb} {address}/{bed.spec.subnet.prefixlen} dev $device"
         for verb, address in (("add", new), ("del", old), ("add", old))
     )
     bed.ssh(host, f"device={device} && sysctl -qw net.ipv4.conf.all.promote_secondaries=1 && {first_new}")
@@ -122,13 +109,14 @@ def move(bed: Bed, host: str) -> None:
     require_whole(bed)
 
 
-def test_a_killed_replacement_resumes(own: Bed) -> None:
+@pytest.mark.variant("replacement")
+def test_a_killed_replacement_resumes(bed: Bed) -> None:
     """Replaces the first control-plane host, which runs the cluster-wide steps."""
-    lose(own, "cp1")
+    lose(bed, "cp1")
     for changes in MOMENTS:
-        kill(own, ("node", "replace", "cp1", "--yes", "--json"), changes)
-    own.run("node", "replace", "cp1", "--yes").expect(0, "tests passed")
-    require_whole(own)
+        kill(bed, ("node", "replace", "cp1", "--yes", "--json"), changes)
+    bed.run("node", "replace", "cp1", "--yes").expect(0, "tests passed")
+    require_whole(bed)
 
 
 def kill(bed: Bed, command: Sequence[str], changes: int) -> None:
@@ -146,8 +134,19 @@ def kill(bed: Bed, command: Sequence[str], changes: int) -> None:
             process.kill()
 
 
-def test_hosts_are_added_removed_and_given_up(own: Bed) -> None:
-    five = grown(own, control_planes=5, workers=2)
+def test_a_host_that_was_given_up_cannot_return_by_itself(bed: Bed) -> None:
+    with bed.without_power("w2"):
+        bed.run("node", "remove", "w2", "--gone", "--yes", "--no-verify").expect(0, "rotate")
+    wait_until(lambda: bed.ssh("w2", "systemctl is-active kubelet || :") == "active", seconds=90, what="w2 has booted")
+    time.sleep(REGISTRATION_SECONDS)
+    assert "node/w2" not in bed.kubectl("get nodes --output=name")
+    bed.write({})
+    bed.run("up", "--revert").expect(0, "is ready")
+    require_whole(bed)
+
+
+def test_hosts_are_added_removed_and_given_up(bed: Bed) -> None:
+    five = bed.with_hosts(control_planes=5, workers=2)
     five.run("up").expect(0, "is ready")
     took_vip = "journalctl --unit=kube-endpoint-keepalived | grep 'Entering MASTER' || :"
     assert set(five.on_all(took_vip, ["cp4", "cp5"]).values()) == {""}, "two hosts held the VIP"

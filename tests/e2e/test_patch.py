@@ -16,11 +16,12 @@ from platform import freedesktop_os_release
 import pytest
 
 from kbootstrap.workflows.guards.turns import UNFINISHED
-from tests.e2e.applications import NAMES, AtNodes, deploy
+from tests.e2e.applications import NAMES, AtNodes
 from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.observe import vip_holders
 from tests.e2e.probe import Probe, probing
+from tests.e2e.versions import lab_release
 from tests.unit.steps.dpkg_world import PackageWorld
 
 OUTDATED = ("libc6", "libc-bin", "nginx", "nginx-common", "libnginx-mod-stream")
@@ -55,12 +56,12 @@ class Balanced(AtNodes):
 
 
 @pytest.fixture
-def bed(plain: Bed) -> Iterator[Bed]:
-    (plain.directory / "hooks").write_text("")
-    plain.write({"hooks": HOOKS})
-    yield plain
-    plain.write({})
-    plain.on_all(f"rm -f {UNFINISHED}")
+def bed(hosts_journey: Bed) -> Iterator[Bed]:
+    (hosts_journey.directory / "hooks").write_text("")
+    hosts_journey.write({"hooks": HOOKS})
+    yield hosts_journey
+    hosts_journey.write({})
+    hosts_journey.on_all(f"rm -f {UNFINISHED}")
 
 
 def hooks(bed: Bed) -> list[str]:
@@ -93,37 +94,35 @@ def test_a_failing_or_hanging_hook_stops_the_run(bed: Bed) -> None:
     assert bed.on_all(BOOT_ID) == booted
 
 
+@pytest.mark.variant("updates")
 def test_updates_of_nginx_and_libc_fail_no_request(bed: Bed, tmp_path: Path) -> None:
     """The hosts go back to the versions of the release's main suite. They have no sources, as if air-gapped."""
+    outdated = [host for host in bed.nodes if bed.spec.release(host) is None]
     old = download(tmp_path, *(f"{name}/{freedesktop_os_release()['VERSION_CODENAME']}" for name in OUTDATED))
-    for host in bed.nodes:
+    for host in outdated:
         install(bed, host, [file for file in old if host in bed.control_planes or "nginx" not in file.name])
-    before, booted = bed.on_all(VERSIONS), bed.on_all(BOOT_ID)
+    before, booted = bed.on_all(VERSIONS), bed.on_all(BOOT_ID, outdated)
     planned = json.loads(bed.run("patch", "--plan", "--json").expect(CHANGES).out)["updates"]
-    for host in bed.nodes:
+    for host in outdated:
         wanted = {"libc6", "nginx"} if host in bed.control_planes else {"libc6"}
         assert wanted <= {one["name"] for one in planned[host]["packages"] if one["security"]}
     bed.note(f"updates of cp1: {planned['cp1']}")
-    deploy(bed)
     api = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"), interval=0.1, timeout=5)
     application = Balanced("", NAMES["shop"], "", interval=0.1, timeout=5, bed=bed)
-    try:
-        with probing(api), probing(application):
-            began = time.monotonic()
-            bed.note(bed.run("patch", "--security-only", "--no-reboot", "--limit", "cp3").expect(0, "deferred").text)
-            assert bed.on_all(BOOT_ID) == booted
-            status = json.loads(bed.run("status", "--json").expect().out)["status"]
-            assert "kube-endpoint-nginx" in status["reboot_reasons"]["cp3"][-1]
-            bed.note(bed.run("patch").expect().text)
-    finally:
-        bed.kubectl(f"delete deployment/web pdb/web configmap/corefile service/{' service/'.join(NAMES)} --wait=false")
+    with probing(api), probing(application):
+        began = time.monotonic()
+        bed.note(bed.run("patch", "--security-only", "--no-reboot", "--limit", "cp3").expect(0, "deferred").text)
+        assert bed.on_all(BOOT_ID, outdated) == booted
+        status = json.loads(bed.run("status", "--json").expect().out)["status"]
+        assert "kube-endpoint-nginx" in status["reboot_reasons"]["cp3"][-1]
+        bed.note(bed.run("patch").expect().text)
     for probe in (api, application):
         bed.note(probe.summary(began))
     assert not api.failures() and not application.failures()
     order = [line.split()[1] for line in hooks(bed)[::2]]
     assert hooks(bed) == [f"{when} {host}" for host in order for when in ("before", "after")]
-    assert sorted(order) == sorted([*bed.nodes, "cp3"])
-    for host, versions in bed.on_all(VERSIONS).items():
+    assert sorted(order) == sorted([*(host for host in planned if planned[host]["packages"]), "cp3"])
+    for host, versions in bed.on_all(VERSIONS, outdated).items():
         assert not set(versions.splitlines()) & set(before[host].splitlines())
     assert not set(bed.on_all(BOOT_ID).values()) & set(booted.values())
     assert {word for text in bed.on_all(PACKAGE_UNITS).values() for word in text.split()} <= {
@@ -149,7 +148,7 @@ class Proxy(SimpleHTTPRequestHandler):
 @contextmanager
 def source_behind_proxy(bed: Bed, host: str, repository: Path) -> Iterator[None]:
     """Give a host a package source that only the inventory's HTTP proxy can reach."""
-    address = bed.ssh(host, "echo ${SSH_CLIENT%% *}")
+    address = str(bed.spec.control_machine)
     with ThreadingHTTPServer((address, 0), partial(Proxy, directory=str(repository))) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         bed.change({"proxy": {"http": f"http://{address}:{server.server_port}"}, "artifacts": {"packages": "host"}})
@@ -158,9 +157,12 @@ def source_behind_proxy(bed: Bed, host: str, repository: Path) -> Iterator[None]
             yield
         finally:
             server.shutdown()
-            bed.ssh(host, f"rm -f {SOURCE} /var/lib/apt/lists/packages.invalid*; dpkg --purge e2e-slow e2e-held")
+            bed.ssh(
+                host, f"rm -f {SOURCE} /var/lib/apt/lists/packages.invalid*; dpkg --purge e2e-slow e2e-held e2e-driver"
+            )
 
 
+@pytest.mark.variant("updates")
 def test_a_killed_run_is_completed_without_a_needless_reboot(bed: Bed, tmp_path: Path) -> None:
     """The VIP's holder gets the real keepalived under a higher version, from its own source."""
     [host], world = vip_holders(bed), PackageWorld(tmp_path / "world")
@@ -197,3 +199,45 @@ def test_upgrade_runs_the_hooks_that_a_killed_run_owes(bed: Bed) -> None:
     bed.run("upgrade", "--no-probes", "--no-verify").expect()
     assert hooks(bed) == ["before w2", "after w2"]
     assert bed.ssh("w2", f"ls {UNFINISHED}", check=False) == ""
+
+
+DRIVER = "/var/lib/e2e-driver"
+FRAGILE = f"""\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{name: fragile}}
+spec:
+  replicas: 2
+  selector: {{matchLabels: {{app: fragile}}}}
+  template:
+    metadata: {{labels: {{app: fragile}}}}
+    spec:
+      volumes: [{{name: driver, hostPath: {{path: {DRIVER}, type: File}}}}]
+      containers:
+        - name: pause
+          image: {lab_release().image_reference("pause")}
+          ports: [{{containerPort: 8099, hostPort: 8099}}]
+          volumeMounts: [{{name: driver, mountPath: /driver}}]
+"""
+"""One pod on each worker, which starts only if its host has the file."""
+
+
+def test_an_update_that_breaks_an_application_reaches_no_second_host(bed: Bed, tmp_path: Path) -> None:
+    world, workers, patch = PackageWorld(tmp_path), ["w1", "w2"], ("patch", "--limit", "worker")
+    available = "kubectl rollout status deployment/fragile --timeout=180s"
+    for host in workers:
+        install(bed, host, [world.package("e2e-driver", script=f"touch {DRIVER}")])
+    breaks = f"[ -e {DRIVER}.fixed ] || rm {DRIVER}"
+    world.publish("e2e-security", world.package("e2e-driver", version=2, script=breaks))
+    bed.ssh("cp1", f"kubectl create --filename=- && {available}", stdin=FRAGILE, timeout=190)
+    repository = world.root / "repository"
+    with source_behind_proxy(bed, "w1", repository), source_behind_proxy(bed, "w2", repository):
+        bed.change({"timeouts": {"scale": 1}})  # the gate's timeout elapses in full
+        for outcome in (bed.run(*patch), bed.run(*patch)):
+            assert (outcome.code != 0, "fragile" in outcome.text) == (True, True), outcome.text
+        assert bed.kubectl("get deployment fragile --output=jsonpath={.status.readyReplicas}") == "1"
+        bed.on_all(f"touch {DRIVER} {DRIVER}.fixed", workers)
+        bed.ssh("cp1", f"kubectl delete pods --field-selector=status.phase=Pending && {available}", timeout=190)
+        bed.run(*patch).expect()
+        assert set(bed.on_all("dpkg-query --show e2e-driver | cut -f2", workers).values()) == {"2"}
+    bed.kubectl("delete deployment fragile")

@@ -2,16 +2,16 @@
 
 import json
 import secrets
-from ipaddress import IPv4Network
+
+import pytest
 
 from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE
 from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
-from tests.e2e.continuous import Continuous
+from tests.e2e.conftest import wait_until
 from tests.e2e.drilling import require_passed
-from tests.e2e.topology import FIVE_ETCD, require
+from tests.e2e.journey import IDENTITY
 
-PENDING, UNREACHABLE, REFUSED = 2, 4, 5
+PENDING, UNREACHABLE, REFUSED, UNHEALTHY = 2, 4, 5, 7
 LOST = ("cp1", "cp2")
 """They come first in the inventory, so that they are asked first when they return."""
 WITHOUT = ("--without", "cp1", "--without", "cp2")
@@ -41,12 +41,18 @@ def require_three_members(bed: Bed, written: str) -> None:
     bed.require_converged()
 
 
-def test_the_drill_loses_no_acknowledged_write(continuous: Continuous) -> None:
-    require_passed(continuous.bed, "quorum-loss-recover")
+@pytest.fixture(scope="module")
+def bed(repairs_journey: Bed) -> Bed:
+    return repairs_journey
 
 
-def test_two_hosts_are_lost_and_return_with_their_old_disks(continuous: Continuous) -> None:
-    bed = continuous.bed
+@pytest.mark.variant("loss")
+def test_the_drill_loses_no_acknowledged_write(bed: Bed) -> None:
+    require_passed(bed, "quorum-loss-recover")
+
+
+@pytest.mark.variant("loss")
+def test_two_hosts_are_lost_and_return_with_their_old_disks(bed: Bed) -> None:
     bed.run("recover", "--yes").expect(REFUSED, "etcd has a quorum")
     former, written = cluster_id(bed, "cp3"), write(bed, "cp3")
     recover = ("recover", "--yes", "--no-verify", *WITHOUT)
@@ -77,9 +83,9 @@ def test_two_hosts_are_lost_and_return_with_their_old_disks(continuous: Continuo
     assert split.out.count(f"on the host: `{SET_DATA_ASIDE}`; then `kbootstrap up`") == len(LOST)
 
 
-def test_the_advice_leads_back_to_three_members(continuous: Continuous) -> None:
+@pytest.mark.variant("loss")
+def test_the_advice_leads_back_to_three_members(bed: Bed) -> None:
     """cp1 is lost. cp2 is reachable but its database is damaged, and cp3's etcd does not start."""
-    bed = continuous.bed
     written = write(bed, "cp3")
     bed.lab.power_off("cp1")
     try:
@@ -87,7 +93,7 @@ def test_the_advice_leads_back_to_three_members(continuous: Continuous) -> None:
         bed.ssh("cp2", f"{stop}; dd if=/dev/urandom of=/var/lib/etcd/member/snap/db bs=1M count=1 conv=notrunc")
         bed.ssh("cp3", f"{stop}; rm /opt/kbootstrap/etcd/current/etcd")
         unnamed = bed.run("recover", "--yes")
-        restore = continuous.run("restore", "--without", "cp1", "--dry-run")
+        restore = bed.run("restore", "--identity", IDENTITY, "--without", "cp1", "--dry-run")
         dry_run = bed.run("recover", "--without", "cp1", "--dry-run")
         recovered = bed.run("recover", "--without", "cp1", "--yes", "--no-verify").expect()
         bed.note(recovered.text)
@@ -102,30 +108,15 @@ def test_the_advice_leads_back_to_three_members(continuous: Continuous) -> None:
     recovered.expect(0, "cp2: its data is unusable", "recovered from cp3", "fresh operating system on cp1")
 
 
-def test_five_dedicated_members_without_backups(new_bed: BedFactory) -> None:
-    """Of the two that survive, one has lagged. Of the three others, one is reinstalled at once, and two later."""
-    bed = new_bed(FIVE_ETCD.lab(f"{PREFIX}recover", IPv4Network("198.18.141.0/24")))
-    try:
-        bed.boot()
-        bed.run("up").expect()
-        lagging, newest, bare, *lost = (name for name, host in bed.spec.hosts.items() if "etcd" in host.roles)
-        bed.ssh(lagging, "systemctl stop etcd")
-        written = write(bed, "cp1")
-        for host in lost:
-            bed.lab.power_off(host)
-        bed.lab.reinstall(bare)
-        bed.lab.wait_ssh([bare])
-        wait_for_no_quorum(bed, newest)
-        without = [word for host in lost for word in ("--without", host)]
-        outcome = bed.run("recover", "--yes", "--json", *without).expect()
-        [result] = (json.loads(line) for line in outcome.out.splitlines() if '"Recovered"' in line)
-        bed.note(f"recovered in {result['seconds']} s")
-        assert (result["survivor"], result["members"]) == (newest, [lagging, newest, bare])
-        bed.kubectl(f"get {written}")
-        for host in lost:
-            bed.lab.reinstall(host)
-        bed.lab.wait_ssh(lost)
-        bed.run("up").expect()
-        require(bed, FIVE_ETCD)
-    finally:
-        bed.lab.down()
+def test_a_killed_restore_is_named_and_never_stands_in_for_a_new_one(bed: Bed) -> None:
+    def restore_of_a_new_backup() -> tuple[str, ...]:
+        [backup] = json.loads(bed.run("backup", "run", "--json").expect().out.splitlines()[0]).values()
+        return ("restore", backup, "--identity", IDENTITY, "--yes", "--no-verify")
+
+    bed.kill_after(restore_of_a_new_backup(), '"phase": "apiservers"')
+    bed.run("status").expect(UNHEALTHY, "kbootstrap restore", "kbootstrap resume")
+    bed.run("resume", "--yes").expect()
+    written, restore = write(bed, "cp1"), restore_of_a_new_backup()
+    bed.kubectl(f"delete {written}")
+    bed.run(*restore).expect(0, "restored in")
+    require_three_members(bed, written)

@@ -24,16 +24,16 @@ DRIFT = "/etc/kubernetes/apiserver/audit-policy.yaml"
 
 
 @pytest.fixture
-def bed(plain: Bed) -> Iterator[Bed]:
+def bed(keys_journey: Bed) -> Iterator[Bed]:
     """The cluster with certificates that last minutes, which no inventory can specify."""
-    install_kbootstrap(plain, HOST)
-    cluster = load_inventory(plain.inventory)
+    install_kbootstrap(keys_journey, HOST)
+    cluster = load_inventory(keys_journey.inventory)
     short = cluster.settings.certificates.model_copy(update={"days": MINUTES / 24 / 60})
     settings = cluster.settings.model_copy(update={"certificates": short})
     renew_certificates(replace(cluster, settings=settings), (), ignore, everything=True)
-    yield plain
-    plain.write({})
-    plain.run("certs", "schedule", "--host", HOST, "--off").expect(0, "No renewal is scheduled")
+    yield keys_journey
+    keys_journey.write({})
+    keys_journey.run("certs", "schedule", "--host", HOST, "--off").expect(0, "No renewal is scheduled")
 
 
 def served(bed: Bed, host: str, port: int) -> str:

@@ -1,32 +1,23 @@
 """Damage to nodes and to objects in the cluster: `status` names its cause, and its advice repairs it."""
 
 import json
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from ipaddress import IPv4Network
 
-import pyrage
 import pytest
 
 from kbootstrap.facts.installed.baseline import BASELINE
-from kbootstrap.lab.spec import standard
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
-from tests.e2e import damage
 from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
 from tests.e2e.damage import UNHEALTHY, Damage
 from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
 
-SUBNET = IPv4Network("198.18.63.0/24")
 HOST_PORT = (
     '[{"op":"add","path":"/spec/template/spec/containers/0/ports","value":[{"containerPort":8080,"hostPort":8089}]},'
     '{"op":"add","path":"/spec/template/spec/nodeName","value":"w1"}]'
 )
-CHART = {
-    "Chart.yaml": "apiVersion: v2\nname: shop\nversion: 1.0.0\n",
-    "templates/shop.yaml": "{apiVersion: v1, kind: ConfigMap, metadata: {name: shop}}\n",
-}
 DEAD_API = {
     "apiVersion": "apiregistration.k8s.io/v1",
     "kind": "APIService",
@@ -129,27 +120,28 @@ CASES = {
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    settings = {"addons": {"local-path": {}}, "charts": {"shop": {"chart": "chart"}}}
-    made = beds(standard(name=f"{PREFIX}repairs", subnet=SUBNET, control_planes=1, workers=2), settings)
-    (made.directory / "chart/templates").mkdir(parents=True)
-    for name, text in CHART.items():
-        (made.directory / "chart" / name).write_text(text)
-    made.run("up").expect()
-    damage.write_data(made)
-    made.kubectl(f"patch deployment web --type=json --patch='{HOST_PORT}'")
-    made.kubectl("scale deployment web --replicas=1")
-    made.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)
-    return made
+def bed(repairs_journey: Bed) -> Iterator[Bed]:
+    """The cluster, with the application as one pod on w1 that has a hostPort."""
+
+    def roll_out(change: str, replicas: int) -> None:
+        repairs_journey.kubectl(change)
+        repairs_journey.kubectl(f"scale deployment web --replicas={replicas}")
+        repairs_journey.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)
+
+    roll_out(f"patch deployment web --type=json --patch='{HOST_PORT}'", 1)
+    yield repairs_journey
+    roll_out("rollout undo deployment web", 2)
 
 
 @pytest.mark.parametrize("case", CASES)
+@pytest.mark.variant("damage", draw=4)
 def test_the_advice_repairs(bed: Bed, case: str) -> None:
     CASES[case].run(bed)
     host_port = f"http://{bed.spec.hosts['w1'].address}:8089/health"
     bed.ssh("w1", f"curl --fail --silent --retry 20 --retry-all-errors {host_port}")
 
 
+@pytest.mark.variant("other", draw=2)
 def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Bed) -> None:
     pods = "-n kube-system get pods --selector=k8s-app=kube-dns --output=name"
     before = set(bed.kubectl(pods).split())
@@ -157,6 +149,7 @@ def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Be
     assert len(set(bed.kubectl(pods).split()) - before) == 2
 
 
+@pytest.mark.variant("other", draw=2)
 def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed) -> None:
     state = "cat /sys/class/net/cni0/ifindex; ls /var/lib/cni/networks/cbr0"
     before = bed.ssh("w1", state)
@@ -164,6 +157,7 @@ def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed
     assert bed.ssh("w1", state) == before
 
 
+@pytest.mark.variant("other", draw=2)
 def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.change({"hosts": {"w2": None}})
     try:
@@ -173,6 +167,7 @@ def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.run("up").expect()
 
 
+@pytest.mark.variant("other", draw=2)
 def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
     bed.kubectl("cordon w2")
     try:
@@ -182,6 +177,7 @@ def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
         bed.kubectl("uncordon w2")
 
 
+@pytest.mark.variant("other", draw=2)
 def test_a_run_that_was_killed(bed: Bed) -> None:
     bed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
     bed.kill_after(["up"], "ChangeMade")
@@ -189,6 +185,7 @@ def test_a_run_that_was_killed(bed: Bed) -> None:
     require_repaired(bed, UP)
 
 
+@pytest.mark.variant("other", draw=2)
 def test_a_reboot_that_was_killed(bed: Bed) -> None:
     boot_id = "cat /proc/sys/kernel/random/boot_id"
     before = bed.on_all(boot_id, bed.nodes)
@@ -199,6 +196,7 @@ def test_a_reboot_that_was_killed(bed: Bed) -> None:
     assert [host for host, now in bed.on_all(boot_id, bed.nodes).items() if now != before[host]] == ["w2"]
 
 
+@pytest.mark.variant("other", draw=2)
 def test_certificates_that_expire_soon(bed: Bed) -> None:
     pki = "/etc/kubernetes/pki"
     ca = CA(*(bed.ssh("cp1", f"cat {pki}/ca.{part}").encode() for part in ("crt", "key")))
@@ -211,6 +209,7 @@ def test_certificates_that_expire_soon(bed: Bed) -> None:
     require_repaired(bed, "kbootstrap certs renew")
 
 
+@pytest.mark.variant("other", draw=2)
 def test_a_node_that_was_deleted_and_registered_by_hand(bed: Bed) -> None:
     bed.kubectl("delete node w1")
     bed.ssh("w1", "systemctl restart kubelet")
@@ -218,6 +217,7 @@ def test_a_node_that_was_deleted_and_registered_by_hand(bed: Bed) -> None:
     require_repaired(bed, UP)
 
 
+@pytest.mark.variant("other", draw=2)
 def test_up_fails_over_a_daemon_that_crashes(bed: Bed) -> None:
     """A drop-in is not kbootstrap's to remove, so only the final check can notice."""
     drop_in = "/etc/systemd/system/kube-proxy.service.d"
@@ -230,6 +230,7 @@ def test_up_fails_over_a_daemon_that_crashes(bed: Bed) -> None:
     bed.run("up").expect(0, "is ready")
 
 
+@pytest.mark.variant("other", draw=2)
 def test_up_fails_while_the_tunnel_is_blocked(bed: Bed) -> None:
     case = blocked("w1 w2", "input", "udp dport 8472")
     case.damage.do(bed)
@@ -242,14 +243,20 @@ def test_up_fails_while_the_tunnel_is_blocked(bed: Bed) -> None:
     bed.run("up").expect(0, "is ready")
 
 
+@pytest.mark.variant("other", draw=2)
 def test_backups_that_are_missing_or_overdue(bed: Bed) -> None:
-    bed.change({"backup": {"recipients": [str(pyrage.x25519.Identity.generate().to_public())], "schedule": "yearly"}})
+    everywhere = " ".join(bed.control_planes)
+    deleted = Damage(everywhere, "rm -rf /var/lib/kbootstrap/backups/*")
+    bed.change({"backup": None})
+    bed.run("up").expect()
+    deleted.do(bed)
+    bed.write({"backup": {"continuous": False}})
     bed.run("up").expect(0, "created backup")
-    Case(Damage("cp1", "rm -r /var/lib/kbootstrap/backups/*"), ("there is none yet",), "kbootstrap backup run").run(bed)
+    Case(deleted, ("there is none yet",), "kbootstrap backup run").run(bed)
     bed.change({"backup": {"schedule": "*:*:0/20"}})
     bed.run("up").expect()
-    Case(Damage("cp1", "systemctl stop etcd-backup.timer"), ("overdue",), UP).run(bed)
-    bed.change({"backup": None})
+    Case(Damage(everywhere, "systemctl stop etcd-backup.timer"), ("overdue",), UP).run(bed)
+    bed.write({})
     bed.run("up").expect()
 
 

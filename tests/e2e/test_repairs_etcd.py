@@ -1,18 +1,15 @@
 """Damage to etcd and to the API's endpoint: `status` names its cause, and its advice repairs it."""
 
 import re
-from ipaddress import IPv4Network
 
 import pytest
 
-from kbootstrap.lab.spec import standard
 from tests.e2e import damage
 from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import REPAIRS_SUBNET as SUBNET
 from tests.e2e.damage import Damage
 from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
 
-SUBNET = IPv4Network("198.18.67.0/24")
 ALL, CP1, CP3 = "cp1 cp2 cp3", SUBNET[11], SUBNET[13]
 REPLACE = "kbootstrap node replace cp3 --force"
 CRASHING = ("cp3: etcd keeps crashing",)
@@ -104,25 +101,24 @@ REPLACEMENTS = {
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    spec = standard(name=f"{PREFIX}members", subnet=SUBNET, workers=1)
-    made = beds(spec, {"etcd": {"quota_bytes": 64 * 2**20}})
-    made.run("up").expect()
-    damage.write_data(made)
-    return made
+def bed(repairs_journey: Bed) -> Bed:
+    return repairs_journey
 
 
 @pytest.mark.parametrize("case", CASES)
+@pytest.mark.variant("damage", draw=3)
 def test_the_advice_repairs(bed: Bed, case: str) -> None:
     CASES[case].run(bed)
 
 
 @pytest.mark.parametrize("case", REPLACEMENTS)
+@pytest.mark.variant("member")
 def test_a_member_is_replaced(bed: Bed, case: str) -> None:
     REPLACEMENTS[case].run(bed)
     bed.run("verify").expect()
 
 
+@pytest.mark.variant("damage", draw=3)
 def test_a_member_that_is_cut_off_falls_behind(bed: Bed) -> None:
     case = blocked("cp3", "input", "tcp sport 2380 drop; tcp dport 2380")  # members dial each other
     case.damage.do(bed)
@@ -135,6 +131,7 @@ def test_a_member_that_is_cut_off_falls_behind(bed: Bed) -> None:
     require_reported(bed)
 
 
+@pytest.mark.variant("damage", draw=3)
 def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
     put = "head -c 1000000 /dev/urandom | etcdctl --command-timeout=60s put /filler/$n"
     size = "$(etcdctl endpoint status --write-out=fields | sed -n 's/^\"DBSize\" : //p')"

@@ -3,37 +3,26 @@
 import json
 import secrets
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import Path
 
-import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.pki.kubeconfig import parse_credentials
-from tests.e2e.bed import Bed
+from tests.e2e.bed import SLOWDOWN, Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.journey import IDENTITY
+from tests.e2e.journey import TENANT_NAMESPACE as NAMESPACE
 from tests.e2e.rotating import request_status
 
-KEY = pyrage.x25519.Identity.generate()
-NAMESPACE = "revocation"
-SETTINGS = {
-    "tenants": {"team": {"namespaces": [NAMESPACE], "access": {"edit": ["team-editors"]}}},
-    "backup": {"recipients": [str(KEY.to_public())]},
-}
 REVOKE_SECONDS = 10
 """From the start of the command until every apiserver refuses."""
 
 
 @pytest.fixture(scope="module")
-def bed(plain: Bed) -> Iterator[Bed]:
-    plain.write(SETTINGS)
-    plain.run("up").expect()
-    yield plain
-    plain.write({})
-    plain.run("up", "--allow-data-loss").expect()
-    plain.kubectl(f"delete namespace {NAMESPACE} --wait=false")
+def bed(keys_journey: Bed) -> Bed:
+    return keys_journey
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +63,7 @@ def issue(bed: Bed, *options: str, name: str = "") -> User:
 
 
 @pytest.mark.parametrize("kind", ["admin", "tenant", "user", "group"])
+@pytest.mark.variant("kind")
 def test_revocation_takes_seconds_and_affects_nobody_else(bed: Bed, kind: str) -> None:
     name = f"{kind}-{secrets.token_hex(3)}"
     options = {"admin": ["--admin"], "tenant": ["--tenant=team"], "group": [f"--group={name}"]}.get(kind, [])
@@ -88,7 +78,7 @@ def test_revocation_takes_seconds_and_affects_nobody_else(bed: Bed, kind: str) -
     assert old.responses() == {"forbidden"}
     seconds = time.monotonic() - began
     bed.note(f"`access revoke` took {done.seconds:.1f} s; all apiservers had refused after {seconds:.1f} s")
-    assert seconds < REVOKE_SECONDS
+    assert seconds < REVOKE_SECONDS * SLOWDOWN
     new = issue(bed, *options, name=name)
     assert (old.responses(), new.responses(), colleague.responses()) == ({"forbidden"}, {"ok"}, {"ok"})
     assert new.states() == ["revoked", "valid"]
@@ -118,6 +108,7 @@ def test_clients_see_the_expected_user_and_permissions(bed: Bed) -> None:
     bed.run("access", "revoke", users[-1].name).expect(7, "irrevocable", "rotate ca")
 
 
+@pytest.mark.variant("outage")
 def test_while_the_api_is_down_only_break_glass_works_and_up_completes_a_revocation(bed: Bed) -> None:
     user = issue(bed, "--admin")
     bed.on_all("systemctl stop kube-apiserver", bed.control_planes, timeout=120)
@@ -134,9 +125,9 @@ def test_while_the_api_is_down_only_break_glass_works_and_up_completes_a_revocat
     assert any(command.startswith(f"kubeconfig --break-glass --user {emergency.name}") for command in commands)
 
 
+@pytest.mark.variant("outage")
 def test_neither_a_returning_host_nor_a_restore_revives_a_kubeconfig(bed: Bed) -> None:
-    old, identity = issue(bed, "--admin"), bed.directory / "backup.key"
-    identity.write_text(f"{KEY}\n")
+    old = issue(bed, "--admin")
     backups = json.loads(bed.run("backup", "run", "--json").expect().out.splitlines()[0])
     with bed.without_power("cp3"):
         wait_until(lambda: old.kubectl("auth can-i get secrets") == "yes", seconds=60, what="the API serves")
@@ -145,12 +136,13 @@ def test_neither_a_returning_host_nor_a_restore_revives_a_kubeconfig(bed: Bed) -
     wait_until(lambda: new.responses() == {"ok"}, seconds=120, what="the apiserver of cp3 serves")
     assert old.responses() == {"forbidden"}
     elsewhere = Bed(bed.spec, bed.directory, environment={"XDG_STATE_HOME": str(bed.directory / "elsewhere")})
-    restored = elsewhere.run("restore", next(iter(backups.values())), f"--identity={identity}", "--yes")
+    restored = elsewhere.run("restore", next(iter(backups.values())), f"--identity={IDENTITY}", "--yes")
     restored.expect(0, f"still had permissions: {old.name}")
     assert (old.responses(), new.responses()) == ({"forbidden"}, {"ok"})
     bed.note(bed.run("access", "list").expect().out)
 
 
+@pytest.mark.variant("outage")
 def test_an_open_watch_lasts_until_the_apiservers_restart(bed: Bed) -> None:
     user = issue(bed, "--tenant=team")
     log, watch = f"/run/{user.name}.log", f"/api/v1/namespaces/{NAMESPACE}/configmaps?watch=1"
@@ -161,3 +153,15 @@ def test_an_open_watch_lasts_until_the_apiservers_restart(bed: Bed) -> None:
     wait_until(lambda: user.name in bed.ssh("cp1", f"cat {log}"), seconds=20, what="the watch still receives events")
     bed.note(bed.run("certs", "renew", "--all").expect().timing.splitlines()[0])
     assert bed.ssh("cp1", f"cat {log}").endswith("closed")
+
+
+def test_an_emergency_needs_no_unrelated_file(bed: Bed) -> None:
+    user = issue(bed, "--admin")
+    bed.change({"manifests": {"lost": "no-such-file.yaml"}})
+    try:
+        bed.run("access", "revoke", user.name).expect(0, "Revoked")
+        assert (user.responses(), issue(bed, "--break-glass", "--ttl=10m").responses()) == ({"forbidden"}, {"ok"})
+        bed.run("certs", "renew").expect()
+        bed.run("status").expect(0, "no-such-file.yaml")
+    finally:
+        bed.write({})

@@ -5,28 +5,30 @@ import os
 import random
 import time
 
-import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.journey import IDENTITY
 from tests.e2e.rotating import PKI, deploy, require_worthless, steal, without_failed_requests
 
 SECONDS = 1800
-SEED = int(os.environ.get("E2E_SEED") or (443796 if os.environ.get("CI") else random.randrange(10**6)))
-KEY = pyrage.x25519.Identity.generate()
+SEED = (
+    os.environ.get("SEED")
+    or os.environ.get("E2E_SEED")
+    or str(443796 if os.environ.get("CI") else random.randrange(10**6))
+)
 UNHEALTHY, REFUSED = 7, 5
 
 
 @pytest.fixture(scope="module")
-def bed(plain: Bed) -> Bed:
-    deploy(plain)
-    return plain
+def bed(keys_journey: Bed) -> Bed:
+    deploy(keys_journey)
+    return keys_journey
 
 
+@pytest.mark.variant("rotation")
 def test_all_keys_are_replaced_and_an_older_backup_is_restored(bed: Bed) -> None:
-    identity = bed.directory / "key.txt"
-    identity.write_text(f"{KEY}\n")
-    bed.change({"backup": {"recipients": [str(KEY.to_public())]}})
+    bed.change({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
     stolen = steal(bed)
     bed.run("rotate", "all", "--plan").expect(CHANGES, "Secret rotating/scraper", "pending changes", "CN=etcd-ca")
     bed.run("rotate", "all").expect(130, "Type the cluster's name")
@@ -46,7 +48,7 @@ def test_all_keys_are_replaced_and_an_older_backup_is_restored(bed: Bed) -> None
     assert [run["outcome"] for run in runs if run["command"] == "rotate all"][-1:] == ["ok"]
 
     before = done.text.partition("before the rotation is in backup ")[2].split()[0]
-    restored = bed.run("restore", before, "--identity", str(identity), "--yes", timeout=SECONDS)
+    restored = bed.run("restore", before, "--identity", IDENTITY, "--yes", timeout=SECONDS)
     restored.expect(0, "stay in use", "rotate encryption")
     assert set(stolen.responses().values()) <= {401, "no connection"}
     bed.run("rotate", "encryption", "--yes", timeout=SECONDS).expect()
@@ -71,12 +73,13 @@ def kill_rotation(bed: Bed, stage: int, restarts: int, seconds: float) -> None:
         raise AssertionError(f"ended before it was killed:\n{''.join(lines[-8:])}{process.stderr.read()}")
 
 
-def test_a_rotation_is_killed_at_ten_moments(bed: Bed) -> None:
+@pytest.mark.variant("rotation")
+def test_a_rotation_is_killed_in_each_stage(bed: Bed) -> None:
     chance, stolen = random.Random(SEED), steal(bed)
     bed.note(f"seed {SEED}")
 
     def kill(stage: int, times: int) -> None:
-        for _ in range(times):
+        for _ in range(1 if os.environ.get("SEED") else times):
             kill_rotation(bed, stage, chance.randrange(7), chance.uniform(0, 8))
 
     with without_failed_requests(bed):

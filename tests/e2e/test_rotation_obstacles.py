@@ -13,10 +13,11 @@ from kbootstrap.pki.issue import create_ca
 from tests.company_pki import Company
 from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.journey import KEY
 from tests.e2e.rotating import PKI
 from tests.e2e.test_certs import LONG_AGO, USERS, _expiring
 from tests.e2e.test_registry import PASSWORD, pull, push, registry
-from tests.e2e.test_rotation import KEY, SECONDS
+from tests.e2e.test_rotation import SECONDS
 
 INVALID, STOPPED = 3, 7
 MANY = 10_000

@@ -12,7 +12,6 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.endpoint.health import SCRIPT, UNIT, UPSTREAM_LIST
 from kbootstrap.components.endpoint.nginx import CONFIG
 from tests.e2e.bed import Bed, Outcome
-from tests.e2e.conftest import Shared
 from tests.e2e.observe import running_units, vip_holders
 from tests.e2e.probe import Probe, probing
 from tests.e2e.versions import DEFAULT, NEWER
@@ -42,9 +41,14 @@ spec:
 """
 
 
+@pytest.fixture(scope="module")
+def bed(hosts_journey: Bed) -> Bed:
+    return hosts_journey
+
+
 @pytest.fixture
-def older(shared: Bed) -> str:
-    """The version that the shared cluster was created with."""
+def older() -> str:
+    """The version that the cluster was created with."""
     return DEFAULT
 
 
@@ -64,90 +68,89 @@ def require_unnoticed(found: dict[str, Any], *more: str) -> None:
     assert all(ledger["good"] and ledger["acknowledged"] > 0 for ledger in found["ledgers"])
 
 
-def test_a_minor_upgrade_causes_no_downtime(shared: Bed, older: str) -> None:
-    refused = shared.run("upgrade", "--to", skipping(older))
+def test_a_minor_upgrade_causes_no_downtime(bed: Bed, older: str) -> None:
+    refused = bed.run("upgrade", "--to", skipping(older))
     refused.expect(3, "no minor version may be skipped")
-    done = shared.run("upgrade", "--to", NEWER, *PROBES, "--report", str(shared.directory / "there.html"))
-    found = report(shared, done, "there")
+    done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", str(bed.directory / "there.html"))
+    found = report(bed, done, "there")
     done.expect(0, f"runs Kubernetes {NEWER}")
     require_unnoticed(found)
-    assert f"kubernetes: {NEWER}" in shared.inventory.read_text()
-    assert versions(shared) == {NEWER}
-    assert shared.ready_nodes() == sorted(shared.nodes)
-    assert shared.plan() == {}
-    shared.run("upgrade", "--to", NEWER).expect(0, "Nothing to change")
-    older_inventory(shared, older)
-    shared.run("up").expect(5, "kbootstrap upgrade --to")
-    older_inventory(shared, NEWER)
+    assert f"kubernetes: {NEWER}" in bed.inventory.read_text()
+    assert versions(bed) == {NEWER}
+    assert bed.ready_nodes() == sorted(bed.nodes)
+    assert bed.plan() == {}
+    bed.run("upgrade", "--to", NEWER).expect(0, "Nothing to change")
+    older_inventory(bed, older)
+    bed.run("up").expect(5, "kbootstrap upgrade --to")
+    older_inventory(bed, NEWER)
 
 
-def test_rollback_resumes_after_being_blocked_killed_and_broken(shared: Bed, older: str, stubborn: None) -> None:
+def test_rollback_resumes_after_being_blocked_killed_and_broken(bed: Bed, older: str, stubborn: None) -> None:
     """A rollback resumes after a blocking PodDisruptionBudget, a kill, and an apiserver that does not start.
 
     The last run does not drain, and the proxies have only one apiserver: the probes must detect the downtime.
     """
-    blocked = shared.run("upgrade", "--back", "--no-probes", "--no-verify")
+    blocked = bed.run("upgrade", "--back", "--no-probes", "--no-verify")
     blocked.expect(5, "PodDisruptionBudget default/stubborn", "w1", "nothing was changed")
-    assert not cordoned(shared)
-    assert versions(shared) == {NEWER}
-    shared.kubectl("delete poddisruptionbudget stubborn")
+    assert not cordoned(bed)
+    assert versions(bed) == {NEWER}
+    bed.kubectl("delete poddisruptionbudget stubborn")
 
-    before = running_units(shared)
-    killed_on_worker_two(shared)
-    shared.run("plan").expect(5, "kbootstrap upgrade")
-    after = running_units(shared)
+    before = running_units(bed)
+    killed_on_worker_two(bed)
+    bed.run("plan").expect(5, "kbootstrap upgrade")
+    after = running_units(bed)
     assert before["cp1"] == after["cp1"]
 
     broken = {"kube_apiserver": {"extra_args": {"no-such-flag": "x"}}}
-    older_inventory(shared, NEWER, broken)
-    probe = Probe(str(shared.spec.vip), 6443, shared.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
+    older_inventory(bed, NEWER, broken)
+    probe = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     with probing(probe):
-        stopped = shared.run("upgrade", "--back", "--no-probes", "--no-verify")
+        stopped = bed.run("upgrade", "--back", "--no-probes", "--no-verify")
     stopped.expect(1, "cp1", "kube-apiserver", "unknown flag")
     assert not probe.failures(), probe.summary(0)
-    assert apiservers(shared, "cp2", "cp3") == {NEWER}
+    assert apiservers(bed, "cp2", "cp3") == {NEWER}
 
-    older_inventory(shared, NEWER)
-    with one_apiserver(shared, "cp2"):
-        last = shared.run(
-            "upgrade", "--back", "--no-drain", *PROBES, "--no-verify", "--report", str(shared.directory / "back.html")
+    older_inventory(bed, NEWER)
+    with one_apiserver(bed, "cp2"):
+        last = bed.run(
+            "upgrade", "--back", "--no-drain", *PROBES, "--no-verify", "--report", str(bed.directory / "back.html")
         )
-    found = report(shared, last, "back")
+    found = report(bed, last, "back")
     last.expect(7, f"runs Kubernetes {older}")
     failed = {probe["name"]: probe["failures"] for probe in found["probes"] if probe["failures"]}
     assert {"api-new", "write-new"} <= set(failed), found["probes"]
     assert all(failure["reason"] for failures in failed.values() for failure in failures)
     assert all(ledger["good"] for ledger in found["ledgers"])
-    assert versions(shared) == {older}
-    assert not cordoned(shared)
-    shared.require_converged()
+    assert versions(bed) == {older}
+    assert not cordoned(bed)
+    bed.require_converged()
 
 
-def test_rolling_reboot_causes_no_downtime(shared: Bed) -> None:
+def test_rolling_reboot_causes_no_downtime(bed: Bed) -> None:
     """Includes the host that holds the VIP."""
-    [holder] = vip_holders(shared)
-    booted = shared.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
-    probe = Probe(str(shared.spec.vip), 6443, shared.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
+    [holder] = vip_holders(bed)
+    booted = bed.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
+    probe = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     with probing(probe):
-        shared.run("reboot", "--limit", holder, "--limit", "w2").expect()
-    shared.note(probe.summary(0).splitlines()[0])
+        bed.run("reboot", "--limit", holder, "--limit", "w2").expect()
+    bed.note(probe.summary(0).splitlines()[0])
     assert not probe.failures(), probe.summary(0)
-    now = shared.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
+    now = bed.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
     assert not {host for host in now if now[host] == booted[host]}
-    assert not cordoned(shared)
-    shared.require_converged()
+    assert not cordoned(bed)
+    bed.require_converged()
 
 
 @pytest.fixture
-def stubborn(shared: Bed, shared_cluster: Shared) -> Iterator[None]:
+def stubborn(bed: Bed) -> Iterator[None]:
     """A pod on w1 whose PodDisruptionBudget allows no eviction."""
-    shared.ssh("cp1", "kubectl apply -f -", stdin=BUDGET)
-    shared.kubectl("wait --for=condition=Ready pod -l app=stubborn --timeout=60s")
-    older_inventory(shared, NEWER)
+    bed.ssh("cp1", "kubectl apply -f -", stdin=BUDGET)
+    bed.kubectl("wait --for=condition=Ready pod -l app=stubborn --timeout=60s")
+    older_inventory(bed, NEWER)
     yield
-    if shared_cluster.first_up is not None:
-        shared.kubectl("delete --ignore-not-found replicationcontroller,poddisruptionbudget stubborn")
-        shared.write({})
+    bed.kubectl("delete --ignore-not-found replicationcontroller,poddisruptionbudget stubborn")
+    bed.write({})
 
 
 def older_inventory(bed: Bed, version: str, more: dict[str, Any] | None = None) -> None:

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from kbootstrap.checks.absent_nodes import tolerating_absent
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
@@ -23,34 +25,39 @@ DAEMON_SET = {
 UPGRADE = ("upgrade", "--to", NEWER, "--limit", "!w2")
 
 
-def test_hosts_that_are_away_catch_up_later(plain: Bed) -> None:
-    plain.ssh("cp2", "kubectl apply -f -", stdin=json.dumps(DAEMON_SET))
-    plain.kubectl("rollout status daemonset/everywhere --timeout=50s")
-    plain.run("node", "drain", "cp1").expect()
+@pytest.fixture(scope="module")
+def bed(hosts_journey: Bed) -> Bed:
+    return hosts_journey
+
+
+def test_hosts_that_are_away_catch_up_later(bed: Bed) -> None:
+    bed.ssh("cp2", "kubectl apply -f -", stdin=json.dumps(DAEMON_SET))
+    bed.kubectl("rollout status daemonset/everywhere --timeout=50s")
+    bed.run("node", "drain", "cp1").expect()
     # Kubernetes would take five minutes to replace the pods of a dead node.
-    plain.ssh(
+    bed.ssh(
         "cp2", "kubectl drain w2 --ignore-daemonsets --force --delete-emptydir-data && kubectl uncordon w2", timeout=120
     )
-    with plain.without_power("cp1"), plain.without_power("w2"):
-        plain.run("upgrade", "--to", NEWER, "--plan").expect(4, "w2")
-        plain.note(plain.run(*UPGRADE, "--limit", "!cp3", "--plan").expect(5, "version skew policy", "cp3").text)
-        done = plain.run(*UPGRADE, "--probe-rate", "8", "--report", str(plain.directory / "away.html"))
-        plain.note(done.text)
-        found = report(plain, done, "away")
+    with bed.without_power("cp1"), bed.without_power("w2"):
+        bed.run("upgrade", "--to", NEWER, "--plan").expect(4, "w2")
+        bed.note(bed.run(*UPGRADE, "--limit", "!cp3", "--plan").expect(5, "version skew policy", "cp3").text)
+        done = bed.run(*UPGRADE, "--probe-rate", "8", "--report", str(bed.directory / "away.html"))
+        bed.note(done.text)
+        found = report(bed, done, "away")
         assert f"Left behind: cp1 ({DEFAULT}), w2 ({DEFAULT})" in done.text
         rollout = "kubectl rollout status daemonset/everywhere --timeout=2s"
-        assert plain.ssh("cp2", f"{rollout} >/dev/null || echo incomplete") == "incomplete"
-        plain.ssh("cp2", tolerating_absent(rollout, "kubectl", ["cp1", "w2"], "--selector=app=everywhere", minimum=3))
-        plain.note(plain.run("status").expect(7, f"runs Kubernetes {DEFAULT}", f"upgrade --to {NEWER}").text)
-    wait_until(lambda: "w2" in plain.ready_nodes(host="cp2"), seconds=120, what="w2 is Ready with its old version")
-    before = running_units(plain)
-    plain.run("up").expect(5, f"upgrade --to {NEWER}", "nothing was changed")
-    plain.note(plain.run("upgrade", "--no-probes").expect(0, f"Left behind: cp1 ({DEFAULT}).").timing)
-    plain.note(plain.run("node", "resume", "cp1").expect().timing)
-    assert running_units(plain)["cp2"] == before["cp2"]
-    assert versions(plain) == {NEWER}
-    assert not cordoned(plain)
-    plain.kubectl("delete daemonset everywhere")
-    plain.run("status").expect(0, "healthy")
-    plain.require_converged()
+        assert bed.ssh("cp2", f"{rollout} >/dev/null || echo incomplete") == "incomplete"
+        bed.ssh("cp2", tolerating_absent(rollout, "kubectl", ["cp1", "w2"], "--selector=app=everywhere", minimum=3))
+        bed.note(bed.run("status").expect(7, f"runs Kubernetes {DEFAULT}", f"upgrade --to {NEWER}").text)
+    wait_until(lambda: "w2" in bed.ready_nodes(host="cp2"), seconds=120, what="w2 is Ready with its old version")
+    before = running_units(bed)
+    bed.run("up").expect(5, f"upgrade --to {NEWER}", "nothing was changed")
+    bed.note(bed.run("upgrade", "--no-probes").expect(0, f"Left behind: cp1 ({DEFAULT}).").timing)
+    bed.note(bed.run("node", "resume", "cp1").expect().timing)
+    assert running_units(bed)["cp2"] == before["cp2"]
+    assert versions(bed) == {NEWER}
+    assert not cordoned(bed)
+    bed.kubectl("delete daemonset everywhere")
+    bed.run("status").expect(0, "healthy")
+    bed.require_converged()
     assert found["unnoticed"], found["problems"]

@@ -1,13 +1,16 @@
-"""Every end-to-end test runs in exactly one suite."""
+"""Every end-to-end test runs in exactly one suite; journeys draw from them, and only real passes are recorded."""
 
 import subprocess
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from tests.run_suites import pytest_command
-from tests.suites import MAX_MINUTES, SUITES, TESTS, Suite
+from tests.e2e.variants import not_drawn
+from tests.passes import Pass, clean_commit, passed_modules, read_passes, record_passes
+from tests.run_suites import list_suites, pytest_command
+from tests.suites import JOURNEYS, MAX_MINUTES, SUITES, TESTS, Suite
 
 MODULES = sorted(path for directory in ("e2e", "vagrant") for path in (TESTS / directory).rglob("test_*.py"))
 SPLIT = sorted({path for suite in SUITES.values() if suite.select for path in suite.paths})
@@ -46,3 +49,44 @@ def test_selections_run_each_test_of_a_split_module_once(module: Path) -> None:
     suites = [replace(suite, modules=module.stem.removeprefix("test_")) for suite in suites_of(module).values()]
     selected = [test for suite in suites for test in collect(suite)]
     assert sorted(selected) == sorted(collect(replace(suites[0], select="")))
+
+
+@pytest.mark.parametrize("name", JOURNEYS)
+def test_every_part_of_a_journey_exists_and_is_drawn(name: str) -> None:
+    journey = JOURNEYS[name]
+    assert set(journey.as_suite(journey.parts).paths) <= set(MODULES)
+    assert {part for seed in range(20) for part in journey.draw_parts(str(seed))} == set(journey.parts)
+
+
+def test_a_part_has_the_same_variants_alone_as_in_its_journey() -> None:
+    def items(module: str, mark: object) -> list:
+        return [SimpleNamespace(n=n, path=Path(module), get_closest_marker=lambda _: mark) for n in range(9)]
+
+    two = pytest.mark.variant("damage", draw=2)
+    part = items("b", two) + items("b", None)
+    assert len(not_drawn(part, "1")) == 7
+    assert not_drawn(items("a", two) + part, "1")[7:] == not_drawn(part, "1") != not_drawn(part, "2")
+
+
+@pytest.mark.parametrize("outcome", ["failure", "error", "skipped"])
+def test_a_part_passes_only_with_all_its_tests(outcome: str) -> None:
+    cases = (("a", ""), ("a", ""), ("b", f"<{outcome}/>"), ("b", ""))
+    report = "".join(f'<testcase classname="e2e.test_{name}" time="2">{inner}</testcase>' for name, inner in cases)
+    assert passed_modules(f"<testsuite>{report}</testsuite>") == {"a": 4}
+
+
+def test_a_pass_belongs_to_a_commit_without_changes(tmp_path: Path) -> None:
+    file = tmp_path / "tests/passes.json"
+    file.parent.mkdir()
+    file.write_text("{}")
+    commit = "git init -q && git add . && git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm a"
+    subprocess.run(commit, shell=True, cwd=tmp_path, check=True)
+    record_passes({"nodes": Pass("0123abcd", 61, "")}, file)
+    record_passes({"journey-hosts/nodes": Pass("4567abcd", 60, "SEED=7")}, file)
+    listing = " ".join(" ".join(list_suites(read_passes(file))).split())
+    assert "make test-nodes 2 min 0123abcd" in listing
+    assert "PART=nodes 1 min 4567abcd (SEED=7)" in listing
+    assert "make test-journey-hosts ~45 min -" in listing
+    assert clean_commit(file)
+    (tmp_path / "edited.py").touch()
+    assert clean_commit(file) is None
