@@ -91,7 +91,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="NAME", help="a suite or a journey; `long` or `journeys` for all")
     names = parser.parse_args().names
     if not names:
-        print(*list_suites(read_passes()), sep="\n")
+        print("\n".join(list_suites(read_passes())))
         return 0
     if len(names) == 1:
         names = {"long": list(SUITES), "journeys": list(JOURNEYS)}.get(names[0], names)

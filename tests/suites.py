@@ -13,7 +13,7 @@ from tests.e2e.versions import NEWER, PATH
 TESTS = Path(__file__).parent
 
 MAX_MINUTES = 30
-"""For every suite but `arm64`, whose emulated CPU sets its pace."""
+"""For every suite but `arm64`, whose emulated CPU sets its pace, and `meetings`, which can be run in pieces."""
 
 BACKUPS = ("age", "rclone")
 REGISTRY = ("registry", "syncthing", "crane")
@@ -215,6 +215,13 @@ SUITES = {
         stop_at_failure=True,
     ),
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
+    "meetings": Suite(
+        "A seeded walk over interrupted operations and lost hosts; SEED=7 FROM=11 STEPS=20 for a part of another",
+        60,
+        "meetings",
+        versions=(NEWER,),
+        artifacts=("age",),
+    ),
     "damage": Suite(
         "A seeded walk over damage by hand and edits of roles; SEED=7,8 STEPS=30 for another",
         25,
