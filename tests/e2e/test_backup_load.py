@@ -26,7 +26,7 @@ from kbootstrap.lab.spec import standard
 from kbootstrap.probes.kinds import API_WRITES
 from kbootstrap.probes.recording import Observation
 from kbootstrap.workflows.backups.operations import take_backups as make_backup
-from kbootstrap.workflows.converge.converge import connect_targets
+from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
@@ -127,7 +127,7 @@ def watched(bed: Bed, quiet: float, work: Callable[[Sink], object]) -> Observati
     """Observe clients for `quiet` seconds, during `work`, and briefly afterwards."""
     cluster = load(bed.inventory)
     with (
-        connect_targets(cluster) as connections,
+        connect_hosts(cluster) as connections,
         probe_cluster(cluster, connections, ignore, ProbeSettings(rate=RATE)) as recording,
     ):
         time.sleep(quiet)

@@ -11,7 +11,7 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.cli.arguments.options import load
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.reports.report import Report
-from kbootstrap.workflows.converge.converge import connect_targets
+from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.bed import Bed, Outcome
 from tests.e2e.observe import running_units
@@ -93,7 +93,7 @@ def test_vip_domain_service_cidr_and_flag_change_without_downtime(shared: Bed, o
     shared.kubectl("create clusterrolebinding reader --clusterrole=view --serviceaccount=default:default")
     token = shared.kubectl("create token default --duration=1h")
     with (
-        connect_targets(old) as connections,
+        connect_hosts(old) as connections,
         probe_cluster(old, connections, lambda _: None, ProbeSettings(rate=10, entry="endpoint")) as recording,
         ThreadPoolExecutor() as pool,
     ):
@@ -170,7 +170,7 @@ def test_endpoint_mode_and_flannel_backend_change_without_downtime(shared: Bed, 
         {"mode": "vip", "vip": vip, "address": None, "former_vips": former},
     )
     with (
-        connect_targets(old) as connections,
+        connect_hosts(old) as connections,
         probe_cluster(old, connections, lambda _: None, ProbeSettings(rate=10, entry="endpoint")) as recording,
     ):
         for endpoint, backend in zip(modes, ("host-gw", "host-gw", "vxlan"), strict=True):

@@ -8,7 +8,7 @@ from kbootstrap.cli.arguments.options import load
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
 from kbootstrap.probes.reports.report import Report
-from kbootstrap.workflows.converge.converge import connect_targets
+from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.hosts.leaders import leads_etcd
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.bed import Bed
@@ -45,7 +45,7 @@ def test_the_vip_holder_is_drained_powered_off_and_resumed(bed: Bed) -> None:
     cluster = load(bed.inventory)
     bed.note(bed.run("node", "drain", holder, "--plan").expect(2, "hand over its virtual IPs").text)
     assert vip_holders(bed) == [holder]
-    with connect_targets(cluster) as connections:
+    with connect_hosts(cluster) as connections:
         assert leads_etcd(connections[holder])
         others = {name: connection for name, connection in connections.items() if name != holder}
         with probe_cluster(cluster, others, lambda _: None, ProbeSettings(rate=10, entry="endpoint")) as recording:

@@ -10,7 +10,7 @@ import pytest
 from kbootstrap.cli.arguments.options import load
 from kbootstrap.lab.spec import standard
 from kbootstrap.probes.reports.report import Report
-from kbootstrap.workflows.converge.converge import connect_targets
+from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory
@@ -49,7 +49,7 @@ def take_over(bed: Bed) -> None:
     """Run `up` under probes, none of which may fail."""
     cluster = load(bed.inventory)
     with (
-        connect_targets(cluster) as connections,
+        connect_hosts(cluster) as connections,
         probe_cluster(cluster, connections, lambda _: None, ProbeSettings(rate=10, entry="endpoint")) as recording,
     ):
         bed.run("up").expect(0, "is ready")
