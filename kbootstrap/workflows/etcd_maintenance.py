@@ -1,17 +1,16 @@
 """`etcd compact` and `etcd defrag`: drop etcd's history, and return its unused space to the file system."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 
 from kbootstrap.checks.catalogue import CheckContext, etcd_replicating
 from kbootstrap.checks.check import Check
 from kbootstrap.components.control_plane import backup, defrag, etcd, kube_apiserver
-from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.engine.runner import Runner, wait_for_check
-from kbootstrap.errors import CheckFailed, PreflightFailed, Problem
+from kbootstrap.engine.runner import wait_for_check
+from kbootstrap.errors import Advice, CheckFailed, PreflightFailed, Problem
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.etcd import AlarmKind, EtcdStatus, MemberStatus
@@ -19,15 +18,18 @@ from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change, fingerprint, quote
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
+from kbootstrap.workflows.converge import apply
 from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
-from kbootstrap.workflows.converge.apply import Run, journaled_run, locked_run
-from kbootstrap.workflows.converge.dry_run import Preview, require_unlocked
+from kbootstrap.workflows.converge.apply import script_stage
+from kbootstrap.workflows.converge.away import maintenance_error
 from kbootstrap.workflows.guards.balancers import out_of_balancers
 from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.etcd import RETRY_HINT
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.operation.proposal import Proposal, Stage
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 
 CATCH_UP_SECONDS = 15
 """The age of the revision at which history is cut. Watches and paginated lists fail if they are further behind."""
@@ -61,53 +63,46 @@ class Maintenance:
         name = "etcd compact" if not self.defrag else "etcd defrag --compact" if self.compact else "etcd defrag"
         return f"{name} --force" if self.force else name
 
+    @property
+    def request(self) -> Request:
+        return Request(Kind.ETCD, self.command)
 
-def preview_maintenance(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Preview:
-    """Return what `maintain` would do, after the same checks. Raises Unreachable, Locked and PreflightFailed."""
-    with _connect(cluster) as connections:
-        require_unlocked(connections)
-        return Preview(_checked_plan(cluster, connections, wanted, emit))
+    def needs(self, cluster: Cluster) -> Needs:
+        others = [host.name for host in cluster.hosts if not host.is_etcd]
+        return Needs(optional=others, including=[host.name for host in cluster.hosts])
+
+    def propose(self, run: Run) -> Proposal:
+        if drained := [entry for name, entry in run.maintenance.items() if run.cluster.host(name).is_etcd]:
+            raise maintenance_error(drained)
+        return Proposal([maintenance_stage(run, self)])
 
 
-def maintain(cluster: Cluster, wanted: Maintenance, emit: Sink) -> Plan:
-    """Compact etcd, or defragment its members one at a time and then disarm a NOSPACE alarm, or both.
+def maintenance_stage(run: Run, wanted: Maintenance) -> Stage:
+    """Plan to compact etcd, or to defragment its members one at a time and then disarm a NOSPACE alarm, or both.
 
-    Raises Unreachable, Locked and PreflightFailed before any change; later CommandFailed and CheckFailed.
+    Raises PreflightFailed if that is not safe now.
     """
-    with _connect(cluster) as connections, locked_run(cluster, connections, new_owner(wanted.command), emit) as run:
-        return run_maintenance(cluster, connections, wanted, run)
+    cluster = run.cluster
+    plan, quota = _checked_plan(cluster, run.connections, wanted, run.emit), etcd.quota_bytes(cluster)
 
-
-def run_maintenance(cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, run: Run) -> Plan:
-    """Do the work of `maintain` on hosts that are already locked."""
-    plan, quota = _checked_plan(cluster, connections, wanted, run.emit), etcd.quota_bytes(cluster)
-    etcdctl = layout_of(cluster).etcdctl
+    def checks(task: Task) -> Sequence[Check]:
+        return [below_quota(quota, wanted, layout_of(cluster).etcdctl)] if task.phase == "quota" and quota else []
 
     def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
         host = cluster.host(task.host)
         stops_apiserver = kube_apiserver.UNIT in defrag.units_to_stop(cluster, host) and not plan.tasks_of("disarm")
-        ctx = GuardContext(cluster, host, connections, run.owner.run, run.emit)
+        ctx = GuardContext(cluster, host, run.connections, run.owner.run, run.emit)
         return [out_of_balancers(ctx)] if stops_apiserver else []
 
-    with journaled_run(connections, plan, run):
-        Runner(
-            plan=plan,
-            connections=connections,
-            deliver=lambda _connection, _digests: "",
-            checks=lambda task: [below_quota(quota, wanted, etcdctl)] if task.phase == "quota" and quota else [],
-            guards=guards,
-            emit=run.emit,
-            scale=cluster.settings.timeouts.scale,
-        ).run()
-    return plan
+    return script_stage(run, plan, checks, guards)
 
 
-@contextmanager
-def _connect(cluster: Cluster) -> Iterator[Mapping[str, Connection]]:
-    """Connect to all etcd hosts, and to those other hosts that are reachable."""
-    with connect_reachable(cluster) as (connections, failures):
-        require_all({name: error for name, error in failures.items() if cluster.host(name).is_etcd})
-        yield connections
+def run_maintenance(
+    cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, run: apply.Run
+) -> None:
+    """Plan and apply the maintenance on hosts that are already locked."""
+    stage = maintenance_stage(Run(cluster, connections, wanted.request, run.owner, run.emit), wanted)
+    stage.apply(stage.plan)
 
 
 def _checked_plan(cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, emit: Sink) -> Plan:
@@ -168,7 +163,7 @@ def _require_defragmentable(cluster: Cluster, hosts: Mapping[str, Connection]) -
     results = on_all(hosts, lambda name, host: host.run("bash -s check", stdin=scripts[name], timeout=timeout))
     problems = [Problem(f"{name}: {result.errors}") for name, result in results.items() if not result.ok]
     if problems:
-        hint = "`kbootstrap status` shows the cluster's health; run the same command again after the repair"
+        hint = Advice("{} shows the cluster's health; run the same command again after the repair", "status")
         raise PreflightFailed("etcd cannot be defragmented safely; nothing was changed", problems, hint=hint)
 
 
@@ -193,7 +188,7 @@ def recorded(revision: int) -> Check:
         f'read -r _ last _ <{backup.RECORDER_STATE}/position && echo "recorded up to revision $last of {revision}"'
         f' && [ "$last" -ge {revision} ]',
         deadline=RECORDER_SECONDS,
-        hint="`kbootstrap status` shows why; `--force` compacts anyway, and leaves a gap until the next snapshot",
+        hint=Advice("{} shows why; `--force` compacts anyway, and leaves a gap until the next snapshot", "status"),
     )
 
 

@@ -94,8 +94,7 @@ def _maintain(cluster: Cluster, screen: Screen, *, compact: bool, defrag: bool, 
     from kbootstrap.workflows import etcd_maintenance as workflow  # noqa: PLC0415 - heavy; not for --help
 
     wanted = workflow.Maintenance(compact, defrag, force)
-    apply = workflow.preview_maintenance if screen.dry_run else workflow.maintain
-    return screen.run(f"{wanted.command} {cluster.name}", lambda emit: apply(cluster, wanted, emit))
+    return screen.report(screen.operate(f"{wanted.command} {cluster.name}", cluster, wanted))
 
 
 def show_members(found: "Status", quota: int | None, console: Output) -> None:
