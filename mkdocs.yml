@@ -50,6 +50,7 @@ nav:
           - how-to/registry.md
       - Observe:
           - how-to/operations.md
+          - how-to/resume.md
           - how-to/verify.md
           - how-to/conformance.md
           - how-to/monitoring.md

@@ -13,6 +13,7 @@ from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, NodeState
 from kbootstrap.model.cluster import Cluster, Role
+from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.unknown_hosts import require_known_members, require_quorum_on_restart
@@ -71,14 +72,17 @@ def test_the_inventory_must_contain_a_quorum() -> None:
 
 
 def test_etcd_does_not_restart_if_the_quorum_needs_unknown_members() -> None:
-    def plan(title: str) -> Plan:
-        return Plan(builtin_playbook("up"), (Task("etcd", "cp1", (Change(title, "true", "", disrupts=True),)),))
+    def plan(unit: str) -> Plan:
+        return Plan(
+            builtin_playbook("up"),
+            (Task("etcd", "cp1", (Change("any", "true", "", effects=frozenset({Restarts(unit)})),)),),
+        )
 
     five = seen(THREE, world(count=5))
-    require_quorum_on_restart(THREE, five, plan("restart kubelet.service"))
-    require_quorum_on_restart(THREE, seen(THREE, world()), plan(f"restart {component.UNIT}"))
+    require_quorum_on_restart(THREE, five, plan("kubelet.service"))
+    require_quorum_on_restart(THREE, seen(THREE, world()), plan(component.UNIT))
     with pytest.raises(PreflightFailed, match=r"etcd restarts on cp1, .*: cp4 cp5"):
-        require_quorum_on_restart(THREE, five, plan(f"restart {component.UNIT}"))
+        require_quorum_on_restart(THREE, five, plan(component.UNIT))
 
 
 @pytest.mark.parametrize("answers", [True, False])
