@@ -18,7 +18,7 @@ from kbootstrap.cli.commands.drill_verify import verify_after, verify_before
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import CheckFailed, PreflightFailed, Problem
+from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
@@ -155,13 +155,10 @@ def _report_skipped(drill: str, reason: str) -> None:
 def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, suite: bool = False) -> int:
     from kbootstrap.drills.results.result import Verdict  # noqa: PLC0415
     from kbootstrap.drills.results.store import save_result  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.run.runner import find_refusals, run_drill  # noqa: PLC0415
+    from kbootstrap.drills.run.runner import check_drills, run_drill  # noqa: PLC0415
 
     if opts.dry_run:
-        if reasons := find_refusals(cluster, drills, opts.order):
-            raise PreflightFailed(
-                "the drills would be refused if run without --dry-run", [Problem(reason) for reason in reasons]
-            )
+        check_drills(cluster, drills, opts.order)
         screen = Screen(dry_run=True, verbose=False, json_=opts.json_)
         for drill in drills:
             screen.print(f"{drill.name}: {drill.title}.")

@@ -11,11 +11,6 @@ class DrillRefused(PreflightFailed):
     def __init__(self, message: str, reasons: Sequence[str] = (), *, hint: str | None = None) -> None:
         super().__init__(message, [Problem(reason) for reason in reasons], hint=hint)
 
-    @property
-    def reasons(self) -> tuple[str, ...]:
-        """The error's own message, followed by the message of each of its problems."""
-        return (self.message, *(problem.text for problem in self.problems))
-
 
 class NotPossible(DrillRefused):
     """The hosts or the inventory do not meet the drill's prerequisites."""

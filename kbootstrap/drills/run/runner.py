@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
 
@@ -22,10 +22,10 @@ from kbootstrap.drills.run.monitor import EventParser, monitoring
 from kbootstrap.drills.run.readers import member_readers
 from kbootstrap.drills.run.state import DrillState, describe_settings, evaluate
 from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, check_health, wait_until_no_failures, wait_until_steady
-from kbootstrap.engine.journal import JournalEntry, append_to_journals, current_time, log_events, state_dir
-from kbootstrap.engine.lock import hold_lock, new_owner
-from kbootstrap.errors import KbootstrapError
-from kbootstrap.events import Sink
+from kbootstrap.engine.journal import JournalEntry, append_to_journals, current_time
+from kbootstrap.engine.lock import new_owner
+from kbootstrap.errors import KbootstrapError, PreflightFailed, Problem
+from kbootstrap.events import Sink, ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import (
     BASELINE_SECONDS,
@@ -35,10 +35,13 @@ from kbootstrap.probes.pace import (
     wait_until_fast,
 )
 from kbootstrap.probes.recording import Recording
-from kbootstrap.workflows.converge.dry_run import require_unlocked
 from kbootstrap.workflows.history import DRILL_PREFIX
-from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Mode, Run
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
+from kbootstrap.workflows.runner import Operator, run_operation
+from kbootstrap.workflows.status.status import Status
 
 GRACE_SECONDS = 6.0
 """Grace period for transient problems at the start, such as a proxy that waits for three successful checks."""
@@ -63,55 +66,61 @@ def run_drill(cluster: Cluster, drill: Drill, order: DrillOptions, emit: Sink) -
 
     Raises unexpected errors, and KeyboardInterrupt if interrupted before any change.
     """
-    owner = new_owner(f"{DRILL_PREFIX}{drill.name}")
-    state = DrillState(drill, cluster, owner, Timeline(emit))
+    state = DrillState(drill, cluster, new_owner(f"{DRILL_PREFIX}{drill.name}"), Timeline(emit))
+    operation = _DrillOperation(state, order)
     try:
-        require_permission(cluster, order.confirmed_cluster)
-        if (why := drill.needs(cluster)) is not None:
-            raise NotPossible(f"not possible here: {why}")
-        with interruptible(), _open_context(state, order, emit) as (ctx, sink):
-            return _measure_fault(ctx, state, order, sink)
-    except DrillRefused as refused:
-        state.problems += (*refused.reasons, *([refused.hint] if refused.hint else []))
-        return replace(state.result(Verdict.REFUSED), possible=not isinstance(refused, NotPossible))
+        with interruptible():
+            run_operation(cluster, operation, Operator(emit))
     except KbootstrapError as error:
-        if state.timeline.first(EventKind.FAULT) is not None:
+        if not isinstance(error, DrillRefused) and state.timeline.first(EventKind.FAULT) is not None:
             raise
-        state.problems.append(str(error))
-        return state.result(Verdict.REFUSED)
+        state.problems += (str(error), *(problem.message for problem in error.problems), *filter(None, [error.hint]))
+        return replace(state.result(Verdict.REFUSED), possible=not isinstance(error, NotPossible))
+    return operation.result
 
 
-def find_refusals(cluster: Cluster, drills: Sequence[Drill], order: DrillOptions) -> Sequence[str]:
-    """Return why these drills would be refused now, before their probes start. Only reads from the hosts."""
+def check_drills(cluster: Cluster, drills: Sequence[Drill], order: DrillOptions) -> None:
+    """Raise PreflightFailed if these drills would be refused now, before their probes start. Changes nothing."""
+    message = "the drills would be refused if run without --dry-run"
+    if impossible := [Problem(f"{drill.name}: {why}") for drill in drills if (why := drill.needs(cluster))]:
+        raise PreflightFailed(message, impossible)
     try:
-        require_permission(cluster, order.confirmed_cluster)
-        if impossible := [f"{drill.name}: {why}" for drill in drills if (why := drill.needs(cluster))]:
-            return impossible
-        with connect_hosts(cluster) as connections:
-            require_unlocked(connections)
-            deadline = time.monotonic() + GRACE_SECONDS * cluster.settings.timeouts.scale
-            return wait_until_steady(lambda: check_health(cluster, connections), deadline).problems
-    except DrillRefused as refused:
-        return [*refused.reasons, *filter(None, [refused.hint])]
+        for drill in drills[:1]:  # the remaining checks are the same for all
+            state = DrillState(drill, cluster, new_owner(Kind.DRILL), Timeline(ignore))
+            run_operation(cluster, _DrillOperation(state, order), Operator(ignore, Mode.DRY_RUN))
     except KbootstrapError as error:
-        return [str(error)]
+        problems = (Problem(str(error)), *error.problems)
+        raise PreflightFailed(message, problems, hint=error.hint, code=error.code) from error
 
 
-@contextmanager
-def _open_context(state: DrillState, order: DrillOptions, emit: Sink) -> Iterator[tuple[DrillContext, Sink]]:
-    """Connect to the cluster, lock it and wait for its steady state. Raises DrillRefused, Locked."""
-    cluster, owner = state.cluster, state.owner
-    with ExitStack() as stack:
-        connections, failures = stack.enter_context(connect_reachable(cluster))
-        require_steady([f"{host} is unreachable: {failure.message}" for host, failure in failures.items()])
-        locks = stack.enter_context(ExitStack())
-        locks.enter_context(hold_lock(connections, owner))
-        sink = stack.enter_context(log_events(state_dir(cluster.name), owner.run, emit))
-        state.timeline.emit = sink
-        timeout = GRACE_SECONDS * cluster.settings.timeouts.scale
-        if left := read_markers(connections):
-            run_undo(connections)
-            timeout = state.drill.recovery_timeout
+@dataclass(slots=True)
+class _DrillOperation:
+    """One drill. It is not recorded as unfinished: each host undoes its own fault if the run is lost."""
+
+    state: DrillState
+    order: DrillOptions
+    result: DrillResult = field(init=False)
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.DRILL, self.state.owner.command)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        require_permission(cluster, self.order.confirmed_cluster)
+        if (why := self.state.drill.needs(cluster)) is not None:
+            raise NotPossible(f"not possible here: {why}")
+        names = [host.name for host in cluster.hosts]
+        return Needs(optional=names, including=names)  # the steady state names those that are missing
+
+    def propose(self, run: Run) -> Proposal:
+        state = self.state
+        state.owner, state.timeline.emit = run.owner, run.emit
+        require_steady([f"{host} is unreachable: {failure.message}" for host, failure in run.unreachable.items()])
+        left = read_markers(run.connections)
+        status = None if left else _steady_status(run, GRACE_SECONDS * run.cluster.settings.timeouts.scale)
+
+        def undo_former() -> Status:
+            run_undo(run.connections)
             for host, mark in left.items():
                 how = (
                     f"the host undid the fault at {mark.reverted_at}" if mark.reverted_at else "its fault is now undone"
@@ -119,15 +128,28 @@ def _open_context(state: DrillState, order: DrillOptions, emit: Sink) -> Iterato
                 state.remarks.append(
                     f"{host}: the drill {mark.drill} of {mark.who} ({mark.since}) was interrupted; {how}"
                 )
-        seen = wait_until_steady(lambda: check_health(cluster, connections), time.monotonic() + timeout)
-        require_steady(seen.problems)
-        power = power_of(cluster)
-        holders = frozenset(seen.status.vip_holders)
+            return _steady_status(run, state.drill.recovery_timeout)
+
+        def measure() -> None:
+            self._measure(run, status or undo_former())
+
+        return Proposal([action(run, "drill", state.drill.title, measure, reported=False)])
+
+    def _measure(self, run: Run, status: Status) -> None:
+        cluster, state, key = run.cluster, self.state, self.order.identity
         ctx = DrillContext(
-            cluster, connections, owner, state.timeline, power, seen.status, locks, order.identity, holders=holders
+            cluster, run.connections, run.owner, state.timeline, power_of(cluster), status, run.locks, key
         )
-        state.setting = describe_settings(cluster, seen.status)
-        yield ctx, sink
+        ctx.holders = frozenset(status.vip_holders)
+        state.setting = describe_settings(cluster, status)
+        self.result = _measure_fault(ctx, state, self.order, run.emit)
+
+
+def _steady_status(run: Run, timeout: float) -> Status:
+    """Wait for the cluster's steady state. Raises DrillRefused."""
+    seen = wait_until_steady(lambda: check_health(run.cluster, run.connections), time.monotonic() + timeout)
+    require_steady(seen.problems)
+    return seen.status
 
 
 def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, emit: Sink) -> DrillResult:

@@ -179,7 +179,7 @@ def test_a_drill_is_refused_if_no_other_host_can_take_the_vip(drill: Drill, clus
         stage.hosts[name].expect(CAN_TAKE_VIP, exit_code=1)
     with pytest.raises(DrillRefused, match="no other host would take the VIP") as caught:
         drill.prepare(stage.ctx)
-    assert [reason.partition(":")[0] for reason in caught.value.reasons[1:]] == others
+    assert [one.message.partition(":")[0] for one in caught.value.problems] == others
     assert {name: host.commands for name, host in stage.hosts.items() if host.ran} == {
         name: [CAN_TAKE_VIP] for name in others
     }

@@ -40,7 +40,7 @@ def test_a_degraded_cluster_is_refused() -> None:
     require_steady([])
     with pytest.raises(DrillRefused) as caught:
         require_steady(["cp2: its etcd member does not answer"])
-    assert caught.value.reasons == ("the cluster is degraded", "cp2: its etcd member does not answer")
+    assert [one.message for one in caught.value.problems] == ["cp2: its etcd member does not answer"]
 
 
 @pytest.mark.parametrize(

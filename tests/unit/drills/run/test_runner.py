@@ -20,6 +20,7 @@ from kbootstrap.drills.run.runner import DrillOptions, run_drill
 from kbootstrap.drills.run.steady import ClusterHealth
 from kbootstrap.errors import KbootstrapError, Locked, Unreachable
 from kbootstrap.events import Sink
+from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.drills import Drills, ProbeRates
 from kbootstrap.probes import ledger
@@ -27,6 +28,8 @@ from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows import runner as operations
+from kbootstrap.workflows.hosts.gather import GatheredFacts
 from kbootstrap.workflows.probing.probing import ProbeSettings
 from tests.fakes import FakeConnection
 from tests.golden.contexts import TOPOLOGIES
@@ -79,7 +82,7 @@ class World:
             host.expect(re.compile(".*journal.jsonl.*"))
 
     @contextmanager
-    def reached(self, _cluster: Cluster) -> Iterator[tuple[dict[str, Connection], Mapping[str, KbootstrapError]]]:
+    def reached(self, *_: object) -> Iterator[tuple[dict[str, Connection], Mapping[str, KbootstrapError]]]:
         yield dict(self.hosts), self.unreachable
 
     def look(self, _cluster: Cluster, _connections: object, _at_once: int = 64) -> ClusterHealth:
@@ -117,10 +120,18 @@ def world(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> World:
     return made
 
 
+def without_records(cluster, connections, facts_of):
+    def empty(name):
+        return Facts({fact: fact.parse([fact], b"")[fact] for fact in facts_of(cluster.host(name))})
+
+    return GatheredFacts({name: empty(name) for name in connections}, {})
+
+
 def enter(made: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr("kbootstrap.facts.fact.secrets.token_hex", lambda _count: "0123456789abcdef")
-    monkeypatch.setattr(runner, "connect_reachable", made.reached)
+    monkeypatch.setattr(operations, "connect_reachable", made.reached)
+    monkeypatch.setattr(operations, "gather_facts_over", without_records)
     monkeypatch.setattr(runner, "check_health", made.look)
     monkeypatch.setattr(injection, "check_health", made.look)
     monkeypatch.setattr(runner, "probe_cluster", made.probing)
@@ -260,7 +271,7 @@ def test_a_degraded_cluster_is_refused(world: World) -> None:
 def test_an_unreachable_host_means_a_degraded_cluster(world: World) -> None:
     world.unreachable = {"w1": Unreachable("no route to host")}
     assert run().problems == ("the cluster is degraded", "w1 is unreachable: no route to host", STATUS)
-    assert not world.done("flock")
+    assert not world.probed
 
 
 def test_another_run_has_the_lock(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -269,7 +280,7 @@ def test_another_run_has_the_lock(world: World, monkeypatch: pytest.MonkeyPatch)
         raise Locked("anna is running `up` on this cluster")
         yield
 
-    monkeypatch.setattr(runner, "hold_lock", locked)
+    monkeypatch.setattr(operations, "hold_lock", locked)
     result = run()
     assert (result.verdict, result.problems) == (Verdict.REFUSED, ("anna is running `up` on this cluster",))
     assert not world.probed
