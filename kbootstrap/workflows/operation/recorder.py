@@ -102,7 +102,6 @@ class Recorder:
             since=(same or run.owner).since,
             hosts=request.hosts,
             target=request.target,
-            rollback=request.rollback,
         )
         self._memory = dict(run.memory)
         run.memory = _Memory(self._memory, self._store_progress)
@@ -142,7 +141,8 @@ class Recorder:
             operations = [one for one in run.unfinished if one not in run.taken_over]
             if self._entry:
                 progress = "" if self._entry.paused else self._progress
-                operations.append(self._entry.model_copy(update={"progress": progress, "memory": {**self._memory}}))
+                current = {"progress": progress, "memory": {**self._memory}, "rollback": run.request.rollback}
+                operations.append(self._entry.model_copy(update=current))
             record = OperationRecord(serial=self._serial, cluster=run.identity.id, operations=tuple(operations))
             copies = dict.fromkeys(self._holders, write_record(RECORD.path, record.model_dump_json().encode() + b"\n"))
 
