@@ -125,7 +125,8 @@ def _apply(
     hosts = tuple(host for host in cluster.hosts if host.name in plan_ctx.contexts)
 
     def checks(task: Task) -> Sequence[Check]:
-        scope = CheckContext(cluster, cluster.host(task.host), hosts)
+        planned = plan_ctx.contexts[task.host].cluster if task.host in plan_ctx.contexts else cluster
+        scope = CheckContext(planned, cluster.host(task.host), hosts)
         return applicable_checks(scope, (*plan_ctx.plan.phase(task.phase).checks, *gates(plan_ctx.plan, task)))
 
     def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
