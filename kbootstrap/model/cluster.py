@@ -176,6 +176,8 @@ class Cluster:
     """Whether checks probe every pair of hosts, regardless of cluster size."""
     away: frozenset[str] = field(default=frozenset(), compare=False)
     """The hosts that a run must do without: those in maintenance and, in an upgrade, unreachable ones."""
+    former_names: tuple[str, ...] = field(default=(), compare=False)
+    """The cluster's earlier names, the latest first, once a run has read them from the hosts."""
 
     def __getstate__(self) -> dict[str, object]:
         """Omit cached properties from the pickle: another thread may add one during pickling."""

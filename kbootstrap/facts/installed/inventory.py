@@ -6,12 +6,19 @@ from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.model.cluster import Cluster
 
 INVENTORY = STATE_DIR / "inventory.yml"
 FORMER_INVENTORY = PurePosixPath("/etc/kbootstrap/backup/inventory.yml")
 """Where earlier releases kept the copy, and only on etcd hosts with backups."""
 INVENTORY_HOSTS = STATE_DIR / "inventory-hosts"
 """The hosts that have the copy, one per line, as `ADDRESS (NAME)`."""
+
+
+def holder_lines(cluster: Cluster) -> dict[str, str]:
+    """Return the line of INVENTORY_HOSTS for each host that has the copy."""
+    holders = (*cluster.control_planes, *cluster.etcd_members)
+    return {host.name: f"{host.ssh_address or host.address} ({host.name})" for host in holders}
 
 
 @dataclass(frozen=True, slots=True)

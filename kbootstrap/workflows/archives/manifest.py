@@ -52,6 +52,9 @@ class Manifest(_LenientModel):
     id: Annotated[str, Field(pattern=r"^[a-z0-9][a-zA-Z0-9.-]*$")]
     cluster: str
     cluster_id: str
+    """etcd's ID, which a restore changes."""
+    cluster_uid: str = ""
+    """The ID in the hosts' identity; empty if the host had none yet."""
     host: str
     made: AwareDatetime
     revision: int

@@ -48,6 +48,9 @@ def connect_reachable(
             connection.close()
 
 
+connect_unidentified = connect_reachable
+
+
 def log_directory(cluster: Cluster) -> Path:
     """Return the directory with the logs of a cluster's runs on this machine."""
     return state_dir(cluster.name) / "logs"

@@ -3,15 +3,17 @@
 import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any, TypeVar
 
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import KbootstrapError, Problem
 from kbootstrap.facts.fact import Fact, Facts, read_facts
+from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.access import connect_unidentified
+from kbootstrap.workflows.hosts.identity import ClusterIdentity, as_failure, identify
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL, on_all
 
 CONNECT_SECONDS = 4.0
@@ -44,6 +46,9 @@ class GatheredFacts:
 
     seen: Mapping[str, Facts]
     unread: Mapping[str, ReadFailure]
+    identity: ClusterIdentity = field(default_factory=ClusterIdentity)
+    mismatches: Mapping[str, Problem] = field(default_factory=dict)
+    """The hosts that count as unread because their address leads to another machine."""
 
 
 def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambda _seen: {}) -> GatheredFacts:
@@ -51,8 +56,11 @@ def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambd
 
     Never raises because of the cluster's state.
     """
-    with connect_reachable(with_short_timeout(cluster)) as (connections, failures):
-        outcomes = {**failures, **_query_with_timeout(cluster, connections, _reader(cluster, facts_of))}
+    with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
+        read = _reader(cluster, lambda host: (*facts_of(host), *MEMBERSHIP_FACTS))
+        outcomes = {**failures, **_query_with_timeout(cluster, connections, read)}
+        found = identify(cluster, _answers(outcomes).seen)
+        outcomes |= {name: as_failure(problem) for name, problem in found.mismatches.items()}
         seen = _answers(outcomes).seen
         more = then(seen)
         second = _query_with_timeout(
@@ -60,7 +68,7 @@ def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambd
             {name: connections[name] for name in more},
             lambda host: seen[host.name].merged(read_facts(host, more[host.name])),
         )
-    return _answers({**outcomes, **second})
+    return replace(_answers({**outcomes, **second}), identity=found.identity, mismatches=found.mismatches)
 
 
 def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
@@ -68,8 +76,12 @@ def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str,
 
     A host that hangs, for example on a dead disk, does not block the results of the others.
     """
-    with connect_reachable(with_short_timeout(cluster)) as (connections, failures):
-        return {**failures, **_query_with_timeout(cluster, connections, query)}
+    with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
+        read = _query_with_timeout(cluster, connections, _reader(cluster, lambda _host: MEMBERSHIP_FACTS))
+        failures |= {name: error for name, error in read.items() if isinstance(error, KbootstrapError)}
+        failures |= {name: as_failure(one) for name, one in identify(cluster, _answers(read).seen).mismatches.items()}
+        own = {name: one for name, one in connections.items() if name not in failures}
+        return {**failures, **_query_with_timeout(cluster, own, query)}
 
 
 def gather_facts_over(

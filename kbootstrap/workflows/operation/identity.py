@@ -1,32 +1,86 @@
-"""Which cluster the hosts belong to."""
+"""Keep a run away from the hosts of other clusters, and give its own hosts their identity."""
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+import uuid
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from pathlib import PurePosixPath
+from typing import TYPE_CHECKING, Any
 
+from kbootstrap.errors import Advice, PreflightFailed
+from kbootstrap.events import Note
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.membership import IDENTITY, MEMBERSHIP_FACTS, Membership, StoredIdentity
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.workflows.operation.request import Request
+from kbootstrap.workflows.hosts import identity as hosts
+from kbootstrap.workflows.hosts.identity import ClusterIdentity as ClusterIdentity  # noqa: PLC0414
+from kbootstrap.workflows.operation.record import write_record
+from kbootstrap.workflows.operation.request import Kind, Request
 
-
-@dataclass(frozen=True, slots=True)
-class ClusterIdentity:
-    """A cluster's ID, and its name as the hosts know it."""
-
-    id: str = ""
-    name: str = ""
+if TYPE_CHECKING:
+    from kbootstrap.workflows.operation.run import Run
 
 
 def identity_facts(host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `identify` needs from a host."""
-    return ()
+    return MEMBERSHIP_FACTS
 
 
 def identify(cluster: Cluster, seen: Mapping[str, Facts], request: Request) -> ClusterIdentity:
     """Return the identity of the hosts' cluster."""
-    return ClusterIdentity(name=cluster.name)
+    found = hosts.identify(cluster, seen, request.renamed_from)
+    if found.mismatches:
+        raise hosts.refusal(found.mismatches.values())
+    return replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
+
+
+def identify_hosts(run: "Run", required: Collection[str]) -> None:
+    """Set the run's identity. Raises PreflightFailed if a required host is not what the inventory says.
+
+    Any other host whose address leads into another cluster counts as unreachable. One that is mistaken for another of
+    this cluster does not, unless it is being removed: it would go on running while the run takes it for lost.
+    """
+    request = run.request
+    found = hosts.identify(run.cluster, run.records, request.renamed_from)
+    leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
+    if found.is_other_cluster or any(
+        name in required or (problem.code == hosts.WRONG_HOST and name not in leaving and request.kind != Kind.ABANDON)
+        for name, problem in found.mismatches.items()
+    ):
+        raise hosts.refusal(found.mismatches.values())
+    for name, problem in found.mismatches.items():
+        run.emit(Note(f"{problem.message}; that machine is left alone", name, "warning"))
+    run.unreachable = {**run.unreachable, **{name: hosts.as_failure(one) for name, one in found.mismatches.items()}}
+    run.connections = {name: one for name, one in run.connections.items() if name not in found.mismatches}
+    run.records = {name: one for name, one in run.records.items() if name not in found.mismatches}
+    run.identity = replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
+    run.cluster = replace(run.cluster, former_names=run.identity.former_names)
+    if request.renamed_from in run.identity.former_names and run.cluster.settings.backup.on:
+        text = f"the backups of {request.renamed_from} can be restored, but are no longer listed or pruned"
+        run.emit(Note(text + Advice("; afterward, run {}", "backup run"), level="warning"))
+
+
+def take_backup_identity(run: "Run", cluster_uid: str, keys: Mapping[PurePosixPath, bytes]) -> None:
+    """Give bare hosts the ID of the backup that is restored. Raises PreflightFailed if they are of another cluster."""
+    backup = Membership(keys)
+    installed = [one for one in map(Membership.of, run.records.values()) if one.keys]
+    if not installed:
+        run.identity = replace(run.identity, id=cluster_uid or hosts.derived_id(run.cluster.name, backup))
+    elif cluster_uid not in ("", run.identity.id) and all(hosts.agreement(one, backup) < 0 for one in installed):
+        raise PreflightFailed(
+            f"the keys on the hosts do not match the backup, which is of another cluster named {run.cluster.name}"
+            f" (ID {cluster_uid}, not {run.identity.id}); nothing was changed",
+            hint=Advice(
+                "{} shows other backups; to replace the hosts' cluster, first delete it with {}", "backup list", "reset"
+            ),
+            code="backup-of-other-cluster",
+        )
 
 
 def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) -> str:
     """Return shell code that stores the identity on a host; empty if its `facts` show that it has it."""
-    return ""
+    if not identity.id:
+        return ""
+    wanted = StoredIdentity(id=identity.id, cluster=identity.name, host=host.name, former_names=identity.former_names)
+    if facts is not None and Membership.of(facts).stored == wanted:
+        return ""
+    return write_record(IDENTITY, wanted.model_dump_json().encode() + b"\n")

@@ -70,7 +70,8 @@ def test_host_that_hangs_after_login_is_reported_after_a_timeout(monkeypatch) ->
 
     monkeypatch.setattr(FakeConnection, "close", lambda _: closed.set())
     monkeypatch.setattr(history, "read_facts", read)
-    monkeypatch.setattr(gather, "connect_reachable", lambda _: nullcontext((hosts, {"w2": Unreachable("is off")})))
+    monkeypatch.setattr(gather, "read_facts", lambda *_: Facts())
+    monkeypatch.setattr(gather, "connect_unidentified", lambda _: nullcontext((hosts, {"w2": Unreachable("is off")})))
     monkeypatch.setattr(gather, "MIN_WAIT_SECONDS", 0.2)
     found = history.read_history(looks.cluster())
     assert ([run.run for run in found.runs], sorted(found.unread)) == (["r1"], ["cp1", "w2"])

@@ -39,7 +39,7 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> dict[str, FakeConnection]:
             raise CommandFailed("the connection ended", host=connection.name, hint="its disk hangs")
         return Facts()
 
-    monkeypatch.setattr(gather, "connect_reachable", reached)
+    monkeypatch.setattr(gather, "connect_unidentified", reached)
     monkeypatch.setattr(gather, "read_facts", read)
     monkeypatch.setattr(gather, "MIN_WAIT_SECONDS", 0.2)
     return connections
