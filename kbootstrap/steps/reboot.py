@@ -1,7 +1,7 @@
 """Steps that reboot a host when a reboot is due."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
@@ -22,7 +22,9 @@ NO_REBOOT = "needs no reboot"
 
 @dataclass(frozen=True, slots=True)
 class Reboot(ServingStep):
-    """Reboots the host if a run has marked it for reboot or its packages require one."""
+    """Reboots the host if that is `requested`, if a run has marked it for reboot, or if its packages require one."""
+
+    requested: bool = field(default=False, kw_only=True)
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (RebootDue(),)
@@ -33,7 +35,7 @@ class Reboot(ServingStep):
 
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
         due = seen[RebootDue()]
-        if not (due.run or due.reasons):
+        if not (self.requested or due.run or due.reasons):
             return None
         return Change(
             title="reboot the host",

@@ -29,13 +29,12 @@ def reboot(
 ) -> int:
     """Perform a rolling reboot of the hosts.
 
-    Each host is drained first. After a failure, `status` shows how to resume.
+    Each host is drained first. After a failure, `resume` reboots the hosts that are left.
     """
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.upgrade import reboot as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.upgrade.reboot import RollingReboot  # noqa: PLC0415
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
-    wanted = workflow.RebootOptions(tuple(limit or ()), only_needed, AllowedLosses(force, delete_emptydir_data))
-    apply = workflow.preview_reboot if dry_run else workflow.reboot
+    operation, allowed = RollingReboot(tuple(limit or ()), only_needed), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    return screen.run(f"reboot {cluster.name}", lambda emit: apply(cluster, wanted, emit))
+    return screen.report(screen.operate(f"reboot {cluster.name}", cluster, operation, allowed=allowed))

@@ -1,78 +1,98 @@
-"""`reboot`: reboot hosts one at a time, with the same guards as an upgrade."""
+"""`reboot`: reboot hosts one at a time, with the same guards as an upgrade.
+
+A marker file, which the reboot removes, tells a resumed run which hosts are left.
+"""
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 
-from kbootstrap.engine.lock import LockOwner
+from kbootstrap.components.context import HostContext
 from kbootstrap.engine.plan import Plan
-from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import Facts, read_facts
-from kbootstrap.facts.system.boot import REBOOT_MARKER, BootState, RebootDue
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.events import Note
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.system.boot import REBOOT_MARKER, RebootDue
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.reboot import Reboot
-from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.converge import PlaybookRequest, converge
-from kbootstrap.workflows.converge.dry_run import Preview, preview
+from kbootstrap.steps.step import Step
+from kbootstrap.workflows.converge.apply import playbook_stage
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
-from kbootstrap.workflows.hosts.leaders import leaders_last
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.proposal import Proposal
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+
+_UNMARKED = "unmarked"
+"""In the memory of a run that has not marked all its hosts, so that the markers do not say what is left."""
 
 
 @dataclass(frozen=True, slots=True)
-class RebootOptions:
-    """Which hosts to reboot: all of `limit`, or only those whose packages require a reboot."""
+class RollingReboot:
+    """Reboots all hosts of `limit`, or only those whose packages require it."""
 
     limit: tuple[str, ...] = ()
     only_needed: bool = False
-    allowed: AllowedLosses = NO_LOSSES
-    """What drains may delete permanently."""
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.REBOOT)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(self.limit)
+
+    def propose(self, run: Run) -> Proposal:
+        is_resuming = not self.only_needed and _resumes(run)
+        reboots_all = not (self.only_needed or is_resuming)
+        if not is_resuming:
+            run.memory[_UNMARKED] = run.owner.run
+
+        def steps(phase: Phase, _ctx: HostContext) -> Sequence[Step]:
+            return [Reboot(requested=reboots_all)] if phase.rolling else []
+
+        goal = PlaybookRequest(rolling_playbook("reboot"), limit=run.limit, extra_steps=steps)
+        stage = playbook_stage(run, run.cluster, check_and_plan(run.cluster, run.connections, goal, run.emit))
+
+        def apply(plan: Plan) -> None:
+            if reboots_all:
+                _mark(run)
+            stage.apply(plan)
+
+        return Proposal([replace(stage, apply=apply)], health=run.cluster)
 
 
-def reboot(cluster: Cluster, options: RebootOptions, emit: Sink) -> Plan:
-    """Reboot the hosts. After an interrupted run, reboot only the hosts that it had not rebooted yet."""
-
-    def mark(cluster: Cluster, connections: Mapping[str, Connection], owner: LockOwner) -> Cluster:
-        if _reboots_all(options, connections, emit):
-            directory = PurePosixPath(REBOOT_MARKER).parent
-            line = f"umask 022; mkdir -p {directory}; echo {shlex.quote(owner.run)} >{REBOOT_MARKER}"
-            on_all(connections, lambda _name, host: host.run(line).require("could not write the reboot marker file"))
-        return cluster
-
-    def unmark(connections: Mapping[str, Connection], owner: LockOwner) -> None:
-        """Remove this run's reboot markers, so that a refused run is not resumed. Keep those of an earlier run."""
-        on_all(
-            connections,
-            lambda _name, host: host.run(
-                f"! grep -qsxF {shlex.quote(owner.run)} {REBOOT_MARKER} || rm {REBOOT_MARKER}"
-            ),
-        )
-
-    goal = PlaybookRequest(builtin_playbook("reboot"), limit=options.limit)
-    return converge(cluster, goal, emit, command="reboot", before=mark, refused=unmark, allowed=options.allowed)
+def rolling_playbook(name: str) -> Playbook:
+    """Return the phases, guards and gates of reboot.yml, for a caller that supplies the rolling phases' steps."""
+    reboot = builtin_playbook("reboot")
+    phases = tuple(phase.model_copy(update={"components": ()}) if phase.rolling else phase for phase in reboot.phases)
+    return reboot.model_copy(update={"name": name, "phases": phases})
 
 
-def preview_reboot(cluster: Cluster, options: RebootOptions, emit: Sink) -> Preview:
-    """Return what `reboot` would do, without writing the marker files that request the reboots."""
-
-    def add_reboots(plan: Plan, connections: Mapping[str, Connection]) -> Plan:
-        change = Reboot().diff(Facts({RebootDue(): BootState("(dry run)")}), set())
-        if change is None or not _reboots_all(options, connections, emit):
-            return plan
-        phases = {phase.phase for phase in plan.playbook.phases if "reboot" in phase.components}
-        tasks = (replace(task, changes=(change,)) if task.phase in phases else task for task in plan.tasks)
-        return leaders_last(replace(plan, tasks=tuple(tasks)), connections)
-
-    goal = PlaybookRequest(builtin_playbook("reboot"), limit=options.limit)
-    return preview(cluster, goal, emit, command="reboot", amend=add_reboots, allowed=options.allowed)
-
-
-def _reboots_all(options: RebootOptions, connections: Mapping[str, Connection], emit: Sink) -> bool:
-    """Whether to reboot every host, rather than those that need it or that an interrupted run left marked."""
-    due = RebootDue()
-    seen = on_all(connections, lambda _name, host: read_facts(host, (due,))[due])
+def _resumes(run: Run) -> bool:
+    """Whether the run continues an unfinished reboot that had marked all of this run's hosts."""
+    covering = [
+        one
+        for one in run.unfinished
+        if one.kind == Kind.REBOOT and _UNMARKED not in one.memory
+        if one == run.resumed or not one.hosts or run.targets.keys() <= {*one.hosts}
+    ]
+    if not covering:
+        return False
+    seen = on_all(run.targets, lambda _name, host: read_facts(host, (RebootDue(),))[RebootDue()])
     if marked := [name for name, state in seen.items() if state.run]:
-        emit(Note(f"resuming an interrupted run: only {', '.join(marked)}"))
-    return not (marked or options.only_needed)
+        run.emit(Note(f"resuming an interrupted run: only {', '.join(marked)}"))
+    elif any(one in run.taken_over for one in covering):
+        run.emit(Note("resuming an interrupted run, which has rebooted all its hosts"))
+    else:
+        return False
+    run.memory.pop(_UNMARKED, None)
+    return True
+
+
+def _mark(run: Run) -> None:
+    directory = PurePosixPath(REBOOT_MARKER).parent
+    line = f"umask 022; mkdir -p {directory}; echo {shlex.quote(run.owner.run)} >{REBOOT_MARKER}"
+    on_all(run.targets, lambda _name, host: host.run(line).require("could not write the reboot marker file"))
+    del run.memory[_UNMARKED]
