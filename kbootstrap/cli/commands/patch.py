@@ -36,17 +36,13 @@ def patch(
     Each host is drained first. After a failure, run it again to resume.
     """
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.upgrade.patch import Patch, PatchOptions  # noqa: PLC0415
+    from kbootstrap.workflows.upgrade.patch import Patch  # noqa: PLC0415
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
-    wanted = PatchOptions(tuple(limit or ()), security_only, reboot, AllowedLosses(force, delete_emptydir_data))
-    work = Patch(cluster, wanted)
+    operation, allowed = Patch(tuple(limit or ()), security_only, reboot), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    code = screen.run(
-        f"patch {cluster.name}",
-        lambda emit: work.run(emit, dry_run=dry_run),
-        details=lambda: {"updates": to_value(work.updates)},
-    )
+    outcome = screen.operate(f"patch {cluster.name}", cluster, operation, allowed=allowed)
+    code = screen.report(outcome, updates=to_value(operation.updates))
     if not (reboot or dry_run or json_):
         screen.print("Reboots were deferred: `kbootstrap reboot --only-needed` reboots the hosts that need one.")
     return code

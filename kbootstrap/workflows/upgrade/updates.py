@@ -8,7 +8,7 @@ import secrets
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact
 from kbootstrap.artifacts.deb.apt import Apt, Deb
@@ -39,15 +39,18 @@ SCRIPT_SECONDS = 1800
 
 @dataclass(frozen=True, slots=True)
 class UpdateFinder:
-    """Finds updates, and unless `dry_run` also downloads them."""
+    """Finds and downloads updates. With `dry_run`, it refreshes only a copy of a host's package lists."""
 
     cluster: Cluster
     emit: Sink
     security_only: bool
     dry_run: bool
+    _distros: dict[str, Distro] = field(default_factory=dict)
+    _files: dict[str, Sequence[Artifact]] = field(default_factory=dict)
+    """The updates of the hosts that get them from this machine."""
 
-    def prepare(self, hosts: Mapping[str, Connection]) -> dict[str, Updates]:
-        """Return the updates of each host. Raises an error if those of any host are unknown, or do not fit on it."""
+    def find(self, hosts: Mapping[str, Connection]) -> dict[str, Updates]:
+        """Return the updates of each host. Raises an error if those of any host are unknown."""
         facts = on_all(hosts, lambda _name, host: read_facts(host, (Identity(),)))
         supplied = hosts_supplied_from_here(self.cluster, facts, hosts, cluster_proxy(self.cluster), self.emit)
         distros = {name: distro_of(seen[Identity()]) for name, seen in facts.items()}
@@ -56,13 +59,13 @@ class UpdateFinder:
             on_all(hosts, lambda name, host: self._run(host, action, distros[name].wait_until_idle))
         with_sources = {name: host for name, host in hosts.items() if name not in supplied}
         found = on_all(with_sources, lambda name, host: self._find_on_host(host, distros[name]))
-        files: dict[str, Sequence[Artifact]] = {}
+        self._distros.update(distros)
         identities = {name: facts[name][Identity()] for name in hosts if name in supplied}
         for (release, arch), names in grouped(
             identities, lambda n: (identities[n].codename, identities[n].arch)
         ).items():
             for name, (updates, debs) in self._find_here(release, arch, {name: hosts[name] for name in names}).items():
-                found[name], files[name] = updates, debs
+                found[name], self._files[name] = updates, debs
         if problems := [Problem(f"{name}: {updates.error}") for name, updates in found.items() if updates.error]:
             commands = dict.fromkeys(f"`{distros[name].repair_command}`" for name in found if found[name].error)
             hint = f"repair the packages on the host, starting with {' or '.join(commands)}"
@@ -72,10 +75,12 @@ class UpdateFinder:
             if held:
                 why = "on hold, phased, or in need of another package's removal"
                 self.emit(Note(f"not updated on {named(names)} ({why}): {' '.join(held)}", level="warning"))
-        if not self.dry_run:
-            due = {name: host for name, host in hosts.items() if found[name].is_due}
-            on_all(due, lambda name, host: self._download(host, distros[name], found[name], files.get(name)))
         return {name: found[name] for name in hosts}
+
+    def download(self, hosts: Mapping[str, Connection], found: Mapping[str, Updates]) -> None:
+        """Put the updates that `find` has returned on the hosts. Raises an error if they do not fit."""
+        due = {name: host for name, host in hosts.items() if found[name].is_due}
+        on_all(due, lambda name, host: self._download(host, self._distros[name], found[name], self._files.get(name)))
 
     @property
     def _environment(self) -> Mapping[str, str]:

@@ -22,6 +22,7 @@ from kbootstrap.transport.connection import Result
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.planning.artifacts import with_artifact_settings
 from kbootstrap.workflows.upgrade import patch, updates
+from kbootstrap.workflows.upgrade.reboot import rolling_playbook
 from tests.local_host import LocalConnection
 from tests.unit.steps.test_updates import Host
 from tests.unit.workflows.rollouts import ctx
@@ -32,14 +33,12 @@ FIX = Update("some", "all", "1", "2", security=True)
 
 
 @pytest.mark.parametrize("reboot", [True, False])
-def test_patch_has_the_guards_and_gates_of_reboot(reboot: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(patch, "converge", lambda _cluster, goal, *_, **__: goal)
-    work = patch.Patch(CLUSTER, patch.PatchOptions(reboot=reboot), {"w1": Updates((FIX,))})
-    goal: Any = work.run(lambda _event: None, dry_run=False)
-    for own, theirs in zip(goal.playbook.phases, builtin_playbook("reboot").phases, strict=True):
+def test_patch_has_the_guards_and_gates_of_reboot(reboot: bool) -> None:
+    work: Any = patch.Patch(reboot=reboot, updates={"w1": Updates((FIX,))})
+    for own, theirs in zip(rolling_playbook("patch").phases, builtin_playbook("reboot").phases, strict=True):
         assert (own.guards, own.gates, own.checks) == (theirs.guards, theirs.gates, theirs.checks)
         assert "reboot" not in own.components
-        steps = goal.extra_steps(own, SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host("w1"), distro=DEBIAN))
+        steps = work._steps(own, SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host("w1"), distro=DEBIAN))
         wanted = [InstallUpdates(Updates((FIX,))), *([RebootIfNeeded(updating=True)] if reboot else [])]
         assert steps == (wanted if "reboot" in theirs.components else [])
 
@@ -77,14 +76,15 @@ def test_an_air_gapped_host_gets_updates_from_a_bundle(tmp_path: Path, monkeypat
     finder = updates.UpdateFinder(with_artifact_settings(CLUSTER, source="cache"), events.append, False, False)
     hosts = {"w1": AirGapped(system)}
 
-    [found] = finder.prepare(hosts).values()
+    [found] = finder.find(hosts).values()
+    finder.download(hosts, {"w1": found})
     assert found == Updates((replace(FIX, security=False),), held=("pinned",))
     assert any("not updated on w1" in event.text for event in events if isinstance(event, Note))
     change: Any = InstallUpdates(found).diff(None, set())  # type: ignore[arg-type]
     system.output(change.script)
-    assert finder.prepare(hosts) == {"w1": Updates(held=("pinned",))}
+    assert finder.find(hosts) == {"w1": Updates(held=("pinned",))}
     with pytest.raises(PreflightFailed, match="security updates"):
-        replace(finder, security_only=True).prepare(hosts)
+        replace(finder, security_only=True).find(hosts)
 
 
 @pytest.mark.parametrize(
