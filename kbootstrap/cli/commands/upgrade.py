@@ -1,8 +1,8 @@
 """The `upgrade` command: upgrade or roll back Kubernetes, and report the impact on clients."""
 
 import json
-import time
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -13,13 +13,17 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.screen import describe_size, plan_value, show_evictions, show_outcome
+from kbootstrap.cli.commands.screen import (
+    Screen,
+    describe_size,
+    plan_value,
+    show_evictions,
+)
 from kbootstrap.cli.commands.verify import run_verification
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.cli.terminal.timing import timed_progress
-from kbootstrap.errors import CheckFailed, InvalidInput
+from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
@@ -27,7 +31,10 @@ if TYPE_CHECKING:
     from kbootstrap.model.versions import Version
     from kbootstrap.probes.recording import Observation
     from kbootstrap.probes.reports.report import Report
-    from kbootstrap.workflows.upgrade.upgrade import Rollout, UpgradeResult
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.operation.proposal import Outcome, Proposal
+    from kbootstrap.workflows.operation.run import Run
+    from kbootstrap.workflows.upgrade.upgrade import Rollout, Upgrade
 
 
 def register(app: typer.Typer) -> None:
@@ -68,12 +75,13 @@ def upgrade(
     ] = False,
     verbose: options.Verbose = False,
     wide: options.Wide = False,
-    yes: options.IgnoredYes = False,
+    yes: options.Yes = False,
     json_: options.Json = False,
 ) -> int:
     """Upgrade or roll back Kubernetes, one host at a time.
 
-    After a failure, run it again to resume. Hosts that --limit excludes catch up in a later run.
+    After a failure, `resume` continues it. On a terminal, a rollback asks for confirmation.
+    Hosts that --limit excludes catch up in a later run.
 
     Exits with 7 if the upgrade completed but clients were affected or verification failed.
     """
@@ -90,15 +98,20 @@ def upgrade(
         None if to is None else options.parse_version(to, "--to: "),
         back,
         drain=drain,
-        allowed=AllowedLosses(force, delete_emptydir_data),
         probes=probes,
         rate=probe_rate,
         accept_removed_apis=accept_removed_apis,
         limit=tuple(limit or ()),
     )
+    operation, allowed = workflow.Upgrade(order), AllowedLosses(force, delete_emptydir_data)
+    screen, title = Screen(dry_run=dry_run, verbose=verbose, json_=json_), f"upgrade {cluster.name}"
     if dry_run or only_plan:
-        with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
-            rollout = workflow.plan_upgrade(cluster, order, emit, strict=dry_run)
+        planned = (
+            screen.operate(title, cluster, operation, allowed=allowed)
+            if dry_run
+            else _plan(cluster, operation, allowed)
+        )
+        rollout = replace(operation.rollout, plan=planned.plan, evictions=planned.evictions)
         if json_:
             typer.echo(json.dumps({**plan_value(rollout.plan), **_rollout_value(rollout)}))
         else:
@@ -106,26 +119,44 @@ def upgrade(
         return CHANGES_PENDING if rollout.plan.changes else 0
     if report is not None:
         options.write(report, "")  # fail before changing anything if the report cannot be written
-    started = time.monotonic()
-    console = Output()
-    with timed_progress(console, f"upgrade {cluster.name}", json_lines=json_, verbose=verbose) as (emit, timings):
-        done = workflow.upgrade(cluster, order, emit)
-    unnoticed = True
-    if done.observation is not None:
-        seen = _report(cluster, done, done.observation)
+    failure = None
+    try:
+        show = partial(_announce_rollback, screen, operation)
+        outcome = screen.operate(title, cluster, operation, yes=yes, show=show, allowed=allowed)
+    except KbootstrapError as error:
+        failure = error
+    console, unnoticed = screen.console, True
+    if operation.is_applied and not keep_inventory:  # even if the cluster is not healthy afterward
+        _write_version(inventory, operation.rollout.route.target, console, json_=json_)
+    if operation.recording is not None:
+        seen = _report(cluster, operation, operation.recording.observation(), failure)
         unnoticed = seen.summary.unnoticed
-        _show_report(seen, report or state_dir(cluster.name) / f"{done.run}.html", console, json_=json_)
-    if done.failure is not None:
-        raise done.failure
-    show_outcome(done.rollout.plan, timings, time.monotonic() - started, console, json_=json_)
-    target = done.rollout.route.target
+        _show_report(seen, report or state_dir(cluster.name) / f"{operation.run_id}.html", console, json_=json_)
+    if failure is not None:
+        raise failure
+    screen.report(outcome)
+    target = operation.rollout.route.target
     if not json_:
         console.print(f"Cluster [bold]{escape(cluster.name)}[/] runs Kubernetes {target}.")
-        _show_left_behind(done.rollout, console)
-    if not keep_inventory:
-        _write_version(inventory, target, console, json_=json_)
-    healthy = not verify or _verify(replace(cluster, kubernetes=target), done.rollout, json_=json_)
+        _show_left_behind(operation.rollout, console)
+    healthy = not verify or _verify(replace(cluster, kubernetes=target), operation.rollout, json_=json_)
     return 0 if unnoticed and healthy else CheckFailed.exit_code
+
+
+def _plan(cluster: "Cluster", operation: "Upgrade", allowed: "AllowedLosses") -> "Outcome":
+    from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+
+    with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
+        return run_operation(cluster, operation, Operator(emit, Mode.PLAN, allowed=allowed))
+
+
+def _announce_rollback(screen: Screen, operation: "Upgrade", run: "Run", proposal: "Proposal") -> None:
+    if (route := operation.rollout.route).is_downgrade:
+        screen.print(
+            f"Cluster [bold]{escape(run.identity.name)}[/] goes back from Kubernetes {route.origin} to {route.target}:"
+            f" {describe_size(proposal.plan)}."
+        )
 
 
 def _verify(cluster: "Cluster", rollout: "Rollout", *, json_: bool) -> bool:
@@ -142,7 +173,7 @@ def _show_left_behind(rollout: "Rollout", console: Output) -> None:
         console.print(f"Left behind: {rollout.left_behind}. To catch up: {command}.", markup=False)
 
 
-def _report(cluster: "Cluster", done: "UpgradeResult", seen: "Observation") -> "Report":
+def _report(cluster: "Cluster", done: "Upgrade", seen: "Observation", failure: KbootstrapError | None) -> "Report":
     from kbootstrap.probes.reports.report import Report  # noqa: PLC0415
 
     route = done.rollout.route
@@ -153,8 +184,8 @@ def _report(cluster: "Cluster", done: "UpgradeResult", seen: "Observation") -> "
             "hosts",
             f"{pluralize(len(cluster.control_planes), 'control plane')}, {pluralize(len(cluster.nodes), 'node')}",
         ),
-        ("run", done.run),
-        ("outcome", str(done.failure) if done.failure else "done"),
+        ("run", done.run_id),
+        ("outcome", str(failure) if failure else "done"),
     )
     return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, seen)
 

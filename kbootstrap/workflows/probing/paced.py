@@ -28,13 +28,16 @@ def probe_paced(
 
     If responses stay slow or requests could not be sent, the recording explains why failures are inconclusive.
     """
-    with probe_cluster(cluster, connections, emit, settings) as recording:
-        if not recording.unclear:
-            time.sleep(BASELINE_SECONDS)
-            if slowest := wait_until_fast(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_TIMEOUT):
-                give_up(recording, slowest)
-        if recording.unclear:
-            emit(Note(f"the hosts are busy: each probe sends only {IDLE_RATE:g} request a second"))
-        yield recording
-    if not recording.unclear and was_delayed(recording.observation()):
-        recording.unclear = PROBER_DELAYED
+    recording = None
+    try:
+        with probe_cluster(cluster, connections, emit, settings) as recording:
+            if not recording.unclear:
+                time.sleep(BASELINE_SECONDS)
+                if slowest := wait_until_fast(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_TIMEOUT):
+                    give_up(recording, slowest)
+            if recording.unclear:
+                emit(Note(f"the hosts are busy: each probe sends only {IDLE_RATE:g} request a second"))
+            yield recording
+    finally:  # a failed operation has a report too
+        if recording is not None and not recording.unclear and was_delayed(recording.observation()):
+            recording.unclear = PROBER_DELAYED

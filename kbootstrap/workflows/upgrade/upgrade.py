@@ -1,19 +1,16 @@
 """`upgrade`: move to another Kubernetes version one host at a time, while probes record every request."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.engine.journal import parse_entries
-from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan
-from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read_facts
-from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, DeprecatedRequests
 from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster
@@ -21,18 +18,14 @@ from kbootstrap.model.policy import minors, skew
 from kbootstrap.model.sections.addons import incompatible_addons
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.edit import text_with_version
-from kbootstrap.probes.recording import Observation
+from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import RATE
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import execute_plan, locked_run, require_initial_checks
+from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.converge.away import (
-    Targets,
-    connect_in_service,
     require_in_service,
-    require_quorum_without_away,
 )
 from kbootstrap.workflows.converge.converge import gather_and_preflight
-from kbootstrap.workflows.converge.dry_run import require_unlocked
 from kbootstrap.workflows.converge.etcd_move import require_no_move
 from kbootstrap.workflows.converge.immutable import require_immutable_unchanged
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
@@ -44,25 +37,23 @@ from kbootstrap.workflows.converge.versions import (
     absent_versions,
     installed_versions,
     kubelet_versions,
-    previous_version,
     rollout_stages,
     upgrade_path,
 )
-from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import (
     DRAINED,
-    Drains,
     Evictions,
     drained_nodes,
-    list_evictions,
     plan_batches,
-    require_drains,
-    warn_of_drain_blockers,
 )
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.planner import PlanContext, build_plan
 from kbootstrap.workflows.probing.paced import probe_paced
 from kbootstrap.workflows.probing.probing import ProbeSettings
+from kbootstrap.workflows.upgrade.target import default_target, request_for, unfinished_path
 
 DRAIN_GUARDS = frozenset({DRAINED, "out-of-balancers"})
 """The guards that `--no-drain` skips."""
@@ -71,8 +62,6 @@ NO_DRAIN_WARNING = (
     "Kubernetes does not support changing the kubelet's minor version on a node with pods (version skew policy):"
     " omit --no-drain to evict them first"
 )
-
-_JOURNAL = LastLines(HOST_JOURNAL, 200)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +75,6 @@ class UpgradeOptions:
     """Whether to measure the impact on clients."""
     rate: float | None = None
     """Requests per second of each probe; None for as many as the hosts can sustain."""
-    allowed: AllowedLosses = NO_LOSSES
-    """What drains may delete permanently."""
     accept_removed_apis: bool = False
     """Whether to continue even if clients use API versions that the target version removes."""
     limit: tuple[str, ...] = ()
@@ -105,6 +92,8 @@ class Rollout:
     """Filled in by dry runs only."""
     skipped: Mapping[str, Version | None] = field(default_factory=dict)
     """The hosts that are excluded or in maintenance, each with the version that it keeps if that is not the target."""
+    is_new: bool = True
+    """False for a rollback and for the rest of an earlier upgrade, which may be what repairs the cluster."""
 
     @property
     def left_behind(self) -> str:
@@ -112,71 +101,59 @@ class Rollout:
         return named([f"{name} ({version})" for name, version in self.skipped.items() if version])
 
 
-@dataclass(frozen=True, slots=True)
-class UpgradeResult:
-    """The result of an upgrade: what the probes observed (None without probes), and the failure, if any."""
+@dataclass(slots=True)
+class Upgrade:
+    """Upgrades or downgrades Kubernetes. The other attributes are results, which a failed run has too."""
 
-    run: str
-    rollout: Rollout
-    observation: Observation | None = None
-    failure: KbootstrapError | None = None
+    options: UpgradeOptions
+    rollout: Rollout = field(init=False)
+    run_id: str = ""
+    recording: Recording | None = None
+    """What the probes observed, if they ran."""
+    is_applied: bool = False
 
+    @property
+    def request(self) -> Request:
+        return Request(Kind.UPGRADE)
 
-def plan_upgrade(cluster: Cluster, options: UpgradeOptions, emit: Sink, *, strict: bool = False) -> Rollout:
-    """Plan an upgrade without changing the hosts. Raises an error if the upgrade is not allowed.
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(self.options.limit)
 
-    With `strict`, also raise for temporary obstacles: another run, blocked drains, failing health checks.
-    """
-    with connect_in_service(cluster, options.limit, emit) as hosts:
-        connections = hosts.connections
-        if strict:
-            require_unlocked(connections)
-        rollout, _, target = _prepare(hosts, options, emit)
-        drains = _drains(rollout, options)
-        (require_drains if strict else warn_of_drain_blockers)(cluster, connections, drains, emit)
-        if strict:
-            require_initial_checks(target, connections, rollout.plan)
-        return replace(rollout, evictions=list_evictions(cluster, connections, drains))
+    def propose(self, run: Run) -> Proposal:
+        unreachable = {host.name for host in run.cluster.hosts if not host.is_only_worker} - run.connections.keys()
+        run.cluster = replace(run.cluster, away=run.cluster.away | unreachable)
+        self.rollout, plan_ctx, target = _plan(run, self.options)
+        path, begun = self.rollout.route, unfinished_path(run)
+        self.run_id, run.request = run.owner.run, request_for(run, path)
+        run.skipped_guards = frozenset() if self.options.drain else DRAIN_GUARDS
+        turns_back = path.is_downgrade and not (begun and begun.target == path.target)
+        stage = playbook_stage(run, target, plan_ctx)
+        drains = drained_nodes(stage.plan) if self.options.drain else []
+        prompt = Prompt.ON_TERMINAL if turns_back and self.rollout.stages else Prompt.NONE
+        return Proposal([stage], prompt, drains, lambda: self._measuring(run, target, drains), health=target)
 
-
-def upgrade(cluster: Cluster, options: UpgradeOptions, emit: Sink) -> UpgradeResult:
-    """Run the upgrade. A rollout failure is returned in the result, with what the probes observed until then.
-
-    Raises an error, before changing anything, if the upgrade is not allowed. Running it again resumes it.
-    """
-    owner = new_owner("upgrade")
-    with (
-        connect_in_service(cluster, options.limit, emit) as hosts,
-        locked_run(cluster, hosts.connections, owner, emit) as run,
-    ):
-        connections = hosts.connections
-        rollout, plan_ctx, target = _prepare(hosts, options, run.emit)
-        drains = _drains(rollout, options)
-        require_drains(cluster, connections, drains, run.emit)
-        run.owner, run.allowed = replace(owner, command=rollout.route.command), options.allowed
-        run.skipped_guards = frozenset() if options.drain else DRAIN_GUARDS
-        if not (options.probes and rollout.plan.changes):
-            return UpgradeResult(owner.run, replace(rollout, plan=execute_plan(target, connections, plan_ctx, run)))
-        failure: KbootstrapError | None = None
-        settings = ProbeSettings(rate=options.rate or RATE, drains=drains.nodes)
-        with probe_paced(target, connections, run.emit, settings) as recording:
+    @contextmanager
+    def _measuring(self, run: Run, target: Cluster, drains: Sequence[Collection[str]]) -> Iterator[None]:
+        """Probe the cluster during the block. Only a new upgrade is refused if the probes cannot start."""
+        emit, settings = run.emit, ProbeSettings(rate=self.options.rate or RATE, drains=drains)
+        with ExitStack() as probes:
             try:
-                watched = replace(run, emit=recording.watch(run.emit))
-                rollout = replace(rollout, plan=execute_plan(target, connections, plan_ctx, watched))
+                if self.options.probes and self.rollout.plan.changes:
+                    self.recording = probes.enter_context(probe_paced(target, run.connections, emit, settings))
+                    run.emit = self.recording.watch(emit)
             except KbootstrapError as error:
-                failure = error
-        return UpgradeResult(owner.run, rollout, recording.observation(), failure)
+                if self.rollout.is_new:
+                    unmeasured = Advice("{} upgrades without measuring", (*run.request.arguments, "--no-probes"))
+                    error.hint = (error.hint or "the probes cannot start") + "; " + unmeasured
+                    raise
+                emit(Note(f"the impact on clients is not measured: {error}", level="warning"))
+            yield
+            run.emit, self.is_applied = emit, True
 
 
-def _drains(rollout: Rollout, options: UpgradeOptions) -> Drains:
-    return Drains(drained_nodes(rollout.plan) if options.drain else (), options.allowed)
-
-
-def _prepare(hosts: Targets, options: UpgradeOptions, emit: Sink) -> tuple[Rollout, PlanContext, Cluster]:
-    connections = hosts.connections
-    unreachable = {host.name for host in hosts.cluster.hosts if not host.is_only_worker} - connections.keys()
-    cluster = replace(hosts.cluster, away=hosts.cluster.away | unreachable)
-    changing = {host.name: connections[host.name] for host in apply_limit(cluster, hosts.limit)}
+def _plan(run: Run, options: UpgradeOptions) -> tuple[Rollout, PlanContext, Cluster]:
+    """Return the rollout, its plan, and the cluster after it. Raises an error if the upgrade is not allowed."""
+    cluster, connections, changing, emit = run.cluster, run.connections, run.targets, run.emit
     looks = gather_and_preflight(cluster, connections, changing, emit)
     seen = {name: look.facts for name, look in looks.items()}
     require_in_service(seen, changing)
@@ -185,7 +162,8 @@ def _prepare(hosts: Targets, options: UpgradeOptions, emit: Sink) -> tuple[Rollo
     require_no_move(cluster, seen)
     versions = installed_versions(seen)
     known = [Version.parse(release.newest) for release in load_catalogue().releases.values()]
-    path = upgrade_path(versions, _target(cluster, connections, options, versions), known)
+    path = upgrade_path(versions, options.target or default_target(run, versions, rollback=options.rollback), known)
+    is_new = not unfinished_path(run) and all(one < path.target for one in skew.control_plane_versions(versions))
     _require_compatible_addons(cluster, path.target)
     _require_no_removed_apis(cluster, connections, path, options, emit)
     if not options.drain and path.origin.series != path.target.series:
@@ -194,54 +172,42 @@ def _prepare(hosts: Targets, options: UpgradeOptions, emit: Sink) -> tuple[Rollo
     plan_ctx = build_plan(target, changing, looks, builtin_playbook(path.playbook), Path(), emit, peers=connections)
     if path.target != cluster.kubernetes and minors.is_next_minor(path.target, load_catalogue().releases):
         emit(Note(minors.UNTESTED.format(version=path.target), level="warning"))
-    versions = {**versions, **_absent_versions(hosts, seen)}
+    versions = {**versions, **_absent_versions(run, seen, path)}
     skipped = {
         host.name: min({*versions.get(host.name, {}).values()} - {path.target}, default=None)
         for host in cluster.hosts
         if host.name not in changing
     }
     stages = tuple(rollout_stages(versions, plan_batches(plan_ctx.plan), path.target))
-    rollout = Rollout(path, plan_ctx.plan, stages, skipped=skipped)
+    rollout = Rollout(path, plan_ctx.plan, stages, skipped=skipped, is_new=is_new)
     _require_skew(rollout)
-    require_quorum_without_away(cluster, rollout.plan)
     return rollout, plan_ctx, target
 
 
-def _absent_versions(hosts: Targets, seen: Mapping[str, Facts]) -> skew.Installed:
-    """Return what the nodes without a connection run. Raises PreflightFailed if the API cannot tell."""
-    absent = [node.name for node in hosts.cluster.nodes if node.name not in seen]
+def _absent_versions(run: Run, seen: Mapping[str, Facts], path: UpgradePath) -> skew.Installed:
+    """Return what the nodes without a connection run.
+
+    Raises PreflightFailed if the API cannot tell, unless the run ends an upgrade, which may have stopped the API.
+    """
+    absent = [node.name for node in run.cluster.nodes if node.name not in seen]
     if not absent:
         return {}
-    reported = kubelet_versions(api_nodes(hosts.cluster, seen))
+    reported = kubelet_versions(api_nodes(run.cluster, seen))
     if not reported:
-        raise PreflightFailed(
-            f"cannot tell which version runs on {', '.join(absent)}: the API lists no nodes; nothing was changed",
-            hint="`kbootstrap status` shows what is wrong with the API",
-        )
+        unknown = f"cannot tell which version runs on {', '.join(absent)}: the API lists no nodes"
+        begun = unfinished_path(run)
+        if not (begun and path.target in (begun.origin, begun.target)):
+            hint = Advice("{} shows what is wrong with the API", "status")
+            raise PreflightFailed(f"{unknown}; nothing was changed", hint=hint, code="version-unknown")
+        run.emit(Note(unknown, level="warning"))
     kubelets = {name: reported[name] for name in absent if name in reported}
-    return absent_versions(hosts.cluster, kubelets, hosts.maintenance)
-
-
-def _target(
-    cluster: Cluster, connections: Mapping[str, Connection], options: UpgradeOptions, versions: skew.Installed
-) -> Version:
-    if not options.rollback:
-        newest = skew.newest(versions)
-        if options.target is None and newest is not None and cluster.kubernetes < newest:
-            raise InvalidInput(
-                f"the inventory specifies Kubernetes {cluster.kubernetes}, but hosts already run {newest}",
-                hint=f"to roll back, use `upgrade --to {cluster.kubernetes}` or `--rollback`",
-            )
-        return options.target or cluster.kubernetes
-    journals = on_all(connections, lambda _name, connection: read_facts(connection, (_JOURNAL,))[_JOURNAL])
-    entries = [entry for text in journals.values() for entry in parse_entries(text)]
-    return previous_version(versions, entries)
+    return absent_versions(run.cluster, kubelets, run.maintenance)
 
 
 def _require_compatible_addons(cluster: Cluster, target: Version) -> None:
     """Raise PreflightFailed, listing the add-ons that do not support the target version."""
     problems = [
-        Problem(f"{name} needs Kubernetes {supported}", hint="remove it from `addons`, and run `kbootstrap up`")
+        Problem(f"{name} needs Kubernetes {supported}", hint=Advice("remove it from `addons`, and run {}", "up"))
         for name, supported in incompatible_addons(cluster.settings.addons, target)
     ]
     if problems:

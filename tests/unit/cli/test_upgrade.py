@@ -1,7 +1,6 @@
 """The `upgrade` and `reboot` commands: validation, options and inventory updates."""
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -9,17 +8,15 @@ import pytest
 from kbootstrap.cli.main import run
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import CheckFailed
-from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
+from kbootstrap.workflows import runner
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
 from kbootstrap.workflows.guards.blockers import AllowedLosses
-from kbootstrap.workflows.upgrade import reboot as reboots
-from kbootstrap.workflows.upgrade import upgrade as upgrades
-from kbootstrap.workflows.upgrade.reboot import RebootOptions
-from kbootstrap.workflows.upgrade.upgrade import Rollout, UpgradeOptions, UpgradeResult
+from kbootstrap.workflows.operation.proposal import Outcome
+from kbootstrap.workflows.upgrade.upgrade import Rollout, Upgrade, UpgradeOptions
 from tests.unit.model.inventories import BASE
 from tests.unit.workflows.rollouts import ctx, everywhere, rollout, tasks_of
 
@@ -41,8 +38,7 @@ def block_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     def reach(*_arguments: object, **_more: object) -> None:
         raise AssertionError("the hosts were contacted")
 
-    monkeypatch.setattr(upgrades, "connect_in_service", reach)
-    monkeypatch.setattr(reboots, "converge", reach)
+    monkeypatch.setattr(runner, "run_operation", reach)
 
 
 @pytest.mark.usefixtures("block_hosts")
@@ -99,18 +95,15 @@ class FakeUpgrade:
             Plan(book, tasks_of(cluster, book, there, NEW)),
             tuple(rollout_stages(there, rollout(cluster, book, there, NEW), NEW)),
         )
-        monkeypatch.setattr(upgrades, "upgrade", self.upgrade)
-        monkeypatch.setattr(upgrades, "plan_upgrade", self.plan)
+        monkeypatch.setattr(runner, "run_operation", self.upgrade)
 
-    def upgrade(self, cluster: Cluster, order: UpgradeOptions, _emit: Sink) -> UpgradeResult:
-        self.orders.append(order)
+    def upgrade(self, cluster: Cluster, operation: Upgrade, _operator: runner.Operator) -> Outcome:
+        self.orders.append(operation.options)
         self.batch = cluster.settings.upgrades.batch
-        failure = CheckFailed("node-ready did not pass within 120 s", host="w1") if self.fails else None
-        return UpgradeResult("20261121-064233-ab12", self.rollout, None, failure)
-
-    def plan(self, _cluster: Cluster, order: UpgradeOptions, _emit: Sink, **_options: bool) -> Rollout:
-        self.orders.append(order)
-        return self.rollout
+        if self.fails:
+            raise CheckFailed("node-ready did not pass within 120 s", host="w1")
+        operation.rollout, operation.is_applied = self.rollout, True
+        return Outcome(self.rollout.plan)
 
 
 @pytest.fixture
@@ -205,27 +198,11 @@ def test_a_plan_as_json(fake: FakeUpgrade, inventory: Path, capsys: pytest.Captu
     assert value["stages"][-1]["installed"]["w2"] == {"kubelet": "1.37.1", "kube-proxy": "1.37.1"}
 
 
-@pytest.mark.parametrize(
-    ("arguments", "wanted"),
-    [
-        ([], RebootOptions()),
-        (["--only-needed"], RebootOptions(only_needed=True)),
-        (["-l", "worker", "-l", "cp1"], RebootOptions(limit=("worker", "cp1"))),
-        (
-            ["--force", "--delete-emptydir-data"],
-            RebootOptions(allowed=AllowedLosses(force=True, delete_emptydir_data=True)),
-        ),
-    ],
-)
-def test_which_hosts_are_rebooted(
-    arguments: list[str], wanted: RebootOptions, inventory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    found: list[RebootOptions] = []
+@pytest.mark.parametrize("command", ["reboot", "patch", "upgrade", "upgrade --plan", "upgrade --dry-run"])
+def test_allowed_losses_reach_the_drains(command: str, inventory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_cluster: Cluster, _operation: object, operator: runner.Operator) -> None:
+        assert operator.allowed == AllowedLosses(force=True, delete_emptydir_data=True)
+        raise CheckFailed("far enough")
 
-    def fake_reboot(_cluster: Cluster, reboot: RebootOptions, _emit: Callable[[object], None]) -> Plan:
-        found.append(reboot)
-        return Plan(builtin_playbook("reboot"), ())
-
-    monkeypatch.setattr(reboots, "reboot", fake_reboot)
-    assert run(["reboot", "-i", str(inventory), *arguments]) == 0
-    assert found == [wanted]
+    monkeypatch.setattr(runner, "run_operation", refuse)
+    assert run([*command.split(), "-i", str(inventory), "--force", "--delete-emptydir-data"]) == 7

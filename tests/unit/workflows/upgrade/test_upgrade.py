@@ -2,8 +2,7 @@
 
 import json
 import secrets
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
 from kbootstrap.engine.journal import JournalEntry
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import InvalidInput, PreflightFailed
@@ -27,15 +27,18 @@ from kbootstrap.formats import to_value
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed, with_version
 from kbootstrap.model.versions import Version
+from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge.away import Targets
+from kbootstrap.workflows.converge.away import require_quorum_without_away
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.unknown_hosts import NODES
 from kbootstrap.workflows.converge.versions import VERSIONS
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.artifacts import ClusterArtifacts
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext
 from kbootstrap.workflows.upgrade import upgrade
-from kbootstrap.workflows.upgrade.upgrade import _JOURNAL, NO_DRAIN_WARNING, Rollout, UpgradeOptions, plan_upgrade
+from kbootstrap.workflows.upgrade.target import JOURNAL
+from kbootstrap.workflows.upgrade.upgrade import NO_DRAIN_WARNING, Rollout, Upgrade, UpgradeOptions
 from tests.fakes import FakeConnection
 from tests.unit.workflows.guards.stage import BOUNDARY, expect_facts
 from tests.unit.workflows.rollouts import ctx, everywhere, tasks_of
@@ -68,7 +71,7 @@ class World:
         self.planned: list[Cluster] = []
         for name, host in self.hosts.items():
             lines = "".join(f"{json.dumps(to_value(entry))}\n" for entry in (journal or {}).get(name, []))
-            expect_facts(host, {_JOURNAL: lines.encode()})
+            expect_facts(host, {JOURNAL: lines.encode()})
 
     def count(self, name: str, removed: str, group: str = "flowcontrol.apiserver.k8s.io") -> None:
         self.counted[name] = self.counted.get(name, "") + REQUEST_METRIC.format(
@@ -79,20 +82,18 @@ class World:
         for host in self.cluster.control_planes:
             fact = DeprecatedRequests(kubectl(f"--server=https://{host.address}:6443"))
             expect_facts(self.hosts[host.name], {fact: self.counted.get(host.name, "").encode()})
-        return plan_upgrade(self.cluster, order, self.events.append)
+        operation, cluster = Upgrade(order), replace(self.cluster, away=frozenset(self.maintenance))
+        connections = {name: self.hosts[name] for name in self.present}
+        run = Run(cluster, connections, operation.request, new_owner("upgrade"), self.events.append)
+        run.limit, run.maintenance = (*order.limit, *(f"!{name}" for name in cluster.away)), self.maintenance
+        plan = operation.propose(run).plan
+        require_quorum_without_away(run.cluster, plan)
+        return operation.rollout
 
     def queried_hosts(self) -> list[str]:
         return [name for name, host in self.hosts.items() if any("/metrics" in line for line in host.commands)]
 
     # Fakes for the functions that read real hosts.
-
-    @contextmanager
-    def connect_in_service(self, cluster: Cluster, limit: tuple[str, ...], _emit: object) -> Iterator[Targets]:
-        away = frozenset(self.maintenance)
-        limit = (*limit, *(f"!{name}" for name in away))
-        yield Targets(
-            replace(cluster, away=away), limit, {name: self.hosts[name] for name in self.present}, self.maintenance
-        )
 
     @property
     def present(self) -> list[str]:
@@ -128,7 +129,7 @@ class World:
         tasks = tuple(
             task for task in tasks_of(cluster, playbook, self.there, cluster.kubernetes) if task.host in connections
         )
-        restart = Change("restart etcd.service", "", "", disrupts=True)
+        restart = Change("restart etcd.service", "", "", disrupts=True, effects=frozenset({Restarts("etcd.service")}))
         tasks = tuple(
             replace(task, changes=(restart,)) if self.restarts_etcd and task.phase == "etcd" else task for task in tasks
         )
@@ -143,7 +144,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
 def in_place(made: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
     monkeypatch.setattr(upgrade, "require_no_move", lambda _cluster, _seen: None)
-    for name in ("connect_in_service", "gather_and_preflight", "build_plan"):
+    for name in ("gather_and_preflight", "build_plan"):
         monkeypatch.setattr(upgrade, name, getattr(made, name))
     return made
 
