@@ -150,6 +150,15 @@ class InvalidInput(KbootstrapError):
         self.problems = tuple(problems)
 
 
+class UnusableFiles(InvalidInput):
+    """Local files or variables that the inventory names, and that this command uses, are missing or invalid."""
+
+    code = "local-file-unusable"
+
+    def __init__(self, problems: Sequence[Problem]) -> None:
+        super().__init__("files or variables that the inventory names cannot be used", problems)
+
+
 class Unreachable(KbootstrapError):
     """Connecting or logging in to a host failed: network, host key, credentials or sudo."""
 
@@ -198,8 +207,10 @@ class Unhealthy(CheckFailed):
 
     code = "unhealthy"
 
-    def __init__(self, message: str, problems: Sequence[Problem]) -> None:
-        super().__init__(message)
+    def __init__(
+        self, message: str, problems: Sequence[Problem], *, hint: str | None = None, code: str | None = None
+    ) -> None:
+        super().__init__(message, hint=hint, code=code)
         self.problems = tuple(problems)
 
 

@@ -132,6 +132,7 @@ TEMPLATE_ALIASES = {
 """The names in templates that differ from the attribute. All other attributes keep their own name."""
 
 TYPE_NAMES = {
+    "errors.UnusableFiles": "InvalidInput",
     "facts.fact.IncompleteOutput": "Incomplete",
     "probes.api.ApiError": "Refused",
     "drills.model.errors.DrillRefused": "Refused",

@@ -3,13 +3,14 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.distro import Distro
+from kbootstrap.errors import UnusableFiles
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
@@ -62,6 +63,20 @@ class HostContext:
     reserves: bool = False
     pulls: frozenset[str] = frozenset()
     chart_images: tuple[str, ...] | None = ()
+    installed_copy: Callable[[Host, PurePosixPath, str], bytes | None] = lambda _host, _path, _section: None
+
+    def content(self, path: PurePosixPath, section: str, source: Path | Callable[[], bytes]) -> bytes:
+        """Return the content for the host's `path`: the local file `source`, or what `source` makes of local files.
+
+        If one of those cannot be used, it is the content that this host has, or a peer with the same `section` of the
+        settings. Raises UnusableFiles if there is none.
+        """
+        try:
+            return self.files[source] if isinstance(source, Path) else source()
+        except UnusableFiles:
+            if (copy := self.installed_copy(self.host, path, section)) is None:
+                raise
+            return copy
 
     @property
     def settings(self) -> Settings:

@@ -76,7 +76,9 @@ def flag_files(ctx: HostContext, section: str) -> FlagFiles:
     daemon: Component = getattr(ctx.settings, section)
     directory = files_directory(section)
     files = (
-        UserFile(directory / name, ctx.files[source], 0o600, secret=name in daemon.secret_files)
+        UserFile(
+            directory / name, ctx.content(directory / name, section, source), 0o600, secret=name in daemon.secret_files
+        )
         for name, source in sorted(daemon.all_files.items())
     )
     return FlagFiles(directory, tuple(files))

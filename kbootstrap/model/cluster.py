@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from itertools import islice
 from pathlib import Path
 
+from kbootstrap.errors import Problem
 from kbootstrap.model.overrides import Override, merge
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.applications import Application, IngressController
@@ -178,6 +179,12 @@ class Cluster:
     """The hosts that a run must do without: those in maintenance and, in an upgrade, unreachable ones."""
     former_names: tuple[str, ...] = field(default=(), compare=False)
     """The cluster's earlier names, the latest first, once a run has read them from the hosts."""
+    unusable: tuple[tuple[Path | None, Problem], ...] = field(default=(), compare=False)
+    """The problems of the local files and variables that cannot be used, each after its file if it has a single one."""
+
+    def unusable_in(self, *section: str) -> list[Problem]:
+        """Return the problems of the local files and variables below these keys of the inventory."""
+        return [problem for _, problem in self.unusable if problem.location[: len(section)] == section]
 
     def __getstate__(self) -> dict[str, object]:
         """Omit cached properties from the pickle: another thread may add one during pickling."""

@@ -9,13 +9,19 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from kbootstrap.errors import InvalidInput, Problem
+from kbootstrap.errors import InvalidInput, Problem, UnusableFiles
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.resolve import PathResolver, resolve, route_jumps
 from kbootstrap.model.validation.consistency import check_consistency
-from kbootstrap.model.validation.local_checks import check_local_files, check_repository_files, check_supplied_cas
+from kbootstrap.model.validation.local_checks import (
+    check_local_files,
+    check_repository_files,
+    check_schedule,
+    check_ssh_files,
+    check_supplied_cas,
+)
 from kbootstrap.model.validation.schema_errors import explain
 from kbootstrap.model.validation.text_checks import check_text
 from kbootstrap.model.versions import API_VERSION
@@ -51,10 +57,12 @@ def load_document(
     local: bool,
     emit: Sink,
     files: bool = True,
+    strict: bool = True,
 ) -> Cluster:
     """Validate a parsed inventory file and return its cluster. See `load_inventory` for the arguments and errors.
 
-    Without `files`, the files that the inventory refers to are not checked.
+    Without `files`, the files that the inventory refers to are not checked. Without `strict`, their problems are
+    warnings, except for those of SSH, and are listed in `Cluster.unusable`.
     """
     path = document.path
     paths = PathResolver(path.absolute().parent, Path(environ.get("HOME", "/")))
@@ -63,14 +71,22 @@ def load_document(
     if inventory is not None:
         cluster = resolve(inventory, paths)
         issues = [*check_consistency(inventory, cluster, known=known, malformed=malformed)]
+        of_files: list[Problem] = []
         if files:
-            issues += check_repository_files(cluster, paths.directory, local=local)
-            issues += check_supplied_cas(cluster, local=local)
+            issues += check_schedule(cluster.settings.backup.schedule)
+            of_files += check_repository_files(cluster, paths.directory, local=local)
+            of_files += check_supplied_cas(cluster, local=local)
         if files and local:
-            issues += check_local_files(inventory, cluster, paths, environ)
+            issues += check_ssh_files(inventory, cluster, paths, environ)
+            of_files += check_local_files(inventory, cluster, paths, environ)
         problems += _errors(issues, document, emit)
+        of_files = [replace(one, code=UnusableFiles.code) if one.fatal else one for one in of_files]
+        reported = of_files if strict or problems else [replace(one, warning=True) for one in of_files]
+        problems += _errors(reported, document, emit)
         if not problems:
-            return replace(route_jumps(cluster), inventory="\n".join(document.lines))
+            broken = (one for one in of_files if one.code == UnusableFiles.code)
+            unusable = tuple((Path(one.file) if one.file else None, _located(one, document)) for one in broken)
+            return replace(route_jumps(cluster), inventory="\n".join(document.lines), unusable=unusable)
     problems.sort(key=lambda problem: (problem.line or 0, problem.column or 0))
     raise InvalidInput(f"{path} is not a valid inventory", problems)
 
@@ -114,10 +130,16 @@ def _drop(value: dict[str, Any], location: Location, *, only_itself: bool) -> No
         inner.pop(location[-1], None)
 
 
+def _located(issue: Problem, document: Document) -> Problem:
+    """Return the problem with its key, and its position in the inventory file."""
+    problem = document.problem(issue.location, issue.message, issue.hint)
+    return replace(problem, code=issue.code, location=tuple(issue.location))
+
+
 def _errors(issues: Iterable[Problem], document: Document, emit: Sink) -> Iterator[Problem]:
     """Yield the issues that are errors, as Problems located in the inventory file; send warnings to `emit`."""
     for issue in issues:
-        problem = replace(document.problem(issue.location, issue.message, issue.hint), code=issue.code)
+        problem = _located(issue, document)
         if issue.warning:
             hint = f" ({problem.hint})" if problem.hint else ""
             emit(Note(f"{problem.place}: {problem.message}{hint}", level="warning"))

@@ -65,16 +65,23 @@ KEEP_HINT = "pass --keep-inventory to leave it unchanged"
 
 
 def load(
-    inventory: Path, *, prompts: bool = False, local: bool = True, files: bool = True, foreign: bool = False
+    inventory: Path,
+    *,
+    prompts: bool = False,
+    local: bool = True,
+    files: bool = True,
+    foreign: bool = False,
+    strict: bool = False,
 ) -> "Cluster":
     """Load the cluster from the inventory, printing warnings to standard error. See `read_inventory` for `local`.
 
+    Unless `strict` is set, a broken local file is a warning until the command uses it.
     Raises InvalidInput, also if the command prompts (`prompts`) while the inventory comes from standard input.
     Raises PreflightFailed for a cluster that another tool manages, unless the command supports those (`foreign`).
     """
     if prompts and inventory == STDIO:
         raise InvalidInput("cannot prompt while reading the inventory from standard input", hint="pass --yes")
-    cluster = read_inventory(inventory, local=local, emit=print_note, files=files)
+    cluster = read_inventory(inventory, local=local, emit=print_note, files=files, strict=strict)
     if (tool := cluster.settings.managed_by) and not foreign:
         raise PreflightFailed(
             f"{tool} manages {cluster.name} (`cluster.managed_by`), and this command is for clusters that kbootstrap"
@@ -85,7 +92,7 @@ def load(
     return cluster
 
 
-def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = True) -> "Cluster":
+def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = True, strict: bool = True) -> "Cluster":
     """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here.
 
     Without `files`, they are not checked at all.
@@ -99,7 +106,7 @@ def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = Tr
     else:
         document = read_document(inventory)
     known = tuple(load_catalogue().releases)
-    return load_document(document, environ=os.environ, known=known, local=local, emit=emit, files=files)
+    return load_document(document, environ=os.environ, known=known, local=local, emit=emit, files=files, strict=strict)
 
 
 def display_name(inventory: Path) -> str:

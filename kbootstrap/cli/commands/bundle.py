@@ -68,7 +68,7 @@ def create(
     from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.bundles import create as workflow  # noqa: PLC0415
 
-    cluster = options.load(inventory, local=False)  # the SSH keys are on the air-gapped side
+    cluster = options.load(inventory, local=False, strict=True)  # the SSH keys are on the air-gapped side
     versions = tuple(options.parse_version(text, "--kubernetes: ") for text in kubernetes or ())
     earlier, architectures = open_bundle(since) if since else None, tuple(sorted(set(arch or [Architecture.AMD64])))
     order = workflow.BundleOptions(versions, tuple(release or ()), earlier, sign, architectures)

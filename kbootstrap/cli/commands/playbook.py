@@ -34,7 +34,7 @@ def plan(
     from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
 
-    cluster = source.apply_to(options.load(inventory))
+    cluster = source.apply_to(options.load(inventory, strict=True))
     goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
     found = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), goal)).plan
     show_plan(found, Output(), diffs=True)
@@ -60,7 +60,7 @@ def run(
     from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415
 
-    cluster = source.apply_to(options.load(inventory))
+    cluster = source.apply_to(options.load(inventory, strict=True))
     goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     allowed = AllowedLosses(force, delete_emptydir_data)

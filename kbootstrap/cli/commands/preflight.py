@@ -38,7 +38,7 @@ def preflight(
     """
     from kbootstrap.workflows.preflight.report import run_preflight  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = replace(options.load(inventory), all_pairs=all_pairs)
+    cluster = replace(options.load(inventory, strict=True), all_pairs=all_pairs)
     with show_progress(Output(stderr=True), f"preflight {cluster.name}") as emit:
         report = run_preflight(cluster, emit)
     if json_:

@@ -54,7 +54,7 @@ def verify(
         raise InvalidInput("--focus, --skip and --hydrophone-arg need --conformance")
     if not conformance:
         verification.prepare()
-    cluster = replace(options.load(inventory, foreign=True), all_pairs=all_pairs)
+    cluster = replace(options.load(inventory, foreign=True, strict=True), all_pairs=all_pairs)
     scope = verification.scope(
         cluster, tuple(limit or ()), hosts=not live_only, live=not hosts_only, minimum_days=minimum_days
     )

@@ -12,9 +12,9 @@ from kbootstrap.components.control_plane.backup import (
     BUSY_EXIT_CODE,
     SEARCH_PATH,
     install_binaries,
-    rclone_config,
     remote_path,
     sftp_servers,
+    target_files,
 )
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import unit_path
@@ -79,16 +79,12 @@ def volume_backup(ctx: HostContext) -> list[Step]:
     if not backs_up_volumes(ctx.cluster, ctx.host):
         return [*_remove_schedule(), _remove_script()]
     targets = {name: target.for_volumes() for name, target in wanted.targets.items()}
-    known = {name: KNOWN_HOSTS / name for name, target in targets.items() if target.has_host_key}
     return [
         *install_binaries(ctx),
         Directory(STATE, 0o700),
         Directory(KNOWN_HOSTS, 0o700),
-        *(File(known[name], ctx.files[one.known_hosts], 0o600) for name, one in targets.items() if one.known_hosts),
         File(SCRIPT, render("volumes/volume-backup.sh.j2", script_variables(ctx.cluster, ctx.host)), 0o755),
-        File(
-            RCLONE, rclone_config(wanted.model_copy(update={"targets": targets}), ctx.files, known), 0o600, secret=True
-        ),
+        *target_files(ctx, wanted.model_copy(update={"targets": targets}), RCLONE, KNOWN_HOSTS),
         *_schedule(wanted),
     ]
 

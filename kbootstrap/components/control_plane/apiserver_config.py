@@ -1,6 +1,8 @@
 """The content of the apiserver's configuration files: authentication, admission and the audit policy."""
 
 import json
+from collections.abc import Mapping
+from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.components.context import HostContext
@@ -9,7 +11,6 @@ from kbootstrap.components.objects import HEADER, deep_merge, yaml_file
 from kbootstrap.components.reporting import USER as REPORTER
 from kbootstrap.model.sections.authentication import RESERVED_PREFIXES
 from kbootstrap.model.sections.settings import ApiServer
-from kbootstrap.model.validation.server_certificates import certificates_only
 from kbootstrap.render.renderer import render_file
 
 KUBELET_CLIENT_USER = "kube-apiserver-kubelet-client"
@@ -21,17 +22,17 @@ _DAEMON_USERS = (KUBELET_CLIENT_USER, flannel.USER, network_policies.USER)
 """The users that kbootstrap grants permissions to, and that have no reserved prefix."""
 
 
-def authentication_config(ctx: HostContext) -> bytes:
-    """Render the AuthenticationConfiguration: anonymous health checks, and the inventory's OIDC issuers."""
+def authentication_config(ctx: HostContext, cas: Mapping[str, bytes]) -> bytes:
+    """Render the AuthenticationConfiguration: anonymous health checks, and the inventory's OIDC issuers with `cas`."""
     anonymous = render_file("kube-apiserver/authentication.yaml.j2", anonymous_paths=ANONYMOUS_PATHS)
-    issuers = [_authenticator(ctx, name) for name in sorted(ctx.cluster.settings.authentication.issuers)]
+    issuers = [_authenticator(ctx, name, cas) for name in sorted(ctx.cluster.settings.authentication.issuers)]
     return anonymous + (yaml_file({"jwt": issuers}).removeprefix(HEADER.encode()) if issuers else b"")
 
 
-def _authenticator(ctx: HostContext, name: str) -> dict[str, Any]:
+def _authenticator(ctx: HostContext, name: str, cas: Mapping[str, bytes]) -> dict[str, Any]:
     settings = ctx.cluster.settings.authentication
     issuer = settings.issuers[name]
-    ca = {"certificateAuthority": certificates_only(ctx.files[issuer.ca_file]).decode()} if issuer.ca_file else {}
+    ca = {"certificateAuthority": cas[name].decode()} if issuer.ca_file else {}
     audiences = list(dict.fromkeys((issuer.client_id, *issuer.audiences)))
     unreserved = f"{json.dumps(RESERVED_PREFIXES)}.all(prefix, !NAME.startsWith(prefix))"
     return {
@@ -80,11 +81,11 @@ def _pod_security(level: str, given: dict[str, Any]) -> dict[str, Any]:
     return deep_merge(deep_merge(own, given), {"exemptions": {"namespaces": exempt}})
 
 
-def audit_policy(ctx: HostContext) -> bytes | None:
+def audit_policy(ctx: HostContext, path: PurePosixPath) -> bytes | None:
     """The inventory's audit policy, else kbootstrap's; None if nothing is audited."""
     settings = ctx.cluster.settings.kube_apiserver
     if settings.audit_policy is not None:
-        return ctx.files[settings.audit_policy]
+        return ctx.content(path, "kube_apiserver", settings.audit_policy)
     if settings.audit_log_days == 0:
         return None
     return render_file("kube-apiserver/audit-policy.yaml.j2", flannel_user=flannel.USER, reporter=REPORTER)

@@ -3,6 +3,7 @@
 import hashlib
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path, PurePath, PurePosixPath
 from types import MappingProxyType
@@ -16,7 +17,7 @@ from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.node.reservations import MARKER
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
-from kbootstrap.errors import ArtifactError
+from kbootstrap.errors import ArtifactError, UnusableFiles
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
@@ -173,20 +174,24 @@ def uninstall() -> list[Step]:
     ]
 
 
+def target_files(ctx: HostContext, wanted: Backup, config: PurePosixPath, known_hosts: PurePosixPath) -> list[File]:
+    """The targets' host keys and rclone's configuration; none if one of them is neither usable nor installed."""
+    known = {name: known_hosts / name for name, target in wanted.targets.items() if target.has_host_key}
+    keys = {known_hosts / name: target.known_hosts for name, target in wanted.targets.items() if target.known_hosts}
+    with suppress(UnusableFiles):
+        content = ctx.content(config, "backup", lambda: rclone_config(wanted, ctx.files, known))
+        files = [File(path, ctx.content(path, "backup", source), 0o600) for path, source in keys.items()]
+        return [*files, File(config, content, 0o600, secret=True)]
+    return []
+
+
 def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
-    known = {name: KNOWN_HOSTS / name for name, target in wanted.targets.items() if target.has_host_key}
-    rclone = File(RCLONE, rclone_config(wanted, ctx.files, known), 0o600, secret=True)
     return [
         Directory(CONFIG, 0o700),
         Directory(DIRECTORY, 0o700),
         File(RECIPIENTS, "".join(f"{key}\n" for key in wanted.recipients).encode(), 0o600),
         _key_digests(ctx),
-        *(
-            File(KNOWN_HOSTS / name, ctx.files[target.known_hosts], 0o600)
-            for name, target in wanted.targets.items()
-            if target.known_hosts
-        ),
-        rclone if wanted.targets else Absent(RCLONE),
+        *(target_files(ctx, wanted, RCLONE, KNOWN_HOSTS) if wanted.targets else [Absent(RCLONE)]),
         File(RETENTION, render_file("backup/retention.awk.j2")),
         File(SCRIPT, render("backup/etcd-backup.sh.j2", script_variables(ctx, wanted)), 0o755),
         Absent(FORMER_INVENTORY),

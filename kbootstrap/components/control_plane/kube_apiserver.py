@@ -161,18 +161,24 @@ def _config_files(ctx: HostContext) -> list[File]:
     """The configuration files that the inventory calls for. Only OIDC issuers make the apiserver use the HTTP proxy."""
     settings = ctx.cluster.settings
     contents = {
-        AUTHENTICATION: authentication_config(ctx),
-        AUDIT_POLICY: audit_policy(ctx),
+        AUTHENTICATION: authentication_config(ctx, _issuer_certificates(ctx)),
+        AUDIT_POLICY: audit_policy(ctx, AUDIT_POLICY),
         ADMISSION: admission_config(settings.kube_apiserver),
     }
     files = [File(path, content) for path, content in contents.items() if content is not None]
     return [*files, proxy_file(PROXY, ctx.http_proxy)] if ctx.http_proxy and settings.authentication.issuers else files
 
 
+def _issuer_certificates(ctx: HostContext) -> dict[str, bytes]:
+    return {
+        name: certificates_only(ctx.content(_issuer_ca(name), "authentication", one.ca_file))
+        for name, one in ctx.cluster.settings.authentication.issuers.items()
+        if one.ca_file
+    }
+
+
 def _issuer_cas(ctx: HostContext) -> FlagFiles:
-    cas = {name: one.ca_file for name, one in ctx.cluster.settings.authentication.issuers.items() if one.ca_file}
-    files = (File(_issuer_ca(name), certificates_only(ctx.files[source])) for name, source in cas.items())
-    return FlagFiles(ISSUER_CAS, tuple(files))
+    return FlagFiles(ISSUER_CAS, tuple(File(_issuer_ca(name), pem) for name, pem in _issuer_certificates(ctx).items()))
 
 
 def _issuer_ca(name: str) -> PurePosixPath:

@@ -3,7 +3,8 @@
 It is separate from the API proxy, so that a change to one does not reload the other.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import IPv4Network
 from pathlib import Path, PurePosixPath
@@ -11,6 +12,7 @@ from pathlib import Path, PurePosixPath
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint.nginx import http_service
 from kbootstrap.components.service import unit_path
+from kbootstrap.errors import UnusableFiles
 from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR
 from kbootstrap.model.cluster import Cluster, has_application_proxy
 from kbootstrap.model.reference import ports
@@ -119,10 +121,10 @@ def edge(ctx: HostContext) -> list[Step]:
     if not has_application_proxy(ctx.cluster, ctx.host):
         return [UnitAbsent(UNIT), _remove_unused(())] if ctx.host.is_load_balancer else []
     limit = ctx.cluster.settings.systemd.limit_nofile
-    applications = ctx.cluster.settings.applications
+    applications, served = ctx.cluster.settings.applications, _certificates(ctx)
     config = EdgeConfig(
         vips=tuple(map(url_host, ctx.cluster.with_vips6(ctx.cluster.vips))),
-        applications=tuple(_application_config(ctx.cluster, name, one) for name, one in applications.items()),
+        applications=tuple(_application_config(ctx.cluster, name, applications[name]) for name in served),
         alive=f"127.0.0.1:{ports.EDGE_HEALTH}",
         open_files=limit,
         connections=min(MAX_CONNECTIONS, limit // 2),
@@ -131,7 +133,7 @@ def edge(ctx: HostContext) -> list[Step]:
         sorted_timeout=2 * max(one.timeout_seconds for one in applications.values()),
     )
     service = http_service("What clients outside reach of the cluster's applications", CONFIG, RUNTIME, limit)
-    certificates = [file for name, one in applications.items() for file in _certificate(name, one, ctx.files)]
+    certificates = [file for files in served.values() for file in files]
     rotation = render_file(
         "edge/logrotate.j2", user=config.user, log=LOG, pidfile=RUNTIME / "nginx.pid", most="100M", kept=14
     )
@@ -187,11 +189,26 @@ def _server_name(name: str) -> str:
     return name if domain == name else f"~^[^.]+{domain.replace('.', '[.]')}$"
 
 
-def _certificate(name: str, application: Application, files: Mapping[Path, bytes]) -> Iterator[File]:
+def _certificates(ctx: HostContext) -> dict[str, list[File]]:
+    """The certificate files of each application. One whose files are neither usable nor installed is left out."""
+    found = {}
+    for name, one in ctx.cluster.settings.applications.items():
+        with suppress(UnusableFiles):
+            found[name] = _certificate(ctx, name, (one.certificate, one.key)) if one.certificate and one.key else []
+    return found
+
+
+def _certificate(ctx: HostContext, name: str, sources: tuple[Path, Path]) -> list[File]:
     """The application's certificate and key, copied from the control machine. A renewal is an ordinary change."""
-    if application.certificate is not None and application.key is not None:
-        yield File(_path(name, "crt"), files[application.certificate])
-        yield File(_path(name, "key"), files[application.key], 0o600, secret=True)
+
+    def pair() -> list[bytes]:  # both or neither: a new key does not fit the installed certificate
+        return [ctx.files[source] for source in sources]
+
+    certificate, key = _path(name, "crt"), _path(name, "key")
+    return [
+        File(certificate, ctx.content(certificate, "applications", lambda: pair()[0])),
+        File(key, ctx.content(key, "applications", lambda: pair()[1]), 0o600, secret=True),
+    ]
 
 
 def _create_log(user: str) -> Step:

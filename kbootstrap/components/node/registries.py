@@ -1,12 +1,14 @@
 """containerd's registry configuration: a hosts.toml for each registry, with mirrors, CAs and credentials."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
+from kbootstrap.errors import UnusableFiles
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.model.registry_servers import RegistryServer, has_api_path, registry_servers
@@ -151,10 +153,17 @@ def _registry(
         ca = server.ca_entry and str(_ca_path(server.ca_entry))
         return Server(server.address, ca, server.insecure, server.authorization(ctx.files.__getitem__))
 
-    *mirrors, upstream = map(entry, registry_servers(name, known))
-    toml = HostsToml(upstream, (*first, *mirrors))
-    ca = [File(_ca_path(name), ctx.files[registry.ca_file])] if registry.ca_file else []
-    return _hosts_toml(name, toml, ca)
+    ca, path = [], CERTS / name / TOML
+    if registry.ca_file:
+        with suppress(UnusableFiles):
+            ca.append(File(_ca_path(name), ctx.content(_ca_path(name), "containerd", registry.ca_file)))
+    try:
+        *mirrors, upstream = map(entry, registry_servers(name, known))
+    except UnusableFiles:
+        if (copy := ctx.installed_copy(ctx.host, path, "containerd")) is None:
+            return []
+        return [Directory(path.parent), *ca, File(path, copy, 0o600, secret=True)]
+    return _hosts_toml(name, HostsToml(upstream, (*first, *mirrors)), ca)
 
 
 def _hosts_toml(name: str, toml: HostsToml, ca: Sequence[Step] = ()) -> list[Step]:

@@ -4,6 +4,7 @@ Docker's registry stores the images, Nginx in front of it authorizes pushes and 
 images to the other hosts.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
@@ -18,6 +19,7 @@ from kbootstrap.components.registry.replication import DATA, DISK_FULL_MARKER, U
 from kbootstrap.components.registry.replication import PROGRAM as COPIES_PROGRAM
 from kbootstrap.components.registry.replication import UNIT as COPIES_UNIT
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path
+from kbootstrap.errors import UnusableFiles
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.derived import derive_secret, htpasswd
@@ -114,6 +116,17 @@ def _storage(ctx: HostContext) -> list[Step]:
     return [*REGISTRY.install(ctx), File(CONFIG, config), *service.steps(UNIT, *REGISTRY.inputs(ctx), CONFIG)]
 
 
+def _logins(ctx: HostContext) -> Iterator[str]:
+    """Yield the lines of htpasswd. A user whose password file cannot be used keeps the installed password."""
+    yield htpasswd(ctx.pki, OWN_USER, own_password(ctx.pki).encode())
+    for name, one in ctx.cluster.settings.registry.users.items():
+        try:
+            yield htpasswd(ctx.pki, name, ctx.files[one.file].rstrip(b"\r\n"))
+        except UnusableFiles:
+            installed = (ctx.installed_copy(ctx.host, USERS, "registry") or b"").decode(errors="replace")
+            yield from (f"{line}\n" for line in installed.splitlines() if line.startswith(f"{name}:"))
+
+
 def _nginx(ctx: HostContext) -> list[Step]:
     cluster = ctx.cluster
     limit = cluster.settings.systemd.limit_nofile
@@ -131,13 +144,8 @@ def _nginx(ctx: HostContext) -> list[Step]:
         after=(UNIT, COPIES_UNIT),
         before_start=(f"{COPIES_PROGRAM} catch-up",),
     )
-    logins = {
-        OWN_USER: own_password(ctx.pki).encode(),
-        **{name: ctx.files[one.file].rstrip(b"\r\n") for name, one in cluster.settings.registry.users.items()},
-    }
-    users = "".join(htpasswd(ctx.pki, name, password) for name, password in logins.items())
     return [
-        File(USERS, users.encode(), 0o640, group=ctx.distro.nginx_user, secret=True),
+        File(USERS, "".join(_logins(ctx)).encode(), 0o640, group=ctx.distro.nginx_user, secret=True),
         File(NGINX_CONFIG, render("registry/nginx.conf.j2", config)),
         service.file(NGINX_UNIT),
         Unit(

@@ -4,7 +4,7 @@ import os
 import shutil
 import stat
 import subprocess
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from enum import Enum
@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Problem, UnusableFiles
 from kbootstrap.model.cluster import Cluster, HostKeys
 from kbootstrap.model.inventory import Inventory, SshEntry
 from kbootstrap.model.objects.manifests import (
@@ -53,11 +53,10 @@ _TIMEOUT = 10
 _LONG_AGO = "2000-01-01"
 
 
-def check_local_files(
+def check_ssh_files(
     inventory: Inventory, cluster: Cluster, paths: PathResolver, environ: Mapping[str, str]
 ) -> Iterator[Problem]:
-    """Check the SSH files and secrets, which only the machine that applies the inventory has."""
-    settings = cluster.settings
+    """Check the files and variables without which no command can log in."""
     # With accept-new, the known hosts file may not exist yet.
     needed = {host.ssh.known_hosts for host in cluster.hosts if host.ssh.host_keys is not HostKeys.ACCEPT_NEW}
     for where, entry in _ssh_entries(inventory):
@@ -65,6 +64,13 @@ def check_local_files(
         yield from _check_password((*where, "sudo_password"), entry.sudo_password, paths, environ)
         if entry.known_hosts is not None and paths.absolute(entry.known_hosts) in needed:
             yield from _check_file((*where, "known_hosts"), paths.absolute(entry.known_hosts))
+
+
+def check_local_files(
+    inventory: Inventory, cluster: Cluster, paths: PathResolver, environ: Mapping[str, str]
+) -> Iterator[Problem]:
+    """Check the secrets, which only the machine that applies the inventory has."""
+    settings = cluster.settings
     yield from _check_password(("proxy", "password"), inventory.proxy.password, paths, environ)
     for location, secret in secrets(inventory.addons):
         # Only warnings, because `status` and `open` must work without them. `plan` and `up` have their own check.
@@ -81,11 +87,11 @@ def check_local_files(
         if target.known_hosts is not None:
             yield from _check_file(("backup", "targets", name, "known_hosts"), target.known_hosts)
     for name, application in settings.applications.items():
-        yield from _check_key(("applications", name, "key"), application)
+        yield from _of_file(application.key, _check_key(("applications", name, "key"), application))
 
 
 def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) -> Iterator[Problem]:
-    """Check the manifests, charts, certificates and backup schedule of the inventory in `directory`.
+    """Check the manifests, charts and certificates of the inventory in `directory`.
 
     Unless `local` is set, a file may be absent if it is not expected in a git checkout, e.g. because git ignores it.
     """
@@ -94,7 +100,6 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
         return local or lexists(path) or (path.is_relative_to(directory) and not _is_ignored(path, directory))
 
     settings = cluster.settings
-    yield from _check_schedule(settings.backup.schedule)
     yield from _check_manifests(settings, is_checked)
     yield from _check_apiserver_files(settings, is_checked)
     yield from on_each_host(lambda merged: _check_host_files(merged.settings, is_checked, local=local), cluster)
@@ -113,7 +118,8 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
     for name, application in settings.applications.items():
         if application.certificate is not None and (local or lexists(application.certificate)):
             where = ("applications", name, "certificate")
-            yield from _check_certificate(where, application.certificate, application.server_names)
+            issues = _check_certificate(where, application.certificate, application.server_names)
+            yield from _of_file(application.certificate, issues)
 
 
 def check_supplied_cas(cluster: Cluster, *, local: bool) -> Iterator[Problem]:
@@ -156,7 +162,7 @@ def _check_apiserver_files(settings: Settings, is_checked: Callable[[Path], bool
             yield from _check_ca_file(("authentication", "issuers", name, "ca_file"), issuer.ca_file)
     where, policy = ("kube_apiserver", "audit_policy"), settings.kube_apiserver.audit_policy
     if policy is not None and is_checked(policy):
-        yield from [*_check_file(where, policy)] or check_audit_policy(where, policy.read_bytes())
+        yield from [*_check_file(where, policy)] or _of_file(policy, check_audit_policy(where, policy.read_bytes()))
 
 
 def _check_host_files(settings: Settings, is_checked: Callable[[Path], bool], *, local: bool) -> Iterator[Problem]:
@@ -183,7 +189,9 @@ def _check_host_secrets(cluster: Cluster) -> Iterator[Problem]:
     settings = cluster.settings
     for section in SECTIONS:
         for name, path in getattr(settings, section).secret_files.items():
-            issues = _check_file((section, "secret_files", name), path, Privacy.REQUIRED)
+            location = (section, "secret_files", name)
+            unreadable = [replace(issue, code=UnusableFiles.code) for issue in _check_file(location, path)]
+            issues = unreadable or _check_file(location, path, Privacy.REQUIRED)
             yield from (replace(issue, warning=True) for issue in issues)  # as for the add-ons' secrets
     for name, registry in settings.containerd.registries.items():
         if registry.password_file is not None:
@@ -198,16 +206,15 @@ def _check_registry_users(settings: Settings) -> Iterator[Problem]:
         if issues := [*_check_file(where, path, Privacy.REQUIRED)]:
             yield from issues
         elif not 0 < len(path.read_bytes().rstrip(b"\r\n")) <= MAX_PASSWORD_BYTES:
-            yield Problem.at(
-                where, f"{path} does not contain a valid password", f"1 to {MAX_PASSWORD_BYTES} characters"
-            )
+            message = f"{path} does not contain a valid password"
+            yield from _of_file(path, [Problem.at(where, message, f"1 to {MAX_PASSWORD_BYTES} characters")])
 
 
 def _check_ca_file(where: Location, path: Path, *, warning: bool = False) -> Iterator[Problem]:
     if issues := [*_check_file(where, path)]:
         yield from issues
     elif not certificates(path.read_bytes()):
-        yield Problem.at(where, f"{path}: {UNREADABLE[0]}", UNREADABLE[1], warning=warning)
+        yield from _of_file(path, [Problem.at(where, f"{path}: {UNREADABLE[0]}", UNREADABLE[1], warning=warning)])
 
 
 def _check_alertmanager(where: Location, path: Path, settings: Settings) -> Iterator[Problem]:
@@ -233,7 +240,7 @@ def _check_manifests(settings: Settings, is_checked: Callable[[Path], bool]) -> 
                 yield Problem.at(("manifests", name), message, "restore or remove the file", warning=True)
 
 
-def _check_schedule(event: str | None) -> Iterator[Problem]:
+def check_schedule(event: str | None) -> Iterator[Problem]:
     """Check a schedule with the local systemd, if there is one; the hosts would report errors much later."""
     program = shutil.which("systemd-analyze")
     if event is None or program is None:
@@ -319,6 +326,15 @@ class Privacy(Enum):
 
 
 def _check_file(where: Location, path: Path, privacy: Privacy = Privacy.IRRELEVANT) -> Iterator[Problem]:
+    return _of_file(path, _access_problems(where, path, privacy))
+
+
+def _of_file(path: Path | None, problems: Iterable[Problem]) -> Iterator[Problem]:
+    """Name the local file that has the problems, so that no plan uses its content."""
+    return (replace(problem, file=str(path)) for problem in problems)
+
+
+def _access_problems(where: Location, path: Path, privacy: Privacy) -> Iterator[Problem]:
     try:
         status = path.stat()
     except (OSError, ValueError) as error:

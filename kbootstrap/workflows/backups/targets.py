@@ -124,6 +124,11 @@ def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[Targ
     """Yield the inventory's backup targets, except directories on hosts. Empty if rclone is unavailable."""
     settings = cluster.settings.backup
     remote = {name: target for name, target in settings.targets.items() if target.type != "local"}
+    for name in [*remote]:
+        if any(cluster.unusable_in("backup", "targets", name, key) for key in ("secrets", "known_hosts")):
+            emit(Note(f"the target {name} is not queried from here, because its files cannot be used", level="warning"))
+            del remote[name]
+    settings = settings.model_copy(update={"targets": remote})
     rclone = shutil.which("rclone") or ""  # first, so that a recovery does not depend on a download
     if remote and not rclone:
         try:

@@ -12,6 +12,7 @@ from kbootstrap.model.validation.server_certificates import certificates_only
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.workflows.access.operations import connect_control_planes
 from kbootstrap.workflows.certificates.kubeconfig import find_ca
+from kbootstrap.workflows.planning.local_files import require_files
 
 
 def choose_issuer(cluster: Cluster, name: str | None) -> str:
@@ -39,6 +40,7 @@ def oidc_kubeconfig(cluster: Cluster, issuer: str, user: str, name: str, namespa
         key=b"",
         namespaces=namespaces,
     )
+    require_files(cluster, "authentication", "issuers", issuer)
     config = yaml.safe_load(text)
     plugin = {
         "apiVersion": "client.authentication.k8s.io/v1",

@@ -2,8 +2,9 @@
 
 import os
 from codecs import BOM_UTF8
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from operator import itemgetter
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactRef
@@ -17,10 +18,11 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components import binaries
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.facts import InstalledPackages, SourcesReachable
-from kbootstrap.errors import ArtifactError, InvalidInput, PreflightFailed, Problem
+from kbootstrap.errors import ArtifactError, InvalidInput, PreflightFailed, Problem, UnusableFiles
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.system.identity import Identity
+from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.proxy_config import ProxyConfig, http_proxy
 from kbootstrap.model.sections.addons import files as files_of_addons
@@ -29,6 +31,7 @@ from kbootstrap.model.sections.flag_files import SECTIONS
 from kbootstrap.model.values.passwords import StoredPassword
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.planning.local_files import require_files
 
 TEST_IMAGE = "agnhost"
 """The Kubernetes test image: it serves HTTP, and sends requests to other servers on a client's behalf."""
@@ -48,8 +51,6 @@ class ClusterArtifacts:
     packages: Mapping[str, tuple[Artifact, ...]]
     files: Mapping[Path, bytes] = field(repr=False)
     http_proxy: ProxyConfig | None = None
-    secrets: Mapping[StoredPassword, bytes] = field(default_factory=dict, repr=False)
-    """The secrets for add-ons, keyed by source."""
     images: tuple[PublishedImage, ...] = ()
     """The images of the inventory's manifests and charts, for the in-cluster registry."""
     pulls: Mapping[str, Collection[str]] = field(default_factory=dict)
@@ -122,6 +123,7 @@ def source_settings(cluster: Cluster) -> SourceSettings:
 
 def cluster_proxy(cluster: Cluster) -> ProxyConfig | None:
     """Return the inventory's HTTP proxy settings, including the password. Raises InvalidInput."""
+    require_files(cluster, "proxy")
     source = cluster.settings.proxy.password
     return http_proxy(cluster, _secret(source, "the proxy's password").decode(errors="replace") if source else "")
 
@@ -141,6 +143,17 @@ def _secret(source: StoredPassword, what: str) -> bytes:
     return os.fsencode(value)
 
 
+class LocalFiles(dict[Path, bytes]):
+    """The contents of local files. Looking up one that cannot be used raises UnusableFiles."""
+
+    def __init__(self, cluster: Cluster, paths: Iterable[Path | None]) -> None:
+        self._unusable = grouped(cluster.unusable, itemgetter(0))
+        super().__init__({path: _read(path) for path in paths if path and path not in self._unusable})
+
+    def __missing__(self, path: Path) -> bytes:
+        raise UnusableFiles([problem for _, problem in self._unusable[path]])
+
+
 def read_inventory_files(cluster: Cluster) -> dict[Path, bytes]:
     """Read the local files that the inventory refers to. Raises InvalidInput."""
     registries = [one for settings in cluster.all_settings for one in settings.containerd.registries.values()]
@@ -153,7 +166,7 @@ def read_inventory_files(cluster: Cluster) -> dict[Path, bytes]:
     served = cluster.settings.applications.values()
     paths += [path for application in served for path in (application.certificate, application.key) if path]
     paths += [path for *_, path in files_of_addons(cluster.settings.addons)]
-    return {path: _read(path) for path in paths}
+    return LocalFiles(cluster, paths)
 
 
 def read_daemon_files(cluster: Cluster) -> dict[Path, bytes]:
@@ -162,7 +175,7 @@ def read_daemon_files(cluster: Cluster) -> dict[Path, bytes]:
     daemons = [getattr(variant, section) for variant in cluster.all_settings for section in SECTIONS]
     paths = [path for daemon in daemons for path in daemon.all_files.values()]
     paths += [settings.kube_apiserver.audit_policy, *(one.ca_file for one in settings.authentication.issuers.values())]
-    return {path: _read(path) for path in paths if path}
+    return LocalFiles(cluster, paths)
 
 
 def _read(path: Path) -> bytes:

@@ -23,7 +23,7 @@ from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import is_selected
-from kbootstrap.errors import ArtifactError, CommandFailed, InvalidInput
+from kbootstrap.errors import ArtifactError, CommandFailed, InvalidInput, UnusableFiles
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.pki import gather_pki, key_files, pki_facts
@@ -46,12 +46,14 @@ from kbootstrap.workflows.planning.addon_images import addon_images
 from kbootstrap.workflows.planning.artifacts import (
     TEST_IMAGE,
     ClusterArtifacts,
+    addon_secrets,
     architecture_of,
     release_of,
 )
 from kbootstrap.workflows.planning.charts import ChartPlanner, needs_helm
 from kbootstrap.workflows.planning.helm import Helm, local_helm
 from kbootstrap.workflows.planning.installed import InstalledArtifacts
+from kbootstrap.workflows.planning.local_files import APPLICATIONS, InstalledCopies, host_phases, require_files
 from kbootstrap.workflows.planning.manifests import load_user_objects
 from kbootstrap.workflows.planning.order import RECORDED_ORDER, in_recorded_order
 from kbootstrap.workflows.planning.registry_images import user_images
@@ -81,6 +83,8 @@ class PlanContext:
     steps: Mapping[str, HostSteps] = field(default_factory=dict, repr=False)
     seen: Mapping[str, Facts] = field(default_factory=dict, repr=False)
     """All facts read from each host."""
+    skipped: InvalidInput | None = None
+    """Why a part of the inventory is not in the plan, and stays as it is on the cluster."""
 
 
 INVENTORY_OBJECTS = "inventory-objects"
@@ -150,7 +154,47 @@ def build_plan(
 
     Keys are generated only for a new cluster: raises PkiUnusable rather than replacing keys that a cluster may need.
     Fetches the artifacts first, which may take a long time on the first run.
+
+    In an existing cluster, what depends on a broken local file is left as it is: see `PlanContext.skipped`.
     """
+    components = {name for phase in playbook.phases for name in phase.components}
+    _require_pod_network(cluster, playbook, components)
+    require_files(cluster, "certificates")
+    plan = partial(
+        _build_plan, cluster, connections, looks, directory, emit, pki, faults, extra_steps, joining, leaving, peers
+    )
+
+    def is_new() -> bool:
+        return not (pki or gather_pki(cluster, {name: one.facts for name, one in looks.items()}, datetime.now(UTC)))
+
+    unusable = UnusableFiles(cluster.unusable_in()) if cluster.unusable else None
+    if unusable and is_new():
+        raise unusable
+    try:
+        return replace(plan(playbook), skipped=unusable)
+    except InvalidInput as error:
+        if APPLICATIONS.isdisjoint(components) or playbook.name in VERSION_PLAYBOOKS or is_new():
+            raise
+        plan_ctx = plan(host_phases(playbook, cluster))
+        cause = "; ".join(problem.message for problem in error.problems) or error.message
+        emit(Note(f"add-ons, charts and manifests stay as they are in the cluster: {cause}", level="warning"))
+        return replace(plan_ctx, skipped=error)
+
+
+def _build_plan(
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    looks: Mapping[str, InitialFacts],
+    directory: Path,
+    emit: Sink,
+    pki: Pki | None,
+    faults: Mapping[str, Sequence[RepairableProblem]],
+    extra_steps: ExtraSteps,
+    joining: frozenset[str],
+    leaving: Leaving,
+    peers: Mapping[str, Connection],
+    playbook: Playbook,
+) -> PlanContext:
     now = datetime.now(UTC)
     limit = frozenset(connections) if len(connections) < len(cluster.hosts) else None
     facts = {name: look.facts for name, look in looks.items()}
@@ -160,7 +204,9 @@ def build_plan(
     pki = with_supplied_cas(pki, cluster) if pki else _cluster_pki(cluster, facts, existing, now, emit)
     has_images = cluster.settings.registry.on and cluster.settings.artifacts.source == "cache"
     components = {name for phase in playbook.phases for name in phase.components}
-    _require_pod_network(cluster, playbook, components)
+    if components & APPLICATIONS and any(map(cluster.unusable_in, ("addons", "charts", "manifests"))):
+        require_files(cluster)
+    secrets = addon_secrets(cluster) if components & APPLICATIONS else {}
     manifests = load_user_objects(cluster, default_cache(), emit) if INVENTORY_OBJECTS in components else {}
     helm = cache(partial(local_helm, cluster, emit))
     has_charts = CHARTS in components and needs_helm(cluster, facts)
@@ -181,6 +227,7 @@ def build_plan(
         sent.append(artifacts.release.image_reference(TEST_IMAGE))
         images = user_images(cluster, manifests, planning, sent, of_nodes, default_cache())
         artifacts = replace(artifacts, images=images)
+    copies = InstalledCopies(cluster, reachable)
     contexts = {
         name: HostContext(
             cluster=cluster,
@@ -194,7 +241,8 @@ def build_plan(
             now=now,
             packages=artifacts.packages.get(name),
             files=artifacts.files,
-            secrets=artifacts.secrets,
+            installed_copy=copies.read,
+            secrets=secrets,
             manifests=manifests,
             charts=charts,
             http_proxy=artifacts.http_proxy,
@@ -286,7 +334,7 @@ def _chart_images(cluster: Cluster, helm: Callable[[], Helm], emit: Sink) -> tup
         return ()
     try:
         return addon_images(cluster, helm(), default_cache())
-    except (ArtifactError, CommandFailed) as error:
+    except (ArtifactError, CommandFailed, InvalidInput) as error:
         emit(Note(f"the images of the add-ons' charts are left to the kubelets: {error.message}", level="warning"))
         return None
 

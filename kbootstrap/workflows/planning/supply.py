@@ -18,7 +18,6 @@ from kbootstrap.model.sections.addons import images as images_of_addons
 from kbootstrap.workflows.planning.artifacts import (
     TEST_IMAGE,
     ClusterArtifacts,
-    addon_secrets,
     cluster_proxy,
     fetch_host_packages,
     read_daemon_files,
@@ -54,7 +53,8 @@ def fetch_cluster_artifacts(
     `tools` are further binaries for the first control-plane host.
     """
     cluster, release = hosts.cluster, release_of(hosts.cluster)
-    local_files, secrets = read_inventory_files(cluster) | read_daemon_files(cluster), addon_secrets(cluster)
+    local_files = read_inventory_files(cluster)
+    local_files.update(read_daemon_files(cluster))
     files = {name: files_of(binaries_of(cluster, cluster.host(name)), release) for name in targets}
     if cluster.first_control_plane.name in files:
         files[cluster.first_control_plane.name] |= files_of(tools, release)
@@ -73,7 +73,7 @@ def fetch_cluster_artifacts(
     missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
     connections = {name: hosts.connections[name] for name in targets}
     packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit)
-    return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), secrets, pulls=pulls)
+    return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), pulls=pulls)
 
 
 def cache_test_image(hosts: InstalledArtifacts, arch: str) -> None:

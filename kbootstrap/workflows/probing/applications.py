@@ -24,6 +24,7 @@ def probes(routes: Routes, rate: float, emit: Sink) -> Iterator[Probe]:
     by_description = {
         f"the application {name}": _probe(routes, name, application, rate / len(named))
         for name, application in named.items()
+        if not routes.cluster.unusable_in("applications", name, "certificate")
     }
     return responding_probes(by_description, emit)
 

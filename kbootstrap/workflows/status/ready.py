@@ -8,7 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 
-from kbootstrap.errors import KbootstrapError, Locked, Problem, Unhealthy
+from kbootstrap.errors import Advice, KbootstrapError, Locked, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
@@ -40,17 +40,25 @@ def require_healthy_after(
 ) -> Iterator[None]:
     """Wrap a run, and raise Unhealthy if `status` then reports a problem with the run's hosts or the cluster.
 
-    Takes an etcd backup if none exists or the last one failed, because `status` would keep reporting that.
+    Takes an etcd backup if none exists or the last one failed, because `status` would keep reporting that. A plan that
+    has skipped a part of the inventory fails too: with InvalidInput if it has no changes.
     """
     if plan_ctx.plan.changes:
         yield
         _require_healthy(cluster, connections, plan_ctx, emit)
+        if skipped := plan_ctx.skipped:
+            problems = skipped.problems or [Problem(skipped.message, hint=skipped.hint)]
+            hint = Advice("correct that, then {} applies the rest", "up")
+            message = "the hosts are up to date, but a part of the inventory was not applied"
+            raise Unhealthy(message, problems, hint=hint, code="partly-applied")
         return
     known = {name: facts.merged(without_drift(cluster)) for name, facts in plan_ctx.seen.items()}
     with ThreadPoolExecutor(1) as pool:  # nothing changes, so the status can be read during the run's own checks
         first = pool.submit(_read_status, cluster, connections, known)
         yield
     _require_healthy(cluster, connections, plan_ctx, emit, first.result())
+    if plan_ctx.skipped:
+        raise plan_ctx.skipped
 
 
 def _require_healthy(

@@ -185,8 +185,8 @@ def test_only_a_plan_needs_the_secret_files(desk: InventoryLoader) -> None:
     text = f"{BASE}kubelet: {{secret_files: {{a: absent}}}}"
     assert "cannot be read" in desk.warning(text)
     assert read_inventory_files(desk.load(text)) == {}
-    with pytest.raises(InvalidInput, match="absent"):
-        read_daemon_files(desk.load(text))
+    with pytest.raises(InvalidInput):
+        read_daemon_files(desk.load(text))[desk.directory / "absent"]
 
 
 def _user_file(path: Path, content: bytes) -> UserFile:

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbootstrap.errors import Unhealthy
+from kbootstrap.errors import InvalidInput, Unhealthy
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.system.command import Succeeds
@@ -15,7 +15,7 @@ from tests.unit.workflows.status.test_runtime import CLUSTER, NOW, fact, seen
 BROKEN = {"w1": {fact("w1", Succeeds, "kube-proxy"): False}}
 
 
-def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1"), changes=1):
+def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1"), changes=1, skipped=None):
     """End a run. The hosts return the readings in order, then repeat the last one."""
     slept = []
     monkeypatch.setattr(ready, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
@@ -25,7 +25,7 @@ def finish(monkeypatch, readings, hosts=("cp1", "cp2", "cp3", "w1"), changes=1):
         ready, "gather_facts_over", lambda *_: GatheredFacts(seen(readings[min(len(slept), len(readings) - 1)]), {})
     )
     facts = dict.fromkeys(hosts, Facts())
-    plan_ctx = SimpleNamespace(contexts=facts, seen=facts, plan=SimpleNamespace(changes=changes))
+    plan_ctx = SimpleNamespace(contexts=facts, seen=facts, plan=SimpleNamespace(changes=changes), skipped=skipped)
     with ready.require_healthy_after(CLUSTER, {}, plan_ctx, lambda _: None):
         pass
     return sum(slept)
@@ -63,3 +63,10 @@ def test_limited_run_checks_only_its_own_hosts(monkeypatch):
     assert finish(monkeypatch, [BROKEN], hosts=("cp1",)) == 0
     with pytest.raises(Unhealthy):
         finish(monkeypatch, [BROKEN], hosts=("w1",))
+
+
+@pytest.mark.parametrize(("changes", "exit_code"), [(0, 3), (1, 7)])
+def test_a_run_that_has_skipped_a_broken_file_fails_at_its_end(monkeypatch, changes, exit_code):
+    with pytest.raises((InvalidInput, Unhealthy)) as raised:
+        finish(monkeypatch, [{}], changes=changes, skipped=InvalidInput("a typo"))
+    assert raised.value.exit_code == exit_code

@@ -1,0 +1,60 @@
+"""Planning without the local files that cannot be used: what depends on them stays as it is on the cluster."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import PurePosixPath
+
+from kbootstrap.engine.playbook import Playbook
+from kbootstrap.errors import UnusableFiles
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.system.paths import PathStat, PathState
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.transport.connection import Connection
+
+APPLICATIONS = frozenset({"inventory-objects", "charts", "custom-objects", "pod-network", "registry-images"})
+"""The components that read add-ons, charts and manifests. They prune together, so none is planned without the rest."""
+
+_AFTER_POD_NETWORK = frozenset({"cleanup", "firewall-cleanup", "cni-migration", "pod-cidr-migration"})
+"""The components that remove what a pod network with outdated settings may still use."""
+
+
+def require_files(cluster: Cluster, *section: str) -> None:
+    """Raise UnusableFiles if a file or variable below these keys of the inventory cannot be used."""
+    if problems := cluster.unusable_in(*section):
+        raise UnusableFiles(problems)
+
+
+def host_phases(playbook: Playbook, cluster: Cluster) -> Playbook:
+    """Return the playbook with empty phases in place of those that need the add-ons, charts and manifests."""
+    needing = APPLICATIONS | _AFTER_POD_NETWORK if cluster.settings.network.cni_entry else APPLICATIONS
+    phases = tuple(
+        phase if needing.isdisjoint(phase.components) else phase.model_copy(update={"components": (), "checks": ()})
+        for phase in playbook.phases
+    )
+    return playbook.model_copy(update={"phases": phases})
+
+
+@dataclass(frozen=True, slots=True)
+class InstalledCopies:
+    """Reads the files that an earlier run has made from local files."""
+
+    cluster: Cluster
+    connections: Mapping[str, Connection]
+    _seen: dict[tuple[str, PurePosixPath], PathStat] = field(default_factory=dict, repr=False)
+
+    def read(self, host: Host, path: PurePosixPath, section: str) -> bytes | None:
+        """Return the host's own copy, else that of a trusted host with the same settings in `section`."""
+        peers = [one.name for one in self.cluster.hosts if self._may_supply(one, host, section)]
+        for name in (host.name, *peers):
+            if (name, path) not in self._seen:
+                self._seen[name, path] = read_facts(self.connections[name], (PathState(path),))[PathState(path)]
+            if self._seen[name, path].kind == "file":
+                return self._seen[name, path].content
+        return None
+
+    def _may_supply(self, peer: Host, host: Host, section: str) -> bool:
+        is_trusted = peer.is_control_plane or peer.is_etcd or (peer.is_load_balancer and section == "applications")
+        if not is_trusted or peer.name not in self.connections:
+            return False
+        theirs, own = (getattr(self.cluster.settings_for(one), section) for one in (peer, host))
+        return bool(theirs == own)
