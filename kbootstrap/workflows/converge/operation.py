@@ -12,7 +12,7 @@ from kbootstrap.workflows.converge.apply import apply_late_plan, playbook_stage
 from kbootstrap.workflows.converge.converge import PlaybookRequest, SavedPlan, check_and_plan, require_same_plan
 from kbootstrap.workflows.converge.firewall_peers import firewall_peers, warn_of_absent_peers, with_admissions
 from kbootstrap.workflows.operation.proposal import Proposal
-from kbootstrap.workflows.operation.request import Needs, Request
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.planner import PlanContext
 
@@ -37,6 +37,8 @@ class Converge:
         cluster = run.cluster
         warn_of_absent_peers(run, self.goal.playbook)
         plan_ctx = check_and_plan(cluster, run.connections, replace(self.goal, limit=run.limit), run.emit)
+        if plan_ctx.skipped and self.request.kind == Kind.UP and (run.dry_run or self.approved):
+            raise plan_ctx.skipped  # a plan that is reviewed must cover the whole inventory
         plan_ctx = replace(plan_ctx, plan=with_admissions(cluster, plan_ctx.plan, run.peers))
         if self.approved is not None:
             require_same_plan(self.approved, cluster, plan_ctx.plan)
