@@ -83,7 +83,7 @@ JSON_FIELDS = {
     "workflows.access.issued.IssuedKubeconfig": (
         "id user groups admin revocable issued issued_by expires ca_key revoked deferred"
     ),
-    "workflows.access.operations.Revocation": "revoked irrevocable unrecorded",
+    "workflows.certificates.revocation.Revocation": "revoked irrevocable unrecorded",
     "workflows.backups.operations.CopyCheck": "place=location id ok reason",
     "workflows.backups.overview.StoredBackup": (
         "id host made=created revision keys bytes good=valid damaged verified rehearsed"

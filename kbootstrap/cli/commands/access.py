@@ -15,7 +15,9 @@ from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.access.store import Records
+    from kbootstrap.workflows.operation.proposal import Operation
 
 STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable": "yellow"}
 
@@ -23,7 +25,7 @@ STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable
 def register(app: typer.Typer) -> None:
     group = typer.Typer(name="access", help="List and revoke kubeconfigs.", no_args_is_help=True)
     add_command(group, list_, "list", exits=(4, 7))
-    add_command(group, revoke, exits=(4, 7))
+    add_command(group, revoke, exits=(4, 5, 7))
     app.add_typer(group)
 
 
@@ -85,11 +87,12 @@ def revoke(
     A revoked kubeconfig never works again; you can issue a new one for the same name. Exits with 7 if one of the
     user's kubeconfigs still works.
     """
-    from kbootstrap.workflows.access import operations  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.certificates.revocation import Revoke  # noqa: PLC0415 - heavy; not for --help
 
     cluster = options.load(inventory, prompts=not yes)
-    with show_progress(Output(stderr=True), f"access revoke {cluster.name}"):
-        done = operations.revoke(cluster, name)
+    operation = Revoke(name)
+    change_access("access revoke", cluster, operation)
+    done = operation.result
     if json_:
         typer.echo(json.dumps(to_value(done)))
         return CheckFailed.exit_code if done.irrevocable else 0
@@ -107,3 +110,12 @@ def revoke(
         text = f"{record.id} is irrevocable and works until {record.expires}, or until `kbootstrap rotate ca`"
         console.print(f"[red]✗[/] {escape(text)}")
     return CheckFailed.exit_code if done.irrevocable else 0
+
+
+def change_access(command: str, cluster: "Cluster", operation: "Operation") -> None:
+    """Run an operation on kubeconfigs, with progress on standard error. Dead hosts are given up on quickly."""
+    from kbootstrap.workflows.hosts.gather import with_short_timeout  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+
+    with show_progress(Output(stderr=True), f"{command} {cluster.name}") as emit:
+        run_operation(with_short_timeout(cluster), operation, Operator(emit))

@@ -11,6 +11,7 @@ import typer
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import add_command
+from kbootstrap.cli.commands.access import change_access
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
@@ -138,7 +139,7 @@ def kubeconfig(
     the user yourself.
     """
     from kbootstrap.components.cluster.admin import ADMIN_GROUP, ADMIN_USER  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, issue_kubeconfig  # noqa: PLC0415
+    from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions  # noqa: PLC0415
     from kbootstrap.workflows.certificates.kubeconfig_file import write_kubeconfig  # noqa: PLC0415
     from kbootstrap.workflows.certificates.membership import Membership, membership  # noqa: PLC0415
 
@@ -166,15 +167,17 @@ def kubeconfig(
     revocable = admin or not (irrevocable or is_superuser or user_name.startswith(SERVICE_ACCOUNT_PREFIX))
     wanted = KubeconfigOptions(user_name, member.groups, lifetime, name, member.namespaces, admin, revocable)
     path = output or Path(f"{cluster.name}{f'-{tenant}' if tenant else ''}.kubeconfig")
-    with (
-        show_progress(Output(stderr=True), f"kubeconfig {cluster.name}") as emit,
-        issue_kubeconfig(cluster, wanted, emit) as (text, record),
-    ):
+
+    def deliver(text: str) -> None:
         if output != options.STDIO:
             write_kubeconfig(text, path, current=merge, alone=output is None and not merge, force=force)
-        if not revocable:
-            what = "bypasses RBAC (--break-glass) and cannot" if is_superuser else "cannot"
-            emit(Note(f"this kubeconfig {what} be revoked; it works until {record.expires}", level="warning"))
+
+    issued = IssueKubeconfig(wanted, deliver)
+    change_access("kubeconfig", cluster, issued)
+    text, record = issued.text, issued.record
+    if not revocable:
+        what = "bypasses RBAC (--break-glass) and cannot" if is_superuser else "cannot"
+        options.print_note(Note(f"this kubeconfig {what} be revoked; it works until {record.expires}", level="warning"))
     if output == options.STDIO:
         typer.echo(text, nl=False)
         return

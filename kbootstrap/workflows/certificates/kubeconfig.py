@@ -1,16 +1,16 @@
 """`kubeconfig`: issue a user's kubeconfig, signed by the cluster CA on the hosts."""
 
 import secrets
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 
 from kbootstrap.components.cluster.admin import ADMIN_GROUP
 from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.lock import new_owner
-from kbootstrap.errors import CheckFailed, KbootstrapError
-from kbootstrap.events import Note, Sink
+from kbootstrap.errors import Advice, CheckFailed, HostsFailed, KbootstrapError
+from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster
@@ -24,8 +24,11 @@ from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.access.issued import ID_BYTES, IssuedKubeconfig, identity_of
-from kbootstrap.workflows.access.operations import connect_control_planes, record_in_history
+from kbootstrap.workflows.access.operations import record_in_history
 from kbootstrap.workflows.access.store import read_records, write_bindings, write_to_hosts
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,16 +48,43 @@ class KubeconfigOptions:
     revocable: bool = True
 
 
-@contextmanager
-def issue_kubeconfig(
-    cluster: Cluster, options: KubeconfigOptions, emit: Sink
-) -> Iterator[tuple[str, IssuedKubeconfig]]:
-    """Yield a new kubeconfig and its record. It is revoked if the `with` block, which delivers it, fails.
+def access_needs(cluster: Cluster) -> Needs:
+    """Return the needs of a change to a user's access: any one control-plane host, even a drained one, and no lock."""
+    names = [host.name for host in cluster.hosts]
+    return Needs(("control-plane",), optional=names, including=names, if_lost=None, lock=False)
+
+
+def control_planes(run: Run) -> dict[str, Connection]:
+    """Return the connections to the reachable control-plane hosts. Raises HostsFailed if there is none."""
+    found = {name: one for name, one in run.connections.items() if run.cluster.host(name).is_control_plane}
+    if not found:
+        raise HostsFailed("no control-plane host can be reached", [*run.unreachable.values()])
+    return found
+
+
+@dataclass(slots=True)
+class IssueKubeconfig:
+    """Issues a kubeconfig, and passes its text to `deliver`. It is revoked if that fails.
 
     It needs only SSH to one host. If the API is down, a revocable one gets its permissions from the next `up`.
     """
-    with connect_control_planes(cluster) as connections:
-        text, record = make_kubeconfig(cluster, find_ca(connections), options)
+
+    options: KubeconfigOptions
+    deliver: Callable[[str], object] = lambda _text: None
+    text: str = field(init=False, repr=False)
+    record: IssuedKubeconfig = field(init=False)
+    request = Request(Kind.ACCESS)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return access_needs(cluster)
+
+    def propose(self, run: Run) -> Proposal:
+        self.text, self.record = make_kubeconfig(run.cluster, find_ca(control_planes(run)), self.options)
+        title = f"issue a kubeconfig for {self.options.user}"
+        return Proposal([action(run, "issue", title, lambda: self._issue(run), reported=False)])
+
+    def _issue(self, run: Run) -> None:
+        cluster, connections, record, emit = run.cluster, control_planes(run), self.record, run.emit
         found = read_records(cluster, connections)
         if record.revocable:
             try:
@@ -64,7 +94,7 @@ def issue_kubeconfig(
                 warning = "this kubeconfig works only after the next `kbootstrap up`; --break-glass does not need that"
                 emit(Note(f"{reason}: {warning}", level="warning"))
         try:
-            yield text, record
+            self.deliver(self.text)
         except KbootstrapError:
             if record.revocable:
                 with suppress(KbootstrapError):  # nobody has its key in any case
@@ -125,5 +155,5 @@ def find_ca(connections: Mapping[str, Connection]) -> CA:
                 return ca
     raise CheckFailed(
         "no control-plane host has the cluster CA",
-        hint="if the cluster does not exist yet, create it with `kbootstrap up`",
+        hint=Advice("if the cluster does not exist yet, create it with {}", "up"),
     )

@@ -1,7 +1,5 @@
 """`kubeconfig`: which file is written, and what to try."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 
@@ -12,7 +10,7 @@ from kbootstrap.cli.arguments.registration import USAGE
 from kbootstrap.cli.main import run
 from kbootstrap.errors import InvalidInput
 from kbootstrap.pki.kubeconfig import kubeconfig_text
-from kbootstrap.workflows.access.issued import IssuedKubeconfig
+from kbootstrap.workflows import runner
 from kbootstrap.workflows.certificates import kubeconfig as workflow
 from tests.unit.workflows.access.world import EXAMPLE
 
@@ -21,8 +19,8 @@ from tests.unit.workflows.access.world import EXAMPLE
 def made(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[workflow.KubeconfigOptions]:
     requests = []
 
-    @contextmanager
-    def issue(cluster: object, wanted: workflow.KubeconfigOptions, _: object) -> Iterator[tuple[str, IssuedKubeconfig]]:
+    def issue(cluster: object, operation: workflow.IssueKubeconfig, _: object) -> None:
+        wanted = operation.options
         name = wanted.name or cluster.name  # type: ignore[attr-defined]
         requests.append(wanted)
         text = kubeconfig_text(
@@ -34,9 +32,10 @@ def made(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[workflow.Kubec
             key=b"",
             namespaces=wanted.namespaces,
         )
-        yield text, EXAMPLE
+        operation.text, operation.record = text, EXAMPLE
+        operation.deliver(text)
 
-    monkeypatch.setattr(workflow, "issue_kubeconfig", issue)
+    monkeypatch.setattr(runner, "run_operation", issue)
     monkeypatch.chdir(tmp_path)
     return requests
 

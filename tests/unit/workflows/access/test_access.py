@@ -12,8 +12,8 @@ from kbootstrap.events import ignore
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.workflows.access import store
 from kbootstrap.workflows.access.issued import IssuedKubeconfig, rbac_objects
-from kbootstrap.workflows.access.operations import revoke
-from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, issue_kubeconfig
+from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
+from kbootstrap.workflows.runner import Operator, run_operation
 from tests.unit.workflows.access.world import CA, CLUSTER, EXAMPLE, World
 
 
@@ -35,13 +35,13 @@ def test_a_damaged_record_is_rejected(change: dict[str, str]) -> None:
 
 def test_revocation_ends_only_the_named_kubeconfigs_and_survives_reissuing(world: World) -> None:
     first, second, other = world.issue(), world.issue(admin=True), world.issue("bob")
-    assert len(revoke(CLUSTER, "ada").revoked) == 2
+    assert len(world.revoke("ada").revoked) == 2
     new = world.issue()
     assert [world.is_bound(one) for one in (first, second, other, new)] == [False, False, True, True]
-    revoke(CLUSTER, other.id)
+    world.revoke(other.id)
     assert store.valid_kubeconfigs(CLUSTER, world.connections) == [new]
     with pytest.raises(InvalidInput) as caught:
-        revoke(CLUSTER, "adda")
+        world.revoke("adda")
     assert caught.value.hint == "did you mean 'ada'?"
 
 
@@ -49,7 +49,7 @@ def test_revocation_ends_only_the_named_kubeconfigs_and_survives_reissuing(world
 def test_a_restore_keeps_later_revocations(world: World, lost: str) -> None:
     old, kept = world.issue(), world.issue("bob")
     backup = dict(world.objects)
-    revoke(CLUSTER, "ada")
+    world.revoke("ada")
     new = world.issue()
     world.objects = backup
     for name in lost.split():
@@ -63,7 +63,7 @@ def test_a_restore_keeps_later_revocations(world: World, lost: str) -> None:
 def test_a_host_that_was_away_learns_of_a_revocation(world: World) -> None:
     record = world.issue()
     world.up = ["cp1", "cp2"]
-    assert revoke(CLUSTER, "ada").unrecorded == ("cp3",)
+    assert world.revoke("ada").unrecorded == ("cp3",)
     shutil.rmtree(world.directory / "local")
     world.up = ["cp3"]
     world.sync()
@@ -86,11 +86,11 @@ def test_without_the_api_permissions_and_revocations_are_deferred(world: World) 
     emergency = world.issue("ada", ("system:masters",), revocable=False)
     assert "kubeconfig --break-glass --user ada" in (world.directory / "cp2" / "access.jsonl").read_text()
     with pytest.raises(CheckFailed, match="not revoked yet"):
-        revoke(CLUSTER, "ada")
+        world.revoke("ada")
     world.has_api = True
     world.sync()
     assert world.states() == {record.id: "revoked", deferred.id: "valid", emergency.id: "valid"}
-    assert revoke(CLUSTER, "ada").irrevocable == (emergency,)
+    assert world.revoke("ada").irrevocable == (emergency,)
 
 
 def test_a_kubeconfig_ends_when_its_ca_leaves_the_bundle(world: World) -> None:
@@ -104,8 +104,12 @@ def test_a_kubeconfig_ends_when_its_ca_leaves_the_bundle(world: World) -> None:
 
 def test_a_kubeconfig_that_cannot_be_delivered_is_revoked(world: World) -> None:
     options = KubeconfigOptions("ada", (), timedelta(hours=1))
-    with pytest.raises(InvalidInput), issue_kubeconfig(CLUSTER, options, ignore):
+
+    def deliver(_text: str) -> None:
         raise InvalidInput("not a kubeconfig")
+
+    with pytest.raises(InvalidInput):
+        run_operation(CLUSTER, IssueKubeconfig(options, deliver), Operator(ignore))
     assert [*world.states().values()] == ["revoked"]
 
 
@@ -125,6 +129,6 @@ def test_issuing_fails_without_a_cluster_or_a_reachable_host(world: World) -> No
     with pytest.raises(CheckFailed, match="cluster CA"):
         world.states()
     world.up = []
-    with pytest.raises(KbootstrapError, match="no control-plane host can be reached") as caught:
+    with pytest.raises(KbootstrapError, match="no route") as caught:
         world.issue()
     assert caught.value.exit_code == Unreachable.exit_code

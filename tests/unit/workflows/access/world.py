@@ -16,9 +16,12 @@ from kbootstrap.events import Note, ignore
 from kbootstrap.pki import paths
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.transport.connection import Result
+from kbootstrap.workflows import runner
 from kbootstrap.workflows.access import operations, store
 from kbootstrap.workflows.access.issued import IssuedKubeconfig
-from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, issue_kubeconfig
+from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
+from kbootstrap.workflows.certificates.revocation import Revocation, Revoke
+from kbootstrap.workflows.runner import Operator, run_operation
 from tests.fakes import FakeConnection
 from tests.local_host import GROUP, USER, api_says, shell
 from tests.unit.workflows.looks import cluster
@@ -52,6 +55,7 @@ class World:
         monkeypatch.setattr(paths, "CA_CERTIFICATE", self.ca)
         monkeypatch.setattr(paths, "CA_KEY", directory / "ca.key")
         monkeypatch.setattr(operations, "connect_reachable", self._connect)
+        monkeypatch.setattr(runner, "connect_reachable", self._connect)
 
     @property
     def connections(self) -> dict[str, "Host"]:
@@ -62,8 +66,14 @@ class World:
         yield self.connections, {} if self.up else {"cp1": Unreachable("no route", host="cp1")}
 
     def issue(self, user: str = "ada", groups: tuple[str, ...] = (), **more: Any) -> IssuedKubeconfig:
-        with issue_kubeconfig(CLUSTER, KubeconfigOptions(user, groups, timedelta(hours=8), **more), ignore) as issued:
-            return issued[1]
+        operation = IssueKubeconfig(KubeconfigOptions(user, groups, timedelta(hours=8), **more))
+        run_operation(CLUSTER, operation, Operator(ignore))
+        return operation.record
+
+    def revoke(self, name: str) -> Revocation:
+        operation = Revoke(name)
+        run_operation(CLUSTER, operation, Operator(ignore))
+        return operation.result
 
     def is_bound(self, record: IssuedKubeconfig) -> bool:
         return bool(self.objects.get(("ClusterRoleBinding", record.object_name), {}).get("subjects"))
