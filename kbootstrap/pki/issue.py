@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKey
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kbootstrap.errors import InvalidInput, PkiUnusable
+from kbootstrap.errors import Advice, InvalidInput, PkiUnusable
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.keys import load_private, new_key, private_pem
 from kbootstrap.pki.pem import PEM
@@ -55,13 +55,13 @@ def issue_certificate(
     except ValueError as error:
         raise PkiUnusable(
             f"a CA's certificate or key on the host is damaged: {error}",
-            hint="`kbootstrap up` replaces the damaged file with a copy from the other control-plane hosts",
+            hint=Advice("{} replaces the damaged file with a copy from the other control-plane hosts", "up"),
         ) from error
     end = min(now + timedelta(days=days), signer.not_valid_after_utc)
     if end <= now:
         raise PkiUnusable(
             f"the CA {signer.subject.rfc4514_string()} expired on {end:%Y-%m-%d} and cannot sign certificates",
-            hint="`kbootstrap rotate all --no-backup` replaces the CAs",
+            hint=Advice("{} replaces the CAs", "rotate all --no-backup"),
         )
     key = new_key() if private is None else load_private(private)
     try:

@@ -12,7 +12,7 @@ from datetime import datetime
 from functools import partial
 from pathlib import PurePosixPath
 
-from kbootstrap.errors import PkiUnusable, Problem
+from kbootstrap.errors import Advice, PkiUnusable, Problem
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import CA, KeyPair, Pki
 from kbootstrap.pki.create import ETCD_CA, FRONT_PROXY_CA, KUBERNETES_CA, create_key_pair
@@ -222,8 +222,8 @@ def _require_no_cluster(scan: PkiScan, missing: list[PurePosixPath]) -> None:
         raise PkiUnusable(
             f"found remnants of a cluster ({where}), but no control-plane host has all of that cluster's CAs and keys",
             [Problem("this file is missing on all control-plane hosts", file=str(path)) for path in missing],
-            hint="restore the keys from a backup; to discard that cluster, run `kbootstrap reset`, or, if another tool"
-            f" created it, run on these hosts: rm -r {' '.join(paths_found)}",
+            hint=Advice("restore the keys from a backup ({}); to discard that cluster, run {}", "restore", "reset")
+            + f", or, if another tool created it, run on these hosts: rm -r {' '.join(paths_found)}",
         )
 
 

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import NoEncryption, PrivateFormat
 
-from kbootstrap.errors import InvalidInput, Problem
+from kbootstrap.errors import Advice, InvalidInput, Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.certificates import SuppliedCa
 from kbootstrap.model.values.ca_files import extension, is_issuer, parse_chain, parse_key
@@ -164,4 +164,4 @@ def _read(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
     try:
         return parse(path.read_bytes())
     except (OSError, ValueError) as error:
-        raise InvalidInput(f"{path} cannot be read: {error}", hint="`kbootstrap validate` checks it") from error
+        raise InvalidInput(f"{path} cannot be read: {error}", hint=Advice("{} checks it", "validate")) from error

@@ -8,7 +8,8 @@ import pytest
 
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
-from kbootstrap.workflows.certificates.renew import renew_certificates
+from kbootstrap.workflows.certificates.renew import Renew
+from kbootstrap.workflows.runner import Operator, run_operation
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.observe import running_units
@@ -30,7 +31,7 @@ def bed(keys_journey: Bed) -> Iterator[Bed]:
     cluster = load_inventory(keys_journey.inventory)
     short = cluster.settings.certificates.model_copy(update={"days": MINUTES / 24 / 60})
     settings = cluster.settings.model_copy(update={"certificates": short})
-    renew_certificates(replace(cluster, settings=settings), (), ignore, everything=True)
+    run_operation(replace(cluster, settings=settings), Renew(everything=True), Operator(ignore))
     yield keys_journey
     keys_journey.write({})
     keys_journey.run("certs", "schedule", "--host", HOST, "--off").expect(0, "No renewal is scheduled")

@@ -1,6 +1,7 @@
 """`certs`: check and renew the certificates on a cluster's hosts."""
 
 import json
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -80,8 +81,8 @@ def renew(
 
     Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
     """
-    from kbootstrap.workflows.certificates.renew import renew_certificates  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.certificates.scheduled import renew_scheduled  # noqa: PLC0415
+    from kbootstrap.workflows.certificates.renew import Renew  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.certificates.scheduled import ScheduledRenewal  # noqa: PLC0415
 
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     if scheduled and (everything or limit):
@@ -89,12 +90,12 @@ def renew(
     # A manifest that has moved, or an application's expired certificate, must not stop scheduled renewal.
     cluster = options.load(inventory, files=not scheduled)
     title = f"certs renew {cluster.name}"
-    if scheduled:
-        return screen.run(title, lambda emit: renew_scheduled(cluster, emit, dry_run=dry_run))
-    return screen.run(
-        title,
-        lambda emit: renew_certificates(cluster, tuple(limit or ()), emit, everything=everything, dry_run=dry_run),
-    )
+    if not scheduled:
+        return screen.report(screen.operate(title, cluster, Renew(tuple(limit or ()), everything), yes=True))
+    operation = ScheduledRenewal()
+    with nullcontext() if dry_run else operation.recording_result(cluster):
+        outcome = screen.operate(title, cluster, operation, yes=True)
+    return screen.report(outcome)
 
 
 def schedule(

@@ -10,6 +10,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 
 from kbootstrap.components.daemons import DAEMONS, credentials, issuer
+from kbootstrap.errors import Advice
 from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR, CertificateFile
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
@@ -52,7 +53,7 @@ class CheckedCertificate:
         if self.other_advice:
             return self.other_advice
         is_lost = self.days_left is None and self.path in (*_CAS, *_ISSUERS)
-        return "`kbootstrap up` restores it" if is_lost else renewal_advice(self.path)
+        return Advice("{} restores it", "up") if is_lost else renewal_advice(self.path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,11 +129,11 @@ def renew_before(cluster: Cluster, path: PurePosixPath) -> timedelta:
 def renewal_advice(path: PurePosixPath) -> str:
     """The advice for a certificate that is expiring or has the wrong issuer."""
     if path in _ROTATIONS:
-        return f"`kbootstrap rotate {_ROTATIONS[path]}` replaces it; `up` installs a renewed CA of your own"
+        return Advice("{} replaces it; `up` installs a renewed CA of your own", f"rotate {_ROTATIONS[path]}")
     if path.is_relative_to(APPLICATIONS_DIR):
-        return "renew the certificate in the inventory, then run `kbootstrap up`"
+        return Advice("renew the certificate in the inventory, then run {}", "up")
     if path in _ISSUERS:
-        return "`kbootstrap certs renew` reissues it"
+        return Advice("{} reissues it", "certs renew")
     return "it is not managed by kbootstrap: whoever installed it must renew it"
 
 

@@ -5,30 +5,34 @@ and neither applies an edit of the inventory nor reverts a change on a host.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
-
-from tenacity import Retrying, retry_if_exception_type, stop_after_delay, wait_fixed
 
 from kbootstrap.checks.catalogue import CheckContext
 from kbootstrap.checks.check import Check
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import issuer
-from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import HostSteps, Plan, Task, make_plan, needed_facts
 from kbootstrap.engine.playbook import Playbook
-from kbootstrap.engine.runner import Runner
-from kbootstrap.errors import KbootstrapError, Locked, PreflightFailed, Problem, Unhealthy, Unreachable
-from kbootstrap.events import Note, Sink
+from kbootstrap.errors import (
+    Advice,
+    CheckFailed,
+    KbootstrapError,
+    Locked,
+    PreflightFailed,
+    Problem,
+    Unhealthy,
+    Unreachable,
+)
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.baseline import drop_from_baseline
 from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, newest_record
 from kbootstrap.facts.installed.pki import gather_pki, pki_facts
 from kbootstrap.facts.installed.renewal import LAST_RENEWAL, LONGEST_INTERVAL, RecordedCredentials, Renewal
-from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.ca import Pki
@@ -39,43 +43,65 @@ from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.certificates.check import validate_certificates
-from kbootstrap.workflows.converge.apply import Run, applicable_checks, journaled_run
-from kbootstrap.workflows.converge.dry_run import Preview, start_run
+from kbootstrap.workflows.certificates.kubeconfig import control_planes
+from kbootstrap.workflows.certificates.unlisted import membership_facts, unlisted_hosts
+from kbootstrap.workflows.converge.apply import applicable_checks, script_stage
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.converge.unknown_hosts import api_nodes
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.gather import GatheredFacts, gather_facts, gather_facts_over, query_hosts
 from kbootstrap.workflows.hosts.leaders import leaders_last
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.proposal import Proposal, Stage
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.rollouts import batch_groups, with_batch_settings
 
 COMMAND = "certs renew --scheduled"
 LOCK_WAIT = timedelta(hours=1)
-LOCK_PAUSE_SECONDS = 15
 
 _SKIPPED_GATES = ("etcd-in-sync", "node-ready")
 """The first fails while a member is away, and etcd is not restarted. The second expects the inventory's version."""
 _NODE_GROUPS = frozenset({"system:nodes"})
-_RECORD, _FILES, _LAST_RUN = RecordedCredentials(), CertificateFiles(), LastLines(HOST_JOURNAL, 1)
+_RECORD, _FILES = RecordedCredentials(), CertificateFiles()
 
 
-def renew_scheduled(cluster: Cluster, emit: Sink, *, dry_run: bool = False) -> Plan | Preview:
-    """Renew the certificates that are nearly due on all reachable hosts, and record the result for `status`.
+@dataclass(slots=True)
+class ScheduledRenewal:
+    """Renews the certificates that are nearly due on all reachable hosts."""
 
-    Afterwards, raises Unreachable if a host is away, and Unhealthy if a certificate expires that it could not renew.
-    """
-    if dry_run:
-        return Preview(_renew(cluster, emit, dry_run=True))
-    try:
-        plan = _renew(cluster, emit, dry_run=False)
-        _require_renewed(cluster)
-    except KbootstrapError as error:
-        reasons = [problem.message for problem in getattr(error, "problems", ())]
-        record_renewal(cluster, ": ".join((str(error), *reasons[:1])))
-        raise
-    record_renewal(cluster)
-    return plan
+    is_admitted: bool = False
+    request = Request(Kind.RENEW_SCHEDULED)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(optional=[host.name for host in cluster.hosts], if_lost=None, lock_wait=LOCK_WAIT)
+
+    def propose(self, run: Run) -> Proposal:
+        self.is_admitted = True
+        control_planes(run)  # they have the CAs
+        seen = gather_facts_over(run.cluster, run.connections, _first_facts).seen
+        run.connections = {name: run.connections[name] for name in seen}
+        plan = _plan(run.cluster, run.connections, seen)
+        if run.dry_run and not plan.changes:
+            _require_renewed(run.cluster)
+        return Proposal([_stage(run, plan)])
+
+    @contextmanager
+    def recording_result(self, cluster: Cluster) -> Iterator[None]:
+        """Check the certificates after the run, which is the block, and record the result for `status`.
+
+        Raises Unreachable if a host is, and Unhealthy if a certificate expires that the run could not renew.
+        """
+        try:
+            yield
+            _require_renewed(cluster)
+        except KbootstrapError as error:
+            if self.is_admitted or isinstance(error, Locked):  # else the hosts may be another cluster's
+                reasons = [problem.text for problem in getattr(error, "problems", ())]
+                record_renewal(cluster, ": ".join((str(error), *reasons[:1])))
+            raise
+        record_renewal(cluster)
 
 
 def record_renewal(cluster: Cluster, error: str = "", who: str | None = None) -> None:
@@ -99,18 +125,18 @@ def require_records(cluster: Cluster) -> None:
 def _missing_records(found: GatheredFacts) -> Iterator[Problem]:
     for name, facts in found.seen.items():
         if facts[_FILES] and facts[_RECORD] is None:
-            yield Problem(f"{name} has no record of its certificates", hint="`kbootstrap up` writes it")
+            yield Problem(f"{name} has no record of its certificates", hint=Advice("{} writes it", "up"))
 
 
 def _require_renewed(cluster: Cluster) -> None:
-    found = gather_facts(cluster, lambda _host: (_RECORD, _FILES, MAINTENANCE))
+    found = gather_facts(cluster, lambda host: (_RECORD, _FILES, MAINTENANCE, *membership_facts(host)))
     files = {name: facts[_FILES] for name, facts in found.seen.items()}
     problems = [
         Problem(f"{one.host}: {one.path}: {'; '.join(one.faults)}", hint=one.advice)
         for one in validate_certificates(cluster, files, datetime.now(UTC))
         if one.faults and one.days_left is not None  # a missing file may belong to an edit of the inventory
     ]
-    if problems := [*problems, *_missing_records(found)]:
+    if problems := [*problems, *_missing_records(found), *unlisted_hosts(cluster, found.seen)]:
         raise Unhealthy("some certificates need attention", problems)
     if away := {name: failure for name, failure in found.unread.items() if name not in _drained(found.seen)}:
         raise Unreachable(
@@ -118,32 +144,9 @@ def _require_renewed(cluster: Cluster) -> None:
             output="\n".join(f"{name}: {failure.reason}" for name, failure in away.items()),
             hint="the next run renews them once the host is back, even if they have expired",
         )
-
-
-def _renew(cluster: Cluster, emit: Sink, *, dry_run: bool) -> Plan:
-    with connect_reachable(cluster) as (connections, failures), ExitStack() as stack:
-        if not any(host.name in connections for host in cluster.control_planes):
-            require_all(failures)
-        for attempt in Retrying(
-            retry=retry_if_exception_type(Locked),
-            stop=stop_after_delay(0 if dry_run else LOCK_WAIT),
-            wait=wait_fixed(LOCK_PAUSE_SECONDS),
-            before_sleep=lambda state: emit(Note(f"waiting: {state.outcome and state.outcome.exception()}")),
-            reraise=True,
-        ):
-            with attempt:
-                run = stack.enter_context(start_run(cluster, connections, new_owner(COMMAND), emit, dry_run=dry_run))
-        seen = gather_facts_over(cluster, connections, _first_facts).seen
-        drained = _drained(seen)
-        for name in drained:
-            run.emit(Note("is in maintenance and is skipped", name, "warning"))
-        reachable = {name: connections[name] for name in seen if name not in drained}
-        plan = _plan(cluster, reachable, seen)
-        last = (entry for facts in seen.values() for entry in parse_entries(facts[_LAST_RUN]))
-        # A run without changes marks the last run as recovered, which must not hide the failure of another command.
-        if not dry_run and (plan.changes or all(entry.command == COMMAND for entry in last)):
-            _apply(cluster, reachable, plan, run)
-        return plan
+    if not api_nodes(cluster, found.seen):
+        message = "the certificates of the inventory's hosts are valid, but the API does not list the cluster's nodes"
+        raise CheckFailed(message, hint=Advice("{} shows why", "status"))
 
 
 def _drained(seen: Mapping[str, Facts]) -> list[str]:
@@ -151,14 +154,14 @@ def _drained(seen: Mapping[str, Facts]) -> list[str]:
 
 
 def _first_facts(host: Host) -> Sequence[Fact[Any]]:
-    return (Identity(), _RECORD, _LAST_RUN, MAINTENANCE, *pki_facts(host))
+    return (Identity(), _RECORD, *pki_facts(host))
 
 
 def _plan(cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]) -> Plan:
     now = datetime.now(UTC)
     pki = gather_pki(cluster, seen, now)
     if pki is None:
-        raise PreflightFailed("the hosts have no cluster", hint="`kbootstrap certs schedule --off` ends the schedule")
+        raise PreflightFailed("the hosts have no cluster", hint=Advice("{} ends the schedule", "certs schedule --off"))
     # Certificates from a clock that is far ahead would not be valid yet, and those from one far behind not for long.
     offset = max(seen[host.name][Identity()].clock for host in cluster.control_planes if host.name in seen)
     if abs(offset := now.timestamp() - offset) > CLOCK_SKEW.total_seconds():
@@ -195,7 +198,9 @@ def renewal_steps(cluster: Cluster, host: Host, facts: Facts, pki: Pki, now: dat
     }
 
 
-def _apply(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan, run: Run) -> None:
+def _stage(run: Run, plan: Plan) -> Stage:
+    cluster, connections = run.cluster, run.connections
+
     def checks(task: Task) -> Sequence[Check]:
         """Check only what was restarted, so that a daemon that was already down blocks no renewal."""
         phase, host = plan.phase(task.phase), cluster.host(task.host)
@@ -211,7 +216,8 @@ def _apply(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan, 
             with suppress(KbootstrapError):
                 host.run_script(drop_from_baseline(written))
 
-    with journaled_run(connections, plan, run):
+    def apply(confirmed: Plan) -> None:
         on_all(connections, drop_renewed)
-        scale = cluster.settings.timeouts.scale
-        Runner(plan, connections, lambda _host, _digests: "", checks, run.emit, guards, scale, run.stop).run()
+        script_stage(run, confirmed, checks, guards).apply(confirmed)
+
+    return Stage(plan, apply)
