@@ -18,7 +18,6 @@ from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change, fingerprint, quote
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
-from kbootstrap.workflows.converge import apply
 from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
 from kbootstrap.workflows.converge.apply import script_stage
 from kbootstrap.workflows.converge.away import maintenance_error
@@ -95,14 +94,6 @@ def maintenance_stage(run: Run, wanted: Maintenance) -> Stage:
         return [out_of_balancers(ctx)] if stops_apiserver else []
 
     return script_stage(run, plan, checks, guards)
-
-
-def run_maintenance(
-    cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, run: apply.Run
-) -> None:
-    """Plan and apply the maintenance on hosts that are already locked."""
-    stage = maintenance_stage(Run(cluster, connections, wanted.request, run.owner, run.emit), wanted)
-    stage.apply(stage.plan)
 
 
 def _checked_plan(cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, emit: Sink) -> Plan:

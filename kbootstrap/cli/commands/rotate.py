@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Iterable
-from contextlib import ExitStack
 from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated
 
@@ -11,10 +10,12 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.staged_screen import StagedScreen
+from kbootstrap.cli.commands.screen import Screen
+from kbootstrap.cli.terminal.output import Output
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.rotation.rotate import PreparedRotation, RotationResult
+    from kbootstrap.model.cluster import Cluster
+    from kbootstrap.workflows.rotation.rotate import Rotate
 
 
 class Keys(StrEnum):
@@ -41,7 +42,7 @@ def rotate(
         bool, typer.Option("--pause", help="Stop before the old keys are dropped, and list what depends on them.")
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Go on although pods or token Secrets still depend on an old key.")
+        bool, typer.Option("--force", help="Go on although pods, Secrets or unlisted nodes depend on an old key.")
     ] = False,
     backup: Annotated[bool, typer.Option("--backup/--no-backup", help="Back up before and afterwards.")] = True,
     dry_run: options.DryRun = False,
@@ -52,62 +53,61 @@ def rotate(
     """Replace CAs and keys while the cluster serves.
 
     All hosts first trust the old and the new keys, then switch, and then drop the old ones. After a pause or a
-    failure, run it again to resume.
+    failure, `resume` continues.
     """
-    from kbootstrap.workflows.rotation import rotate as workflow  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.rotation.rotate import Rotate  # noqa: PLC0415 - heavy; not for --help
 
     cluster = options.load(inventory)
-    wanted = workflow.RotationOptions(keys.value, pause, force, backup)
-    screen = StagedScreen(dry_run=dry_run, verbose=verbose, json_=json_)
-    screen.title = f"rotate {keys} of {cluster.name}"
-    results: list[RotationResult] = []
-    with ExitStack() as stack:
-        with screen.stage():
-            ready = stack.enter_context(workflow.prepare_rotation(cluster, wanted, screen.emit, dry_run=dry_run))
-        _show_plan(ready, screen)
-        if dry_run:
-            return screen.show_preview(None, {})
-        seconds = screen.confirm_and_run(cluster.name, lambda: results.append(workflow.rotate(ready)), ask=not yes)
-    _show_result(results[0], keys, seconds, screen)
+    rotation, screen = Rotate(keys.value, pause, force, backup), Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    title = f"rotate {keys} of {cluster.name}"
+    screen.operate(title, cluster, rotation, yes=yes, show=lambda *_: _show_plan(cluster, rotation, screen))
+    if dry_run:
+        return screen.show_preview(None, {})
+    _show_result(rotation, screen)
     return 0
 
 
-def _show_plan(ready: "PreparedRotation", screen: StagedScreen) -> None:
-    planned, record = ready.planned, ready.planned.record
+def _show_plan(cluster: "Cluster", rotation: "Rotate", screen: Screen) -> None:
+    planned, record = rotation.planned, rotation.record
+    if planned is None:
+        screen.print("The keys are replaced already.")
+        return
     if planned.resumed:
         screen.print(f"Resumes the rotation of {record.started:%Y-%m-%d %H:%M} UTC at its stage `{record.stage}`.")
     _show_list("Replaces:", planned.replaced, screen)
     screen.print("In each of the stages `trust`, `switch` and `drop`, their daemons restart one host at a time.")
-    if len(ready.hosts.cluster.control_planes) == 1:
+    if len(cluster.control_planes) == 1:
         screen.print("With one control-plane host, the API is unavailable during each restart.")
     _show_list("Also applies these pending changes:", planned.pending, screen)
-    if not ready.options.force:
+    if not rotation.force:
         _show_list("Stops after `trust` until these pods have restarted:", planned.stranded, screen)
     _show_list("Loses access when the old keys are dropped:", planned.clients, screen)
 
 
-def _show_result(result: "RotationResult", keys: Keys, seconds: float, screen: StagedScreen) -> None:
+def _show_result(rotation: "Rotate", screen: Screen) -> None:
+    keys, stage, seconds = rotation.name, rotation.record.stage, screen.seconds
     if screen.json_:
-        outcome = {"stage": result.stage, "clients": result.clients, "backup": result.backup}
+        outcome = {"stage": stage, "clients": rotation.clients, "backup": rotation.final_backup}
         typer.echo(json.dumps({"event": "Finished", "seconds": round(seconds, 2), **outcome}))
         return
-    if result.stage == "done":
+    Output(aside=True).print(screen.timings.table())
+    if stage == "done":
         screen.print(f"The old keys are no longer accepted ({seconds:.0f} s).")
-        _show_list("Has lost access:", result.clients, screen)
+        _show_list("Has lost access:", rotation.clients, screen)
     else:
         screen.print(f"Paused: the new keys are in use, and the old ones are still accepted ({seconds:.0f} s).")
-        _show_list("Still depends on the old keys:", result.clients, screen)
-    if result.backup:
-        screen.print(f"The state after the rotation is in {escape(result.backup)}.")
-    if result.stage == "done":
+        _show_list("Still depends on the old keys:", rotation.clients, screen)
+    if rotation.final_backup:
+        screen.print(f"The state after the rotation is in {escape(rotation.final_backup)}.")
+    if stage == "done":
         screen.print("If you keep the file from `kbootstrap backup export-keys`, export it again.")
     if keys in (Keys.CA, Keys.ALL):
         screen.print("Issue new kubeconfigs with `kbootstrap kubeconfig`.")
-    if result.stage != "done":
-        screen.print(f"Then `kbootstrap rotate {keys}` drops the old keys.")
+    if stage != "done":
+        screen.print("Then `kbootstrap resume` drops the old keys.")
 
 
-def _show_list(heading: str, lines: Iterable[str], screen: StagedScreen) -> None:
+def _show_list(heading: str, lines: Iterable[str], screen: Screen) -> None:
     for number, line in enumerate(lines):
         if number == 0:
             screen.print(f"[bold]{heading}[/]")

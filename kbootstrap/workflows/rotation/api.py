@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.errors import CommandFailed
+from kbootstrap.errors import Advice, CommandFailed
 from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.kubernetes.api import TRIES, with_credentials
 from kbootstrap.model.cluster import Cluster
@@ -13,7 +13,7 @@ from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 
-RESUME_HINT = "`kbootstrap status` shows the cluster's health; the same command resumes the rotation"
+RESUME_HINT = Advice("{} continues the rotation; {} shows the cluster's health", "resume", "status")
 
 SCRIPT_SECONDS = 600
 """Timeout for listing all objects of a kind, or for a batch of requests."""

@@ -73,6 +73,12 @@ def stranded_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
     ]
 
 
+def restart_dns(hosts: Hosts) -> None:
+    """Replace the pods of CoreDNS one at a time, so that they read the cluster's CA again."""
+    restart = kubectl("--namespace=kube-system rollout restart deployment/coredns")
+    hosts.output(hosts.control_plane, restart, "CoreDNS cannot be restarted")
+
+
 def _kubeconfigs(hosts: Hosts, record: RotationRecord) -> Iterator[str]:
     if Key.CA in record.pairs:
         old = replaced_ids(record.pairs[Key.CA])

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kbootstrap.engine.playbook import Playbook
-from kbootstrap.errors import KbootstrapError, PreflightFailed
+from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki, pki_facts
@@ -37,11 +37,6 @@ class PlannedRotation:
     stranded: tuple[str, ...]
     """The pods that must restart before the switch."""
 
-    @property
-    def changes(self) -> int:
-        """The number of keys that are replaced."""
-        return len(keys_named(self.record.name))
-
 
 def rotation_playbook() -> Playbook:
     """The phases of `up` that bring the hosts to a stage of a rotation."""
@@ -56,19 +51,15 @@ def read_pki(hosts: Hosts) -> Pki:
     seen = on_all(hosts.connections, lambda name, host: read_facts(host, pki_facts(hosts.cluster.host(name))))
     pki = gather_pki(hosts.cluster, seen, datetime.now(UTC))
     if pki is None:
-        raise PreflightFailed("the control-plane hosts have no keys: there is no cluster yet", hint="kbootstrap up")
+        raise PreflightFailed(
+            "the control-plane hosts have no keys: there is no cluster yet", hint=Advice("{} creates it", "up")
+        )
     return pki
 
 
-def plan_rotation(hosts: Hosts, name: str, emit: Sink) -> PlannedRotation:
+def plan_rotation(hosts: Hosts, pki: Pki, name: str, emit: Sink) -> PlannedRotation:
     """Plan the rotation `name`, or the rest of it. Changes nothing. Raises PreflightFailed and InvalidInput."""
-    cluster, pki, now = hosts.cluster, read_pki(hosts), datetime.now(UTC)
-    record = pki.rotation
-    if record.in_progress and record.name != name:
-        raise PreflightFailed(
-            f"`rotate {record.name}` has not finished; nothing was changed",
-            hint=f"`kbootstrap rotate {record.name}` finishes it",
-        )
+    cluster, record, now = hosts.cluster, pki.rotation, datetime.now(UTC)
     if not record.in_progress:
         days = cluster.settings.certificates.authority_days
         record = begin_rotation(pki, name, replacement_cas(pki, cluster, keys_named(name)), cluster.name, now, days)

@@ -69,8 +69,7 @@ def reencrypt(hosts: Hosts, config: Encryption, key: Provider) -> int:
         raise CheckFailed(
             f"the old encryption key is kept, because {len(remaining)} of etcd's values could not be rewritten",
             output="\n".join(remaining),
-            hint="`kubectl patch RESOURCE NAME --type=merge --patch={}` shows why, such as an admission webhook;"
-            " the same command then resumes the rotation",
+            hint="`kubectl patch RESOURCE NAME --type=merge --patch={}` shows why, such as an admission webhook",
         )
     return len(rewritten)
 
