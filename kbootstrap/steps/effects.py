@@ -15,4 +15,12 @@ class Wipes:
     """Removes the cluster from the host, with its records."""
 
 
-Effect = Restarts | Wipes
+@dataclass(frozen=True, slots=True)
+class RemovesMember:
+    """Removes the etcd member of `host`. The quorum loses nothing with one that is not healthy."""
+
+    host: str
+    healthy: bool
+
+
+Effect = Restarts | Wipes | RemovesMember

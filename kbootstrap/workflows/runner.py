@@ -47,7 +47,7 @@ from kbootstrap.workflows.guards.drain_checks import (
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.gather import FactsOfHost, gather_facts_over
 from kbootstrap.workflows.hosts.maintenance import readable_record
-from kbootstrap.workflows.operation.admission import admit
+from kbootstrap.workflows.operation.admission import admit, way_on
 from kbootstrap.workflows.operation.identity import identify, identity_facts
 from kbootstrap.workflows.operation.inventory_history import history_facts, require_current_inventory
 from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
@@ -103,6 +103,7 @@ def run_operation(cluster: Cluster, operation: Operation, operator: Operator) ->
             _skip_drained(run, needs)  # again: a drain may have ended while this run waited for the lock
             _admit(run, operator)
             require_current_inventory(run)
+            _skip_leaving(run, needs, wanted)
             _select_targets(run, needs, wanted)
             proposal = operation.propose(run)
             drains = _check(run, proposal)
@@ -173,6 +174,20 @@ def _admit(run: Run, operator: Operator) -> None:
     run.memory = {key: value for one in run.taken_over for key, value in one.memory.items()}
 
 
+def _skip_leaving(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
+    """Count the hosts of an unfinished `node remove` as away, so that no other command installs them again."""
+    removals = [one for one in run.unfinished if one.kind == Kind.NODE_REMOVE and one not in run.taken_over]
+    names = {host.name for host in run.cluster.hosts} - {*needs.including}
+    leaving = {name: one for one in removals for name in one.hosts if name in names}
+    run.cluster = replace(run.cluster, away=run.cluster.away | {*leaving})
+    run.connections = {name: one for name, one in run.connections.items() if name not in leaving}
+    for name in sorted(leaving.keys() & wanted):
+        reason, hint = leaving[name].description, way_on(run.unfinished)
+        if run.cluster.away >= {*wanted}:
+            raise PreflightFailed(f"{reason}; nothing was changed", hint=hint, code="operation-unfinished")
+        run.emit(Note(f"is skipped, because {reason}; {hint}", name, "warning"))
+
+
 def _select_targets(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
     """Raise unless all required hosts are connected, and take the others out of the run's limit."""
     cluster, targets = run.cluster, {*wanted}
@@ -182,7 +197,7 @@ def _select_targets(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
     required = {name: error for name, error in missing.items() if name not in needs.optional or not run.connections}
     with _advising_on_loss(run, needs, required):
         require_all(required, "fix access to them; `plan`, `up` and `upgrade` can skip a host with --limit '!HOST'")
-    for name in sorted(targets & cluster.away):
+    for name in sorted(targets & cluster.away & {*run.maintenance}):
         run.emit(Note(f"is in maintenance and is skipped; {run.maintenance[name].advice}", name, "warning"))
     run.limit = (*needs.limit, *(f"!{name}" for name in (*sorted(cluster.away), *missing)))
     run.peers = {name: run.connections[name] for name in needs.peers if name in run.connections}
@@ -198,7 +213,7 @@ def _advising_on_loss(run: Run, needs: Needs, lost: Mapping[str, KbootstrapError
     except KbootstrapError as error:
         is_installed = any(facts[RECORDED_VERSION] for facts in run.records.values())
         if needs.if_lost and is_installed and not run.cluster.settings.managed_by:
-            error.hint = f"{error.hint or 'fix access'}; if lost permanently: " + needs.if_lost([*lost])
+            error.hint = f"{error.hint or 'fix access'}; if lost permanently: " + needs.if_lost(run.cluster, [*lost])
         raise
 
 

@@ -7,13 +7,13 @@ from dataclasses import dataclass, replace
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import Maintenance, newest_record
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
-from kbootstrap.steps.effects import Restarts
+from kbootstrap.steps.effects import RemovesMember, Restarts
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.maintenance import read_record
@@ -72,9 +72,18 @@ def maintenance_error(entries: Sequence[Maintenance]) -> PreflightFailed:
 
 
 def require_quorum_without_away(cluster: Cluster, plan: Plan) -> None:
-    """Raise PreflightFailed if the plan interrupts an etcd member that the quorum needs while others are away."""
+    """Raise PreflightFailed if the plan stops or removes an etcd member that the quorum needs while others are away."""
     members = [host.name for host in cluster.etcd_members]
     away = cluster.away_members
+    effects = (effect for task in plan.tasks for change in task.changes for effect in change.effects)
+    removed = {effect.host: effect.healthy for effect in effects if isinstance(effect, RemovesMember)}
+    left = {*members} - {*removed}
+    if away and any(removed.values()) and len(left - {*away}) < quorum(len(left)):
+        raise PreflightFailed(
+            f"without {', '.join(removed)}, etcd's quorum would depend on {', '.join(away)}; nothing was changed",
+            hint=Advice(f"first bring back {', '.join(away)}: {{}} shows how", "status"),
+            code="node-needed",
+        )
     interrupted = dict.fromkeys(
         task.host
         for task in plan.tasks

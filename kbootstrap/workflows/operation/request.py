@@ -6,6 +6,8 @@ from datetime import timedelta
 from enum import StrEnum
 
 from kbootstrap.errors import Advice, Command
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.hosts.lost import lost_host_advice
 
 
 class Kind(StrEnum):
@@ -73,11 +75,6 @@ class Request:
     """Whether the inventory is older than the cluster on purpose."""
 
 
-def replace_or_remove(names: Sequence[str]) -> Advice:
-    """Return the usual advice for hosts that are lost permanently."""
-    return Advice("{}, or {}", ("node", "replace", *names), ("node", "remove", *names, "--gone"))
-
-
 @dataclass(frozen=True, slots=True)
 class Needs:
     """The hosts that an operation needs. Those with another role than worker are always connected, if reachable."""
@@ -90,7 +87,7 @@ class Needs:
     """The hosts that are not skipped if they are in maintenance."""
     peers: Collection[str] = ()
     """More hosts to connect and lock, if reachable, for `Run.peers`."""
-    if_lost: Callable[[Sequence[str]], Advice] | None = replace_or_remove
+    if_lost: Callable[[Cluster, Sequence[str]], Advice] | None = lost_host_advice
     """The advice for required hosts that are lost permanently."""
     lock: bool = True
     """False for what is safe beside any other operation, and must not wait for one."""

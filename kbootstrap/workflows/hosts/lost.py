@@ -1,0 +1,31 @@
+"""The advice for hosts that are lost permanently. Pure logic without side effects."""
+
+from collections.abc import Collection, Sequence
+
+from kbootstrap.errors import Advice
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.policy.membership import quorum
+
+
+def is_removable(cluster: Cluster, names: Collection[str]) -> bool:
+    """Whether an odd number of etcd members, a control plane and any tier of load balancers remain without `names`."""
+    members, control_planes, balancers = (
+        sum(host.name not in names for host in hosts)
+        for hosts in (cluster.etcd_members, cluster.control_planes, cluster.load_balancers)
+    )
+    return bool(members % 2 and control_planes and (balancers or not cluster.load_balancers))
+
+
+def lost_host_advice(cluster: Cluster, names: Sequence[str]) -> Advice:
+    """Return the commands that this cluster admits after the loss of these hosts."""
+    members = sum(host.name not in names for host in cluster.etcd_members)
+    machines = f"provide a freshly installed machine for {', '.join(names)}, then run {{}}"
+    if not members or all(host.name in names for host in cluster.control_planes):
+        return Advice(machines, "restore")
+    if members < quorum(len(cluster.etcd_members)):
+        without = (word for name in names for word in ("--without", name))
+        return Advice("{} restores etcd's quorum", ("recover", *without))
+    advice = Advice(machines, ("node", "replace", *names))
+    if is_removable(cluster, names):
+        advice += Advice("; without one, {}", ("node", "remove", *names, "--gone"))
+    return advice
