@@ -85,7 +85,9 @@ def test_a_rotation_is_killed_in_each_stage(bed: Bed) -> None:
     with without_failed_requests(bed):
         kill(1, 3)
         bed.run("status").expect(UNHEALTHY, "`kbootstrap rotate all`")
-        bed.run("rotate", "ca", "--yes").expect(REFUSED, "`kbootstrap rotate all` finishes it")
+        bed.run("rotate", "ca", "--yes").expect(
+            REFUSED, "`rotate all` has not finished", "`kbootstrap resume` continues it"
+        )
         kill(2, 4)
         bed.run("up", timeout=SECONDS).expect(0, "has not finished")
         paused = bed.run("rotate", "all", "--pause", "--yes", timeout=SECONDS)
