@@ -11,15 +11,14 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.cli.terminal.timing import timed_progress
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
 
 
 def register(app: typer.Typer) -> None:
     group = typer.Typer(name="registry", help="Maintain the built-in image registry.", no_args_is_help=True)
-    add_command(group, clean, exits=(CHANGES_PENDING, 4, 6, 7))
-    add_command(group, restore, exits=(4, 6))
+    add_command(group, clean, exits=(CHANGES_PENDING, 4, 5, 6, 7))
+    add_command(group, restore, exits=(4, 5, 6))
     app.add_typer(group)
 
 
@@ -36,23 +35,22 @@ def clean(
 
     While this runs, images can be pulled but not pushed.
     """
-    from kbootstrap.workflows.registry.clean import clean_registry, preview_clean  # noqa: PLC0415
+    from kbootstrap.workflows.registry.clean import Clean  # noqa: PLC0415
 
     cluster = _with_registry(options.load(inventory))
-    now, age = datetime.now(UTC), None if untagged is None else timedelta(days=untagged)
+    cleaning = Clean(None if untagged is None else datetime.now(UTC) - timedelta(days=untagged))
+    screen = Screen(dry_run=dry_run, verbose=False, json_=json_ and dry_run)
+    screen.console = Output(stderr=json_)  # the result is one JSON value, without events
+    screen.operate(f"registry clean {cluster.name}", cluster, cleaning)
     if dry_run:
-        screen = Screen(dry_run=True, verbose=False, json_=json_)
-        for image in preview_clean(cluster, now, age):
+        for image in cleaning.images:
             screen.print(f"Delete the untagged image {escape(image)}.")
         screen.print("Delete the layers that no image references.")
         return screen.show_preview(None, {})
-    console = Output(stderr=json_)
-    with timed_progress(console, f"registry clean {cluster.name}") as (emit, _):
-        freed = clean_registry(cluster, emit, now, age)
     if json_:
-        typer.echo(json.dumps({"freed_bytes": freed}))
+        typer.echo(json.dumps({"freed_bytes": cleaning.freed}))
     else:
-        console.print(f"Freed {freed / 1e6:,.1f} MB on each control-plane host.")
+        screen.print(f"Freed {cleaning.freed / 1e6:,.1f} MB on each control-plane host.")
     return 0
 
 
@@ -64,13 +62,12 @@ def restore(
 
     Newer images in the registry are kept.
     """
-    from kbootstrap.workflows.registry.restore import restore_images  # noqa: PLC0415
+    from kbootstrap.workflows.registry.restore import RestoreImages  # noqa: PLC0415
 
     cluster = _with_registry(options.load(inventory))
-    console = Output()
-    with timed_progress(console, f"registry restore {cluster.name}") as (emit, _):
-        restore_images(cluster, target, emit)
-    console.print("Images restored; they are now replicating to the other control-plane hosts.")
+    screen = Screen(dry_run=False, verbose=False, json_=False)
+    screen.operate(f"registry restore {cluster.name}", cluster, RestoreImages(target))
+    screen.print("Images restored; they are now replicating to the other control-plane hosts.")
 
 
 def _with_registry(cluster: Cluster) -> Cluster:

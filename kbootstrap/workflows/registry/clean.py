@@ -7,24 +7,24 @@ it runs. Its deletions on one host are replicated to the others.
 import time
 from collections.abc import Mapping
 from contextlib import ExitStack
-from datetime import datetime, timedelta
+from dataclasses import dataclass, field
+from datetime import datetime
 
 from tenacity import RetryError, Retrying, retry_if_not_result, stop_after_delay, wait_fixed
 
 from kbootstrap.components.binaries import REGISTRY
 from kbootstrap.components.host.system import REGISTRY_STORAGE
 from kbootstrap.components.registry import registry, replication
-from kbootstrap.engine.lock import hold_lock, new_owner
 from kbootstrap.errors import CheckFailed
-from kbootstrap.events import Sink
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.dry_run import require_unlocked
-from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable, require_all
+from kbootstrap.workflows.converge.away import maintenance_error
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.registry.manifests import LISTING, parse_listing, untagged_images
 
 COLLECT_SECONDS = 3600.0
@@ -42,34 +42,44 @@ _BLOCK_PUSHES = (
 """Blocks pushes. Exits if this machine or the connection is lost, which allows pushes again."""
 
 
-def clean_registry(cluster: Cluster, emit: Sink, now: datetime, untagged: timedelta | None = None) -> int:
-    """Delete unreferenced layers, and untagged images older than `untagged` if set. Return the bytes freed per host.
+@dataclass(slots=True)
+class Clean:
+    """Deletes unreferenced layers, and the untagged images from before `untagged` if that is set."""
 
-    Raises Unreachable, HostsFailed, Locked, CheckFailed and CommandFailed.
-    """
-    with connect_reachable(cluster, cluster.control_planes) as (connections, failures), ExitStack() as stack:
-        require_all(failures)
-        stack.enter_context(hold_lock(connections, new_owner("registry clean")))
-        first = next(iter(connections.values()))
-        stack.enter_context(reported_phase(emit, "clean", first.name))
-        for connection in connections.values():
-            stack.enter_context(connection.hold(_BLOCK_PUSHES))
-        _require_in_sync(connections)
-        before = _size(first)
-        if untagged is not None:
-            _delete_untagged(first, now - untagged)
-        command = f"runuser -u {replication.USER} -- {_REGISTRY} garbage-collect {registry.CONFIG} >/dev/null"
-        first.run(command, timeout=COLLECT_SECONDS).require()
-        _require_in_sync(connections)
-        return before - _size(first)
+    untagged: datetime | None = None
+    images: list[str] = field(init=False, default_factory=list)
+    """The untagged images that a dry run has found. A real run lists them once pushes are blocked."""
+    freed: int = field(init=False, default=0)
+    """The bytes freed on each host."""
 
+    @property
+    def request(self) -> Request:
+        return Request(Kind.REGISTRY, "registry clean")
 
-def preview_clean(cluster: Cluster, now: datetime, untagged: timedelta | None) -> list[str]:
-    """Return the untagged images that `clean_registry` would delete. Raises Unreachable, HostsFailed, Locked."""
-    with connect_hosts(cluster, cluster.control_planes) as connections:
-        require_unlocked(connections)
-        images = [] if untagged is None else _list_untagged(next(iter(connections.values())), now - untagged)
-    return [f"{repository}@{digest}" for repository, digest in images]
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(("control-plane",))
+
+    def propose(self, run: Run) -> Proposal:
+        if drained := [entry for name, entry in run.maintenance.items() if run.cluster.host(name).is_control_plane]:
+            raise maintenance_error(drained)
+        first = next(iter(run.targets.values()))
+        if run.dry_run and self.untagged:
+            self.images = [f"{repository}@{digest}" for repository, digest in _list_untagged(first, self.untagged)]
+        title = "delete the layers that no image references"
+        return Proposal([action(run, "clean", title, lambda: self._clean(first, run.targets), host=first.name)])
+
+    def _clean(self, first: Connection, connections: Mapping[str, Connection]) -> None:
+        with ExitStack() as stack:
+            for connection in connections.values():
+                stack.enter_context(connection.hold(_BLOCK_PUSHES))
+            _require_in_sync(connections)
+            before = _size(first)
+            if self.untagged is not None:
+                _delete_untagged(first, self.untagged)
+            command = f"runuser -u {replication.USER} -- {_REGISTRY} garbage-collect {registry.CONFIG} >/dev/null"
+            first.run(command, timeout=COLLECT_SECONDS).require()
+            _require_in_sync(connections)
+            self.freed = before - _size(first)
 
 
 def _require_in_sync(connections: Mapping[str, Connection]) -> None:

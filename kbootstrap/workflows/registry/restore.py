@@ -1,22 +1,47 @@
 """`registry restore`: restore images from a backup target."""
 
+from dataclasses import dataclass
+
 from kbootstrap.components.control_plane.backup import SCRIPT
 from kbootstrap.errors import InvalidInput
-from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.hosts.access import require_all
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 
 SECONDS = 12 * 3600.0
 """Enough for half a terabyte at 12 MB/s."""
 
 
-def restore_images(cluster: Cluster, target: str, emit: Sink) -> None:
-    """Copy the registry's images from a backup target to one host, which replicates them to the others.
+@dataclass(frozen=True, slots=True)
+class RestoreImages:
+    """Copies the registry's images from a backup target to one host, which replicates them to the others."""
 
-    Raises InvalidInput, Unreachable, CommandFailed.
-    """
+    target: str
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.REGISTRY, f"registry restore {self.target}")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        names = _candidates(cluster, self.target)
+        return Needs(names, optional=names)
+
+    def propose(self, run: Run) -> Proposal:
+        hosts = [run.connections[name] for name in _candidates(run.cluster, self.target) if name in run.connections]
+        if not hosts:
+            require_all(run.unreachable)
+
+        def fetch() -> None:
+            hosts[0].run(f"{SCRIPT} fetch-images {quote(self.target)}", timeout=SECONDS).require()
+
+        return Proposal([action(run, "images", f"copy the images from {self.target}", fetch, host=hosts[0].name)])
+
+
+def _candidates(cluster: Cluster, target: str) -> tuple[str, ...]:
+    """Return the hosts that can fetch images from a target. Raises InvalidInput if there are none."""
     targets = cluster.settings.backup.targets
     if target not in targets:
         hint = f"one of {', '.join(targets)}" if targets else "the inventory has none: see `backup.targets`"
@@ -26,10 +51,9 @@ def restore_images(cluster: Cluster, target: str, emit: Sink) -> None:
             "cannot restore images: the inventory does not copy images to backup targets",
             hint="registry: {backup: true}",
         )
-    host = next((host for host in cluster.control_planes if host.is_etcd), None)
-    if host is None:
+    names = tuple(host.name for host in cluster.control_planes if host.is_etcd)
+    if not names:
         raise InvalidInput(
             "images cannot be restored: no control-plane host takes backups, as etcd runs on other hosts"
         )
-    with connect_hosts(cluster, [host]) as connections, reported_phase(emit, "images", host.name):
-        connections[host.name].run(f"{SCRIPT} fetch-images {quote(target)}", timeout=SECONDS).require()
+    return names
