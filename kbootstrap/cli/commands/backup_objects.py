@@ -19,7 +19,7 @@ from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
     from kbootstrap.workflows.objects.api import Key
-    from kbootstrap.workflows.objects.restore import PreparedObjects
+    from kbootstrap.workflows.objects.restore import ObjectRestore
 
 Namespaces = Annotated[
     list[str] | None, typer.Option("--namespace", "-n", metavar="NAME", help="Only this namespace (repeatable).")
@@ -113,36 +113,36 @@ def diff(
     return 1 if unreadable else CHANGES_PENDING if differences else 0
 
 
-def show_object_plan(ready: "PreparedObjects", screen: Screen) -> None:
+def show_object_plan(restore: "ObjectRestore", screen: Screen) -> None:
     """Print what a restore of objects will do, in order. With --json, the prompt's stream is standard error."""
     console = Output(stderr=screen.json_)
-    console.print(f"From [bold]{escape(ready.moment)}[/]:")
-    listed = [step for step in ready.steps if step.action != "skip" or step.warning]
+    console.print(f"From [bold]{escape(restore.moment)}[/]:")
+    listed = [step for step in restore.steps if step.action != "skip" or step.warning]
     table = Table("action", "object", Column("note", prose=True))
     for step in listed:
         table.row(step.action, str(step.key), (step.note, "yellow" if step.warning else ""))
     if listed:
         console.print(table)
-    skipped = (step for step in ready.steps if step.action == "skip" and not step.warning)
+    skipped = (step for step in restore.steps if step.action == "skip" and not step.warning)
     for reason, steps in grouped(skipped, lambda step: step.note).items():
         names = [str(step.key) for step in (steps if screen.verbose else steps[:NAMES_SHOWN])]
         more = f" and {len(steps) - len(names)} more" if len(steps) > len(names) else ""
         console.print(f"Skipped ({reason}): {', '.join(names)}{more}", markup=False)
-    for volume in ready.volumes:
+    for volume in restore.volumes:
         console.print(volume.describe(), style=None if volume.exists or volume.backup else "yellow", markup=False)
-    console.print(f"[bold]{pluralize(ready.changes, 'object')} to restore.[/] Nothing is deleted.")
+    console.print(f"[bold]{pluralize(restore.changes, 'object')} to restore.[/] Nothing is deleted.")
 
 
-def object_plan_value(ready: "PreparedObjects") -> dict[str, object]:
+def object_plan_value(restore: "ObjectRestore") -> dict[str, object]:
     """Return the plan of a restore of objects as a JSON value."""
     return {
-        "backup": ready.moment,
-        "changes": ready.changes,
+        "backup": restore.moment,
+        "changes": restore.changes,
         "objects": [
             {**_key_value(step.key), "action": step.action, "note": step.note, "warning": step.warning}
-            for step in ready.steps
+            for step in restore.steps
         ],
-        "volumes": [volume.describe() for volume in ready.volumes],
+        "volumes": [volume.describe() for volume in restore.volumes],
     }
 
 

@@ -1,7 +1,5 @@
 """The `recover` command: rebuild etcd from a surviving member after its quorum is lost."""
 
-import json
-from contextlib import ExitStack
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -11,13 +9,11 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.staged_screen import StagedScreen
-from kbootstrap.cli.commands.verify import run_verification
+from kbootstrap.cli.commands.restore import RestoreScreen
 from kbootstrap.cli.terminal.formatting import pluralize
-from kbootstrap.errors import CheckFailed
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.restore.recover import PreparedRecovery
+    from kbootstrap.workflows.restore.recover import Recover
 
 
 def register(app: typer.Typer) -> None:
@@ -45,57 +41,57 @@ def recover(
     Starts a new etcd cluster from the newest data on any member. Refuses while there is a quorum, or a lost host
     responds. Runs all checks and asks for confirmation first.
     """
-    from kbootstrap.engine.lock import new_owner  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.restore import recover as recovery  # noqa: PLC0415
+    from kbootstrap.workflows.restore.recover import Recover  # noqa: PLC0415 - heavy; not for --help
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
-    screen = StagedScreen(dry_run=dry_run, verbose=verbose, json_=json_)
-    screen.title = "recover"
-    order = recovery.RecoverOptions(tuple(dict.fromkeys(without or ())), survivor, dry_run)
-    with ExitStack() as stack:
-        with screen.stage():
-            ready = stack.enter_context(recovery.prepare_recovery(cluster, order, new_owner("recover"), screen.emit))
-        for line in _summary(ready, dry_run=dry_run):
+    screen = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)
+    recovery = Recover(tuple(dict.fromkeys(without or ())), survivor)
+
+    def show() -> None:
+        for line in _summary(recovery, dry_run=dry_run):
             screen.print(line)
-        if dry_run:
-            return screen.preview(ready, "restore")
-        seconds = screen.confirm_and_run(cluster.name, lambda: recovery.recover(ready), ask=not yes)
-    record, advice = ready.record, _advice(ready)
-    if json_:
-        result = {"survivor": record.survivor, "members": record.members, "without": ready.without, "advice": advice}
-        typer.echo(json.dumps({"event": "Recovered", "cluster": cluster.name, "seconds": round(seconds, 2), **result}))
-    screen.print(f"Cluster [bold]{escape(cluster.name)}[/] recovered from {record.survivor} in {seconds:.1f} s.")
-    passed = not verify or run_verification(ready.cluster, json_=json_)
+
+    outcome = screen.replace_data(cluster, recovery, show, yes=yes)
+    if dry_run:
+        return screen.report(outcome)
+    record, advice = recovery.record, _advice(recovery, len(cluster.etcd_members))
+    text = f"Cluster [bold]{escape(cluster.name)}[/] recovered from {record.survivor} in {screen.seconds:.1f} s."
+    result = {"survivor": record.survivor, "members": record.members, "without": recovery.without, "advice": advice}
+    screen.show_result("Recovered", cluster, text, **result)
+    code = screen.verify() if verify else 0
     for line in advice:
         screen.print(escape(line))
-    return 0 if passed else CheckFailed.exit_code
+    return code
 
 
-def _summary(ready: "PreparedRecovery", *, dry_run: bool) -> list[str]:
+def _summary(recovery: "Recover", *, dry_run: bool) -> list[str]:
     """Return the lines of Rich markup that say what the recovery does."""
-    record = ready.record
-    lines = [escape(survivor.describe()) for survivor in ready.survivors]
-    if not ready.survivors:
-        lines.append(f"Resuming the recovery that started at {record.began}.")
-    elif dry_run:
+    record = recovery.record
+    lines = [escape(survivor.describe()) for survivor in recovery.survivors]
+    if not recovery.survivors:
+        return [f"Resuming the recovery that started at {record.began}. etcd keeps its current data."]
+    if (earlier := recovery.earlier) and record.attempt and earlier.record.survivor:
+        lines.append(f"Resuming the recovery that started at {earlier.record.began}.")
+    elif earlier and record.attempt and earlier.with_previous_data:
+        lines.append(f"This gives up the restore of {escape(earlier.record.arguments)}, and uses the previous data.")
+    if dry_run:
         lines.append("A dry run does not check this data for damage.")
     lines.append(f"etcd starts as a new cluster on {', '.join(record.members)}, with [bold]{record.backup}[/].")
-    if ready.survivors:
-        lines.append(f"[bold red]Writes that had not reached {record.survivor} will be lost.[/]")
+    lines.append(f"[bold red]Writes that had not reached {record.survivor} will be lost.[/]")
     lines.append(f"The old data stays on the hosts, in {record.aside}.")
-    if ready.without:
+    if recovery.without:
         lines.append(
-            f"[bold red]Abandoned: {', '.join(ready.without)}.[/] They do not respond, but neither would hosts behind a"
+            f"[bold red]Abandoned: {', '.join(recovery.without)}.[/] They do not respond, but neither would hosts behind a"
             " network partition. Continue only if they are powered off: their pods are started elsewhere."
         )
     return lines
 
 
-def _advice(ready: "PreparedRecovery") -> list[str]:
+def _advice(recovery: "Recover", wanted: int) -> list[str]:
     """Return the steps that lead back to the hosts in the inventory; empty if none was abandoned."""
-    if not ready.without:
+    if not recovery.without:
         return []
-    hosts, has, wanted = ", ".join(ready.without), len(ready.record.members), len(ready.inventory.etcd_members)
+    hosts, has = ", ".join(recovery.without), len(recovery.record.members)
     return [
         f"etcd has {pluralize(has, 'member')}. To get back to {wanted}:" if has < wanted else f"To replace {hosts}:",
         f"  1. Install a fresh operating system on {hosts}, or on new machines. Do not boot the old disks on this"

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Callable
-from contextlib import ExitStack
 from datetime import timedelta
 from typing import TYPE_CHECKING, Annotated
 
@@ -11,22 +10,25 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.bundle import BundleOptions
+from kbootstrap.cli.arguments.invocation import RESUMED
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.backup_objects import Namespaces, Objects, object_plan_value, show_object_plan
 from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
 from kbootstrap.cli.commands.screen import Screen
-from kbootstrap.cli.commands.staged_screen import StagedScreen
 from kbootstrap.cli.commands.verify import run_verification
 from kbootstrap.cli.terminal.formatting import pluralize
+from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput
 from kbootstrap.events import Note
+from kbootstrap.model.cluster import Cluster
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.objects.restore import PreparedObjects
-    from kbootstrap.workflows.restore.planner import RestoreInputs
-    from kbootstrap.workflows.restore.restore import PreparedRestore
-    from kbootstrap.workflows.restore.undo import PreparedUndo
+    from kbootstrap.workflows.objects.restore import ObjectRestore
+    from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
+    from kbootstrap.workflows.operation.run import Run
+    from kbootstrap.workflows.restore.restore import Restore
+    from kbootstrap.workflows.restore.undo import Undo
 
 
 def register(app: typer.Typer) -> None:
@@ -66,14 +68,11 @@ def restore(
     Works on the original hosts or on new ones. Runs all checks and asks for confirmation first. With --namespace or
     --object, recreates only those objects, in the running cluster.
     """
-    from kbootstrap.engine.lock import new_owner  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415
-    from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
-    from kbootstrap.workflows.nodes.remaining import cluster_without  # noqa: PLC0415
-    from kbootstrap.workflows.objects.restore import ObjectRestoreOptions, prepare_objects  # noqa: PLC0415
+    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.objects.restore import ObjectRestore  # noqa: PLC0415
     from kbootstrap.workflows.objects.scope import Scope  # noqa: PLC0415
-    from kbootstrap.workflows.restore import restore as restores  # noqa: PLC0415
-    from kbootstrap.workflows.restore import undo as undos  # noqa: PLC0415
+    from kbootstrap.workflows.restore.restore import Restore  # noqa: PLC0415
+    from kbootstrap.workflows.restore.undo import Undo  # noqa: PLC0415
 
     if (namespaces or objects) and (undo or without):
         raise InvalidInput("--undo and --without apply to the whole cluster, not to --namespace or --object")
@@ -82,88 +81,114 @@ def restore(
     cluster = source.apply_to(
         options.load(inventory, prompts=not (yes or dry_run), foreign=bool(namespaces or objects))
     )
-    screen = _RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)
-    abandoned = tuple(without or ())
-    with ExitStack() as stack:
-        if namespaces or objects:
-            screen.title = "restore of objects"
-            scope, key = Scope(tuple(namespaces or ()), tuple(objects or ())), require_identity(identity)
-            with screen.stage():
-                targets = stack.enter_context(target_sources(cluster, screen.emit))
-                selection = BackupSelection(key, backup, origin, targets, keys, to)
-                request = ObjectRestoreOptions(selection, scope, overwrite, node, dry_run)
-                planned = stack.enter_context(prepare_objects(cluster, request, screen.emit))
-            return screen.finish_objects(planned, ask=not yes)
-        if undo:
-            with screen.stage():
-                owner = new_owner("restore --undo")
-                found = stack.enter_context(undos.prepare_undo(cluster, owner, screen.emit, dry_run=dry_run))
-            _show_undo(found, screen)
-            pending = screen.finish(found, "restore-undo", lambda: undos.undo(found), ask=not yes)
-        else:
-            key = require_identity(identity)
-            with screen.stage():
-                targets = stack.enter_context(target_sources(cluster, screen.emit))
-                order = restores.RestoreOptions(
-                    BackupSelection(key, backup, origin, targets, keys, to), abandoned, dry_run
-                )
-                ready = stack.enter_context(restores.prepare_restore(cluster, order, new_owner("restore"), screen.emit))
-                for warning in ready.volume_warnings if json_ else ():
-                    screen.emit(Note(warning, level="warning"))
-            _show(ready, screen)
-            pending = screen.finish(ready, "restore", lambda: restores.restore(ready), ask=not yes)
-    if dry_run or not verify:
-        return pending
-    return 0 if run_verification(cluster_without(cluster, abandoned), json_=json_) else CheckFailed.exit_code
+    screen, abandoned = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_), tuple(without or ())
 
+    def select() -> BackupSelection:
+        return BackupSelection(require_identity(identity), backup, origin, keys=keys, to=to)
 
-class _RestoreScreen(StagedScreen):
-    """The output of `restore`."""
-
-    def finish(self, ready: "RestoreInputs", playbook: str, workflow: Callable[[], None], *, ask: bool) -> int:
-        """Confirm and run a prepared restore or undo, or preview its playbook in a dry run. Return the exit code."""
-        if self.dry_run:
-            return self.preview(ready, playbook)
-        name = ready.cluster.name
-        seconds = self.confirm_and_run(name, workflow, ask=ask)
-        if self.json_:
-            typer.echo(json.dumps({"event": "Restored", "cluster": name, "seconds": round(seconds, 2)}))
-        else:
-            self.print(f"Cluster [bold]{escape(name)}[/] restored in {seconds:.1f} s.")
-        return 0
-
-    def finish_objects(self, ready: "PreparedObjects", *, ask: bool) -> int:
-        """Show the plan for single objects and, unless this is a dry run, confirm and run it. Return the exit code."""
-        from kbootstrap.workflows.objects.restore import restore_objects  # noqa: PLC0415 - heavy; not for --help
-
-        show_object_plan(ready, self)
-        if self.dry_run:
-            typer.echo(json.dumps(object_plan_value(ready)) if self.json_ else "Dry run: nothing was changed.")
-            return CHANGES_PENDING if ready.changes else 0
-        seconds = self.confirm_and_run(
-            ready.cluster.name, lambda: restore_objects(ready), ask=ask and bool(ready.changes)
+    if namespaces or objects:
+        scope = Scope(tuple(namespaces or ()), tuple(objects or ()))
+        return _restore_objects(cluster, ObjectRestore(select(), scope, overwrite, node), screen, yes=yes)
+    if undo:
+        undoing = Undo(abandoned)
+        outcome = screen.replace_data(cluster, undoing, lambda: _show_undo(undoing, screen), yes=yes)
+        result = "rolled back" if undoing.earlier else ""
+    else:
+        restoring = Restore(None if identity is None and RESUMED.get() else select(), abandoned)
+        outcome = screen.replace_data(cluster, restoring, lambda: _show(restoring, screen), yes=yes)
+        result = "" if restoring.completes else "restored"
+    if dry_run:
+        return screen.report(outcome)
+    if result:
+        screen.show_result(
+            "Restored", cluster, f"Cluster [bold]{escape(cluster.name)}[/] {result} in {screen.seconds:.1f} s."
         )
+    else:
+        screen.report(outcome)
+        screen.print("The unfinished operation has ended. This run has not replaced etcd's data.")
+    return screen.verify() if verify and (result or not undo) else 0
+
+
+class RestoreScreen(Screen):
+    """The output that `restore` and `recover` share."""
+
+    _run: "Run"
+
+    def replace_data(
+        self, cluster: Cluster, operation: "Operation", show: Callable[[], None], *, yes: bool
+    ) -> "Outcome":
+        """Run an operation that replaces etcd's data. `show` says what it does."""
+        from kbootstrap.workflows.operation.proposal import Prompt  # noqa: PLC0415 - heavy; not for --help
+        from kbootstrap.workflows.restore.stages import drained_hosts  # noqa: PLC0415
+
+        def review(run: "Run", proposal: "Proposal") -> None:
+            self._run = run
+            show()
+            if proposal.prompt == Prompt.CLUSTER_NAME and (drained := drained_hosts(run)):
+                self.warn(f"The maintenance of {', '.join(drained)} ends: all services start there, and pods return.")
+
+        return self.operate(operation.request.kind.command, cluster, operation, yes=yes, show=review)
+
+    def warn(self, text: str) -> None:
+        """Print a warning in the summary, and with --json also as an event."""
+        self.print(f"[yellow]{escape(text)}[/]")
         if self.json_:
-            restored = {"event": "Restored", "cluster": ready.cluster.name, "seconds": round(seconds, 2)}
-            typer.echo(json.dumps(restored | object_plan_value(ready)))
-        elif ready.changes:
-            self.print(f"Restored {pluralize(ready.changes, 'object')} in {seconds:.1f} s; pods may still be starting.")
-        return 0
+            with self.progress("restore") as emit:
+                emit(Note(text, level="warning"))
+
+    def show_result(self, event: str, cluster: Cluster, text: str, **details: object) -> None:
+        """Print the timings and a line of Rich markup, or with --json the final event."""
+        if self.json_:
+            typer.echo(
+                json.dumps({"event": event, "cluster": cluster.name, "seconds": round(self.seconds, 2), **details})
+            )
+        elif text:
+            Output(aside=True).print(self.timings.table())
+            self.print(text)
+
+    def verify(self) -> int:
+        """Verify the cluster, unless the run has skipped some of its hosts. Return the exit code."""
+        cluster = self._run.cluster
+        if cluster.away:
+            self.warn(f"Not verified without {', '.join(sorted(cluster.away))}: see `kbootstrap status`.")
+        return 0 if cluster.away or run_verification(cluster, json_=self.json_) else CheckFailed.exit_code
 
 
-def _show(ready: "PreparedRestore", screen: Screen) -> None:
-    manifest, lost = ready.archive.manifest, ready.loss
+def _restore_objects(cluster: Cluster, restore: "ObjectRestore", screen: RestoreScreen, *, yes: bool) -> int:
+    screen.operate("restore of objects", cluster, restore, yes=yes, show=lambda *_: show_object_plan(restore, screen))
+    if screen.dry_run:
+        typer.echo(json.dumps(object_plan_value(restore)) if screen.json_ else "Dry run: nothing was changed.")
+        return CHANGES_PENDING if restore.changes else 0
+    text = f"Restored {pluralize(restore.changes, 'object')} in {screen.seconds:.1f} s; pods may still be starting."
+    screen.show_result("Restored", cluster, text if restore.changes else "", **object_plan_value(restore))
+    return 0
+
+
+def _show(restore: "Restore", screen: RestoreScreen) -> None:
+    if restore.completes:
+        screen.print(
+            f"Resuming the restore of {escape(restore.record.arguments)} that started at {restore.record.began}."
+            " etcd already has its data, and keeps all writes since."
+        )
+        return
+    manifest, lost = restore.manifest, restore.loss
     age = timedelta(seconds=max(0, round(lost.age_seconds)))
     what = f"created {manifest.made:%Y-%m-%d %H:%M:%S} UTC ({age} ago) on {manifest.host}, revision {manifest.revision}"
-    heading = f"[bold]{escape(manifest.id)}[/] from {escape(ready.source)}: {escape(what)}"
-    if ready.moment:
-        heading = f"The cluster as of [bold]{escape(ready.moment)}[/], {age} ago, from {escape(ready.source)}"
+    heading = f"[bold]{escape(manifest.id)}[/] from {escape(restore.source)}: {escape(what)}"
+    if restore.moment:
+        heading = f"The cluster as of [bold]{escape(restore.moment)}[/], {age} ago, from {escape(restore.source)}"
     screen.print(
         f"{heading}, {manifest.db_bytes / 1e6:.1f} MB, etcd {manifest.etcd}, Kubernetes {manifest.kubernetes}."
     )
-    if ready.resumed:
-        screen.print(f"Resuming the restore of this backup that started at {ready.record.began}.")
-    elif ready.fresh:
+    if (earlier := restore.earlier) and restore.record.attempt and earlier.record.arguments == restore.record.arguments:
+        screen.print(f"Resuming the restore of this backup that started at {earlier.record.began}.")
+    elif earlier and earlier.is_unfinished:
+        screen.print(
+            f"This replaces the unfinished restore of {escape(earlier.record.arguments)} ({earlier.record.began})."
+        )
+        if earlier.is_replaced:
+            screen.print("To finish that one and keep the writes since, run `kbootstrap resume` instead.")
+    if restore.fresh:
         screen.print("The hosts have no etcd data: they will be set up with the keys from the backup.")
     elif lost.revisions is not None:
         screen.print(f"[bold red]All writes since the backup will be lost: {lost.revisions} revisions[/] of etcd.")
@@ -171,20 +196,25 @@ def _show(ready: "PreparedRestore", screen: Screen) -> None:
         screen.print(
             f"[bold red]All writes since the backup will be lost[/]; the amount is unknown: {lost.why_unknown}."
         )
-    for warning in ready.volume_warnings:
-        screen.print(f"[yellow]{escape(warning)}[/]")
-    if not ready.fresh:
-        screen.print(f"The old data stays on the hosts, in {ready.record.aside}; --undo restores it.")
-    if ready.without:
+    for warning in restore.volume_warnings:
+        screen.warn(warning)
+    if not restore.fresh:
+        screen.print(f"The old data stays on the hosts, in {restore.record.aside}; --undo restores it.")
+    if restore.without:
         screen.print(
-            f"Abandoned: {escape(', '.join(ready.without))}. Wipe them before they rejoin the network:"
+            f"Abandoned: {escape(', '.join(restore.without))}. Wipe them before they rejoin the network:"
             " their etcd still holds the old cluster."
         )
 
 
-def _show_undo(ready: "PreparedUndo", screen: Screen) -> None:
-    record = ready.record
+def _show_undo(undo: "Undo", screen: Screen) -> None:
+    if undo.earlier is None:
+        screen.print("etcd has the data from before the unfinished restore, so there is nothing to put back.")
+        return
+    record = undo.earlier.record
     screen.print(f"This rolls etcd back to before the restore of {escape(record.arguments)} ({record.began}).")
-    if ready.ended:
+    if not undo.earlier.may_have_writes:
+        screen.print("The API is not using the restored data, so no write is lost.")
+    else:
         screen.print("[bold red]All writes since the restore will be lost[/]; a copy is kept next to the data.")
         screen.print("Volumes that were created since then lose their claims, and deleted ones return empty.")

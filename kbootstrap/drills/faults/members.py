@@ -16,13 +16,13 @@ from kbootstrap.drills.model.measure import APPLICATION, EDGE, READS, WRITES, no
 from kbootstrap.drills.model.prerequisites import own_cluster, quorum_to_spare
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
-from kbootstrap.engine.lock import new_owner
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.workflows.archives.opening import BackupSelection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
-from kbootstrap.workflows.restore.recover import RecoverOptions, prepare_recovery, recover
-from kbootstrap.workflows.restore.restore import RestoreOptions, prepare_restore, restore
+from kbootstrap.workflows.restore.recover import Recover
+from kbootstrap.workflows.restore.restore import Restore
+from kbootstrap.workflows.runner import Operator, run_operation
 
 STOP_SECONDS = kube_apiserver.STOP_MARGIN_SECONDS
 UNDRAIN_SECONDS = 90
@@ -166,12 +166,9 @@ class _BackupRestore:
 
     def restore(self, ctx: DrillContext) -> None:
         """Restore the backup as an operator would."""
-        order = RestoreOptions(BackupSelection(self.identity, self.backup))
-        with (
-            _rebuilding(ctx, QUORUM_LOSS),
-            prepare_restore(ctx.cluster, order, new_owner("restore"), ctx.timeline.emit) as ready,
-        ):
-            restore(ready)
+        operator = Operator(ctx.timeline.emit, arguments=("restore", self.backup, "--identity", str(self.identity)))
+        with _rebuilding(ctx, QUORUM_LOSS):
+            run_operation(ctx.cluster, Restore(BackupSelection(self.identity, self.backup)), operator)
         ctx.timeline.note(EventKind.NOTE, f"restored {self.backup}")
 
 
@@ -201,12 +198,10 @@ QUORUM_LOSS = Drill(
 
 def _recover(ctx: DrillContext) -> None:
     """Rebuild etcd from the surviving members as an operator would."""
-    with (
-        _rebuilding(ctx, QUORUM_RECOVERY),
-        prepare_recovery(ctx.cluster, RecoverOptions(), new_owner("recover"), ctx.timeline.emit) as ready,
-    ):
-        recover(ready)
-    ctx.timeline.note(EventKind.NOTE, f"recovered from {ready.record.backup}")
+    recovery = Recover()
+    with _rebuilding(ctx, QUORUM_RECOVERY):
+        run_operation(ctx.cluster, recovery, Operator(ctx.timeline.emit))
+    ctx.timeline.note(EventKind.NOTE, f"recovered from {recovery.record.backup}")
 
 
 QUORUM_RECOVERY = Drill(

@@ -19,7 +19,6 @@ from kbootstrap.drills.model.lost_writes import loses_at_most
 from kbootstrap.drills.model.prerequisites import own_cluster
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
-from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
@@ -27,7 +26,8 @@ from kbootstrap.probes.pace import IDLE_RATE
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
 from kbootstrap.workflows.backups.targets import target_sources
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
-from kbootstrap.workflows.restore.restore import RestoreOptions, prepare_restore, restore
+from kbootstrap.workflows.restore.restore import Restore
+from kbootstrap.workflows.runner import Operator, run_operation
 
 WRITE_RATE = 50.0
 
@@ -99,17 +99,16 @@ def _restore(ctx: DrillContext, identity: Path) -> None:
             ctx.targets, lambda _name, host: host.run(IS_STOPPED).require("etcd is running: nothing is restored")
         )
 
-    postpone_undo()
-    with (
-        _select_latest(ctx, identity) as selection,
-        ctx.unlocked(),
-        prepare_restore(ctx.cluster, RestoreOptions(selection), new_owner("restore"), ctx.timeline.emit) as ready,
-    ):
+    def review(*_: object) -> None:
         postpone_undo()
-        _require_recent(ctx, ready.archive.manifest.made, fault_at)
+        _require_recent(ctx, restore.manifest.made, fault_at)
         ctx.durable_until = fault_at - MAX_LAG_SECONDS
-        restore(ready)
-        ctx.timeline.note(EventKind.NOTE, f"restored {ready.moment or ready.archive.manifest.id} from {ready.source}")
+
+    postpone_undo()
+    with _select_latest(ctx, identity) as selection, ctx.unlocked():
+        restore, command = Restore(selection), ("restore", "--identity", str(identity), "--from", str(selection.origin))
+        run_operation(ctx.cluster, restore, Operator(ctx.timeline.emit, arguments=command, review=review))
+    ctx.timeline.note(EventKind.NOTE, f"restored {restore.moment or restore.manifest.id} from {restore.source}")
 
 
 def _lose_all(ctx: DrillContext) -> Fault:

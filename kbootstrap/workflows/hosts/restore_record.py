@@ -1,5 +1,6 @@
 """The marker file for a running or finished restore on a host, with the data needed to resume or undo it."""
 
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import PurePosixPath
 
@@ -7,7 +8,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.system.paths import STATE_DIR, PathState
+from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
 
 IN_PROGRESS = STATE_DIR / "restore-under-way.json"
 """While this file exists, the host's API server does not start."""
@@ -21,7 +22,7 @@ RECORD_FACTS = (PathState(IN_PROGRESS), PathState(DONE))
 
 
 class RestoreRecord(BaseModel):
-    """The marker that a restore leaves on hosts. `run` is the ID of the run that began it, used in etcd's new token."""
+    """The marker that a restore leaves on hosts. `run` is the ID of the run that began it."""
 
     model_config = ConfigDict(frozen=True, extra="ignore")
 
@@ -38,6 +39,20 @@ class RestoreRecord(BaseModel):
     """The host whose etcd data `recover` uses; empty if a backup is restored."""
     members: tuple[str, ...] = ()
     """The etcd hosts on which `recover` starts the new cluster."""
+    attempt: str = ""
+    """The ID of a later run that has started it over, and kept `aside`."""
+    undoing: bool = False
+    """Whether `restore --undo` has begun to revert it."""
+
+    @property
+    def id(self) -> str:
+        """The ID of the run that replaces etcd's data, used in etcd's new token."""
+        return self.attempt or self.run
+
+    @property
+    def moved(self) -> PurePosixPath:
+        """The file that exists once that run has moved a member's data away."""
+        return self.aside / (f"moved-{self.attempt}" if self.attempt else "moved")
 
     @property
     def arguments(self) -> str:
@@ -53,5 +68,12 @@ class RestoreRecord(BaseModel):
 def read_record(seen: Facts, path: PurePosixPath) -> RestoreRecord | None:
     """Return a host's unfinished restore (IN_PROGRESS) or its last finished one (DONE), if any."""
     with suppress(ValidationError):
-        return RestoreRecord.model_validate_json(seen[PathState(path)].content)
+        return RestoreRecord.model_validate_json(seen.get(PathState(path), ABSENT).content)
     return None
+
+
+def last_restore(seen: Collection[Facts], path: PurePosixPath) -> RestoreRecord | None:
+    """Return the newest record at a path, unless a later restore has finished: abandoned hosts keep older records."""
+    done = max((one.began for facts in seen if (one := read_record(facts, DONE))), default="")
+    records = (one for facts in seen if (one := read_record(facts, path)) and one.began >= done)
+    return max(records, key=lambda one: (one.began, one.undoing), default=None)

@@ -1,125 +1,110 @@
 """`restore --namespace` and `--object`: recreate objects of a backup in the running cluster."""
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 
-from kbootstrap.engine.lock import new_owner
-from kbootstrap.errors import Problem, Unhealthy
-from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
+from kbootstrap.errors import Advice, Problem, Unhealthy
+from kbootstrap.events import Note, PhaseFinished, PhaseStarted
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.api import Object
-from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
-from kbootstrap.workflows.converge.apply import Run, journaled_run
-from kbootstrap.workflows.converge.dry_run import start_run
-from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.archives.pinning import pinned
+from kbootstrap.workflows.backups.targets import target_sources
 from kbootstrap.workflows.hosts.phases import HERE, reported_phase
 from kbootstrap.workflows.objects.api import Listing, ObjectApi, cluster_api
 from kbootstrap.workflows.objects.apply import PHASE, RETRY_SECONDS, apply_steps
 from kbootstrap.workflows.objects.backup import describe_unreadable, read_backup
 from kbootstrap.workflows.objects.plan import DELETION_SECONDS, ObjectStep, plan_objects
 from kbootstrap.workflows.objects.scope import Scope, select_for_restore
-from kbootstrap.workflows.volumes.restore import VolumeRestore, plan_volume_restores, restore_volumes
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.volumes.restore import VolumeRestore, plan_volume_restores, volume_stage
 
 
-@dataclass(frozen=True, slots=True)
-class ObjectRestoreOptions:
-    """What to restore. With `overwrite`, existing objects are replaced; `node` receives the volumes' data."""
+@dataclass(slots=True)
+class ObjectRestore:
+    """Restores objects. With `overwrite`, existing objects are replaced; `node` receives the volumes' data."""
 
     selection: BackupSelection
     scope: Scope
     overwrite: bool = False
     node: str | None = None
-    dry_run: bool = False
+    moment: str = field(init=False, default="")
+    """A description of the backup. `propose` sets this and what follows."""
+    steps: Sequence[ObjectStep] = field(init=False, default=())
+    volumes: Sequence[VolumeRestore] = field(init=False, default=())
 
     @property
-    def command(self) -> str:
-        """The command line for the lock and the journal, without the backup."""
+    def request(self) -> Request:
         words = [
             *(f"--namespace {name}" for name in self.scope.namespaces),
             *(f"--object {name}" for name in self.scope.objects),
             *(["--overwrite"] if self.overwrite else []),
             *([f"--node {self.node}"] if self.node else []),
         ]
-        return f"restore {' '.join(words)}"
-
-
-@dataclass(frozen=True, slots=True)
-class PreparedObjects:
-    """A planned restore of objects, with the hosts locked. `moment` describes the backup."""
-
-    cluster: Cluster
-    options: ObjectRestoreOptions
-    connections: Mapping[str, Connection]
-    run: Run
-    api: ObjectApi
-    moment: str
-    backup: Listing
-    steps: Sequence[ObjectStep]
-    volumes: Sequence[VolumeRestore]
+        return Request(Kind.RESTORE_OBJECTS, f"restore {' '.join(words)}")
 
     @property
     def changes(self) -> int:
         return sum(step.action != "skip" for step in self.steps)
 
+    def needs(self, cluster: Cluster) -> Needs:
+        names = [host.name for host in cluster.hosts]
+        return Needs(optional=names, including=names)
 
-@contextmanager
-def prepare_objects(cluster: Cluster, options: ObjectRestoreOptions, emit: Sink) -> Iterator[PreparedObjects]:
-    """Lock the reachable hosts, read the backup and plan, without changing anything.
-
-    Raises InvalidInput for names that are not in the backup, BackupUnusable, Locked, Unreachable and PreflightFailed.
-    """
-    owner = new_owner(options.command)
-    with ExitStack() as stack:
-        connections, _unreachable = stack.enter_context(connect_reachable(cluster))
-        api = stack.enter_context(cluster_api(cluster, connections))
-        run = stack.enter_context(start_run(cluster, connections, owner, emit, dry_run=options.dry_run))
-        with open_backup(cluster, options.selection, run.emit) as backup:
-            listing = read_backup(cluster, backup, options.scope, run.emit)
+    def propose(self, run: Run) -> Proposal:
+        """Read the backup and plan. Raises InvalidInput for names that are not in it, and BackupUnusable."""
+        cluster, emit = run.cluster, run.emit
+        api = run.resources.enter_context(cluster_api(cluster, run.connections))
+        selection = pinned(self.selection, run.resumed.target if run.resumed else "")
+        with (
+            target_sources(cluster, emit) as targets,
+            open_backup(cluster, replace(selection, targets=targets), emit) as backup,
+        ):
+            listing = read_backup(cluster, backup, self.scope, emit)
         for problem in describe_unreadable(listing, "the backup"):
-            run.emit(Note(problem, level="warning"))
-        selected = select_for_restore(
-            options.scope, listing, backup.changes.deleted_namespaces if backup.changes else {}
-        )
-        point = f"--to {backup.revision}" if backup.changes else backup.archive.manifest.id
-        run.owner = replace(owner, command=f"{owner.command} {point}")  # `status` offers this to resume the run
-        volumes: list[VolumeRestore] = []
+            emit(Note(problem, level="warning"))
+        selected = select_for_restore(self.scope, listing, backup.changes.deleted_namespaces if backup.changes else {})
+        target = backup.archive.manifest.id + (f" --to {backup.revision}" if backup.changes else "")
+        run.request = replace(run.request, title=f"{run.request.title} {target}", target=target)
 
         def plan_volumes(missing: Sequence[Object]) -> dict[str, Object]:
-            volumes[:] = plan_volume_restores(cluster, connections, missing, backup.at, options.selection, options.node)
-            return {one.volume.name: one.persistent_volume for one in volumes}
+            self.volumes = plan_volume_restores(cluster, run.connections, missing, backup.at, self.selection, self.node)
+            return {one.volume.name: one.persistent_volume for one in self.volumes}
 
-        with reported_phase(run.emit, "plan"):
+        with reported_phase(emit, "plan"):
             seconds = cluster.settings.timeouts.scaled(DELETION_SECONDS)
-            steps = plan_objects(listing, selected, api, plan_volumes, run.emit, seconds, overwrite=options.overwrite)
-        yield PreparedObjects(cluster, options, connections, run, api, backup.describe(), listing, steps, volumes)
+            self.steps = plan_objects(listing, selected, api, plan_volumes, emit, seconds, overwrite=self.overwrite)
+        self.moment = backup.describe()
+        objects = action(run, PHASE, "restore the objects", lambda: self._apply(run, listing, api), reported=False)
+        if not self.changes:  # it still reports the kinds that could not be read
+            return Proposal([replace(objects, plan=replace(objects.plan, tasks=()))])
+        volumes = [volume_stage(run, self.volumes, self.selection)] if self.volumes else []
+        return Proposal([*volumes, objects], Prompt.CLUSTER_NAME)
 
-
-def restore_objects(ready: PreparedObjects) -> None:
-    """Restore the volumes' data, and then the objects. Raises Unhealthy with every object that was not restored."""
-    cluster, emit = ready.cluster, ready.run.emit
-    with journaled_run(ready.connections, ready, ready.run):
-        restore_volumes(cluster, ready.connections, ready.volumes, ready.options.selection, emit)
-        began, seconds = time.monotonic(), cluster.settings.timeouts.scaled(RETRY_SECONDS)
+    def _apply(self, run: Run, backup: Listing, api: ObjectApi) -> None:
+        """Restore the objects. Raises Unhealthy with every object that was not restored."""
+        emit, began, seconds = run.emit, time.monotonic(), run.cluster.settings.timeouts.scaled(RETRY_SECONDS)
         emit(PhaseStarted(PHASE, HERE))
-        failures = apply_steps(ready.steps, ready.backup, ready.api, emit, seconds)
-        problems = [*(f"{key}: {reason}" for key, reason in failures.items()), *_unreadable_kinds(ready)]
+        failures = apply_steps(self.steps, backup, api, emit, seconds)
+        problems = [*(f"{key}: {reason}" for key, reason in failures.items()), *_unreadable_kinds(backup, self.scope)]
         message = "some objects were not restored" if problems else None
-        emit(PhaseFinished(PHASE, HERE, time.monotonic() - began, ready.changes - len(failures), message))
+        emit(PhaseFinished(PHASE, HERE, time.monotonic() - began, self.changes - len(failures), message))
         if message:
             error = Unhealthy(message, [*map(Problem, problems)])
+            give_up = Advice("{} leaves it at that", "resume --abandon")
             if failures:
-                error.hint = (
-                    "remove the cause and run this again; to change an immutable field, delete the object first"
-                )
+                again = "remove the cause and run {}; to change an immutable field, delete the object first; "
+                error.hint = Advice(again, "resume") + give_up
+            elif self.changes or run.taken_over:
+                error.hint = give_up
             raise error
 
 
-def _unreadable_kinds(ready: PreparedObjects) -> list[str]:
+def _unreadable_kinds(backup: Listing, scope: Scope) -> list[str]:
     """Describe the kinds that the restored namespaces may contain, but that could not be read from the backup."""
-    backup = ready.backup
     errors = {kind: error for kind, error in backup.unreadable.items() if backup.resources[kind].namespaced}
-    whole = not ready.options.scope.objects
+    whole = not scope.objects
     return describe_unreadable(Listing(backup.resources, unreadable=errors), "the backup") if whole else []

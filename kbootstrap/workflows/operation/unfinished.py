@@ -14,7 +14,7 @@ from kbootstrap.model.cluster import Host
 from kbootstrap.pki import paths
 from kbootstrap.pki.rotation_record import newest_record
 from kbootstrap.workflows.history import merge_runs
-from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS, read_record
+from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS, RECORD_FACTS, last_restore
 from kbootstrap.workflows.operation.admission import RESTORES
 from kbootstrap.workflows.operation.record import RECORD, Unfinished, current_record, holds_record
 from kbootstrap.workflows.operation.request import Kind
@@ -28,7 +28,7 @@ _NOT_FROM_JOURNAL = frozenset({Kind.ROTATE, Kind.RESET, *RESTORES})
 
 def operation_facts(host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `unfinished_operations` needs from a host."""
-    return (RECORD, _JOURNAL, _ROTATION, PathState(IN_PROGRESS)) if holds_record(host) else ()
+    return (RECORD, _JOURNAL, _ROTATION, *RECORD_FACTS) if holds_record(host) else ()
 
 
 def unfinished_operations(seen: Mapping[str, Facts]) -> tuple[Unfinished, ...]:
@@ -56,8 +56,10 @@ def committed_operations(seen: Mapping[str, Facts]) -> Iterator[Unfinished]:
             since = rotation.started.isoformat(timespec="seconds")
             arguments, progress = ("rotate", rotation.name), f"at the stage {rotation.stage}"
             yield Unfinished(kind=Kind.ROTATE, arguments=arguments, run=since, since=since, progress=progress)
-    if restores := [record for facts in holders if (record := read_record(facts, IN_PROGRESS))]:
-        last = max(restores, key=lambda record: record.began)
+    last = last_restore(holders, IN_PROGRESS)
+    if last and last.undoing:
+        yield Unfinished(kind=Kind.RESTORE_UNDO, arguments=("restore", "--undo"), run=last.run, since=last.began)
+    elif last:
         yield Unfinished(
             kind=Kind.RECOVER if last.survivor else Kind.RESTORE,
             arguments=("recover",) if last.survivor else ("restore", *last.arguments.split()),

@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Collection, Iterator, Mapping
 
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.network.reachability import CONNECT_SECONDS, PeerPort, PeerPorts
 from kbootstrap.model.cluster import Cluster, Host
@@ -21,7 +21,7 @@ _HERE = "this machine"
 
 
 def require_no_quorum(status: Status, *, unfinished: bool) -> None:
-    """Raise PreflightFailed if etcd or the API serves. With an `unfinished` recovery, only the API counts."""
+    """Raise PreflightFailed if etcd or the API serves. With an `unfinished` restore, only the API counts."""
     problems = [Problem(f"{host}: the API is ready at {status.endpoint.address}") for host in status.endpoint.responded]
     if not unfinished:
         led = (host for host, member in status.members.items() if member and member.leader)
@@ -30,9 +30,7 @@ def require_no_quorum(status: Status, *, unfinished: bool) -> None:
         raise PreflightFailed(
             "etcd has a quorum, so there is nothing to recover; nothing was changed",
             problems,
-            hint="`kbootstrap restore --undo` rolls back the unfinished recovery"
-            if unfinished
-            else "`kbootstrap status` shows what is wrong; `kbootstrap node replace HOST` replaces a lost member",
+            hint=Advice("{} shows what is wrong, and how to replace a lost member", "status"),
         )
 
 

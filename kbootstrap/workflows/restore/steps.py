@@ -74,15 +74,20 @@ done"""
 
 
 def move_data_aside(ctx: HostContext, record: RestoreRecord) -> list[Step]:
-    """Return the step that stops the host's etcd member and moves its data aside, where an undo finds it."""
+    """Return the step that stops the host's etcd member and moves its data aside, where an undo finds it.
+
+    If an earlier attempt has done so, the current data is that attempt's, and does not take the old data's place.
+    """
     directory = record.aside
     script = f"""\
 {_STOP_ETCD}
 umask 077; mkdir -p {directory}
-[ ! -d {etcd.DATA}/member ] || mv -T {etcd.DATA}/member {directory}/member
+[ ! -d {directory}/restored ] || mv -T {directory}/restored {directory}/restored-{record.id}
+if [ -e {directory}/moved ] || [ -d {directory}/member ]; then name=unused-{record.id}; else name=member; fi
+[ ! -d {etcd.DATA}/member ] || mv -T {etcd.DATA}/member {directory}/$name
 sync {directory}
-touch {directory}/moved"""
-    return [Command(f"move etcd's data to {directory}", script, unless=f"[ -e {directory}/moved ]")]
+touch {directory}/moved {record.moved}"""
+    return [Command(f"move etcd's data to {directory}", script, unless=f"[ -e {record.moved} ]")]
 
 
 def restore_member(ctx: HostContext, record: RestoreRecord) -> list[Step]:
@@ -101,7 +106,7 @@ def _restore_snapshot(ctx: HostContext, record: RestoreRecord) -> Step:
     host, data = ctx.host, etcd.DATA
     work = data / ".restoring"
     members = ",".join(f"{other.name}={etcd.peer_url(other)}" for other in ctx.cluster.etcd_members)
-    token = f"{ctx.cluster.name}-{record.run}"  # distinguishes the new cluster's members from earlier ones
+    token = f"{ctx.cluster.name}-{record.id}"  # distinguishes the new cluster's members from earlier ones
     script = f"""\
 if [ -d {data}/member ]; then exit 0; fi
 rm -rf {work}
@@ -117,7 +122,7 @@ sync {data}"""
     return Command(
         f"restore {record.arguments}",
         script,
-        unless=f"[ -e {record.aside}/moved ] && [ -d {data}/member ]",
+        unless=f"[ -e {record.moved} ] && [ -d {data}/member ]",
     )
 
 
@@ -143,7 +148,7 @@ def move_data_back(ctx: HostContext, record: RestoreRecord) -> list[Step]:
     script = f"""\
 {_STOP_ETCD}
 umask 077
-if [ -e {directory}/moved ]; then
+if [ -e {directory}/moved ] || [ -d {directory}/member ]; then
   if [ -d {data}/member ] && [ ! -d {directory}/restored ]; then mv -T {data}/member {directory}/restored; fi
   if [ -d {directory}/member ]; then mv -T {directory}/member {data}/member; fi
   sync {data}
@@ -158,7 +163,7 @@ fi"""
 
 def unfence(ctx: HostContext, record: RestoreRecord) -> list[Step]:
     """Allow the API server to start, restore etcd's normal startup, and delete the unencrypted snapshot."""
-    steps: list[Step] = [Command("remove the snapshot", f"rm -rf {STAGE}", unless=f"[ ! -e {STAGE} ]")]
+    steps: list[Step] = [Command("remove the snapshot", f"rm -rf {STAGE}", unless=ALWAYS)]
     if ctx.host.is_etcd:
         steps.append(_delete_apiserver_leases())
         steps.append(

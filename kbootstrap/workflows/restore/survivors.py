@@ -14,7 +14,7 @@ from itertools import count
 from pathlib import PurePath, PurePosixPath
 from typing import Any
 
-from kbootstrap.errors import CommandFailed, PreflightFailed, Problem
+from kbootstrap.errors import Advice, CommandFailed, PreflightFailed, Problem
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.errors import Unproven
@@ -169,7 +169,7 @@ def choose_survivor(survivors: Sequence[Survivor], wanted: str | None = None) ->
         raise PreflightFailed(
             f"{f'{wanted} has no' if wanted else 'no reachable host has'} usable etcd data; nothing was changed",
             problems,
-            hint=f"if a disk is not mounted, mount it; otherwise restore a backup (`kbootstrap restore -h`){anyway}",
+            hint=Advice("if a disk is not mounted, mount it; otherwise restore a backup ({})", "restore") + anyway,
         )
     if len({one.log.cluster for one in usable} - {0}) > 1:
         raise PreflightFailed(

@@ -1,28 +1,34 @@
 """`restore --undo`: return etcd to its state before a restore, whether or not the restore finished."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
-from datetime import UTC, datetime
+from dataclasses import dataclass, field
 
-from kbootstrap.components.control_plane import etcd
-from kbootstrap.engine.lock import LockOwner
-from kbootstrap.errors import PreflightFailed
-from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.installed.pki import gather_pki
+from kbootstrap.errors import (
+    Advice,
+    PreflightFailed,
+)
+from kbootstrap.events import Note
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.pki.ca import Pki
-from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import Run, execute_plan
-from kbootstrap.workflows.converge.dry_run import start_run
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RECORD_FACTS, RestoreRecord, read_record
-from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
-from kbootstrap.workflows.restore.planner import plan_restore
-from kbootstrap.workflows.restore.restore import delete_leader_leases, finish, restart_system_workloads, start_cluster
-from kbootstrap.workflows.restore.steps import UNDONE
+from kbootstrap.model.policy.membership import quorum
+from kbootstrap.workflows.hosts.access import require_all
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.admission import RESTORES
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.restore.earlier import Earlier, read_earlier
+from kbootstrap.workflows.restore.stages import (
+    any_hosts,
+    command_without,
+    data_stages,
+    gather,
+    hosts_keys,
+    require_reachable,
+    skip_hosts,
+)
+from kbootstrap.workflows.restore.start import start_stages
+from kbootstrap.workflows.restore.steps import STAGE, UNDONE
 
 STALE_WATCH_WARNING = (
     "pods that watch the API (operators, ingress controllers, metrics) may receive no updates until they"
@@ -33,61 +39,67 @@ watch, and client-go does not list again after a refused connection (reflector.g
 """
 
 
-@dataclass(frozen=True, slots=True)
-class PreparedUndo:
-    """A `restore --undo` that is ready to start: the hosts are connected, and a quorum has etcd's previous data."""
+@dataclass(slots=True)
+class Undo:
+    """Puts back etcd's data from before the last restore. The hosts in `without` are skipped, and remain members."""
 
-    cluster: Cluster
-    connections: Mapping[str, Connection]
-    looks: Mapping[str, InitialFacts]
-    pki: Pki
-    record: RestoreRecord
-    ended: bool
-    """Whether the restore had finished, in which case everything written since is lost."""
-    run: Run
+    without: tuple[str, ...] = ()
+    earlier: Earlier | None = field(init=False, default=None)
+    """The restore that is undone; None if the unfinished one has not touched etcd, or is already undone."""
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.RESTORE_UNDO)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return any_hosts(cluster, self.without)
+
+    def propose(self, run: Run) -> Proposal:
+        skip_hosts(run, self.without)
+        earlier = read_earlier(run)
+        is_unfinished = any(one.kind in RESTORES for one in run.taken_over)
+        if is_unfinished and (earlier is None or (earlier.is_replaced and not earlier.is_taken_over(run))):
+            return Proposal([_discard_snapshot(run)])  # the restore before it must stay
+        if earlier is None:
+            require_all(run.unreachable)
+            raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
+        require_reachable(run, run.request.arguments)
+        _require_quorum(run, earlier, self.without)
+        self.earlier, looks = earlier, gather(run, preflight=False)
+        record = earlier.record.model_copy(update={"undoing": True})
+        stages = data_stages(run, "restore-undo", looks, hosts_keys(run.cluster, looks), record)
+        stages += start_stages(run, looks, (), UNDONE)
+        return Proposal(stages, Prompt.CLUSTER_NAME, around=lambda: _warning_afterward(run), health=run.cluster)
 
 
 @contextmanager
-def prepare_undo(cluster: Cluster, owner: LockOwner, emit: Sink, *, dry_run: bool = False) -> Iterator[PreparedUndo]:
-    """Find etcd's data from before the restore. Raises PreflightFailed if fewer than a quorum of members have it."""
-    with connect_hosts(cluster) as connections, start_run(cluster, connections, owner, emit, dry_run=dry_run) as run:
-        looks = gather_initial_facts(cluster, connections, dict.fromkeys(connections, RECORD_FACTS))
-        seen = {name: look.facts for name, look in looks.items()}
-        record, ended = _record(seen)
-        _require_quorum(cluster, connections, record)
-        pki = gather_pki(cluster, seen, datetime.now(UTC))
-        if pki is None:
-            raise PreflightFailed("cannot undo the restore: no host has the CA keys of the former cluster")
-        yield PreparedUndo(cluster, connections, looks, pki, record, ended, run)
+def _warning_afterward(run: Run) -> Iterator[None]:
+    yield
+    run.emit(Note(STALE_WATCH_WARNING, level="warning"))
 
 
-def _record(seen: Mapping[str, Facts]) -> tuple[RestoreRecord, bool]:
-    """Find the restore to undo, and whether it had finished. Raises PreflightFailed."""
-    for path in (IN_PROGRESS, DONE):
-        if records := [record for facts in seen.values() if (record := read_record(facts, path))]:
-            return max(records, key=lambda record: record.began), path == DONE  # abandoned hosts have older ones
-    raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
+def _discard_snapshot(run: Run) -> Stage:
+    def discard() -> None:
+        on_all(run.connections, lambda _name, host: host.run(f"rm -rf {STAGE}").require(f"cannot remove {STAGE}"))
+
+    return action(run, "discard", "remove the snapshot", discard)
 
 
-def _require_quorum(cluster: Cluster, connections: Mapping[str, Connection], record: RestoreRecord) -> None:
+def _require_quorum(run: Run, earlier: Earlier, without: Collection[str]) -> None:
     """Raise PreflightFailed unless a majority of etcd members have their pre-restore data, moved aside or in place."""
-    directory = record.aside
-    test = f"[ -d {directory}/member ] || {{ [ ! -e {directory}/moved ] && [ -d {etcd.DATA}/member ]; }}"
-    members = [host.name for host in cluster.etcd_members]
-    holders = [name for name in members if connections[name].run(test).ok]
-    if len(holders) <= len(members) // 2:
-        raise PreflightFailed(
-            f"cannot undo the restore: data from before the restore is on {len(holders)} of {len(members)} members,"
-            " which is not a quorum of etcd; nothing was changed"
-        )
-
-
-def undo(ready: PreparedUndo) -> None:
-    """Roll etcd back to its data from before the restore. After any interruption, running it again resumes."""
-    plan_ctx = plan_restore(ready, builtin_playbook("restore-undo"))
-    execute_plan(ready.cluster, ready.connections, plan_ctx, ready.run)
-    delete_leader_leases(ready.cluster, ready.connections, ready.run.emit)
-    start_cluster(ready.cluster, ready.connections, ready.run)
-    restart_system_workloads(ready.cluster, ready.connections, ready.run.emit)
-    finish(ready.cluster, ready.connections, UNDONE)
-    ready.run.emit(Note(STALE_WATCH_WARNING, level="warning"))
+    holders, members = len(earlier.with_previous_data), len(run.cluster.etcd_members)
+    if holders >= quorum(members):
+        return
+    hint = (
+        Advice("{} finishes it", "resume")
+        if run.taken_over
+        else Advice("{} shows the backups to restore instead", "backup list")
+    )
+    if holders and earlier.is_provisional:
+        hint = Advice("{} starts a new etcd cluster from that data", command_without(("recover",), without))
+    raise PreflightFailed(
+        f"cannot undo the restore: data from before the restore is on {holders} of {members} members,"
+        " which is not a quorum of etcd; nothing was changed",
+        hint=hint,
+        code="undo-no-quorum",
+    )

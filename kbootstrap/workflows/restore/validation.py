@@ -10,22 +10,16 @@ from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import PreflightFailed, Problem
-from kbootstrap.facts.fact import Fact, Facts, read_facts
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
-from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.errors import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest
 from kbootstrap.workflows.hosts.etcd import HAS_DATA
-from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.restore_record import (
     BUMP_REVISION,
-    IN_PROGRESS,
-    RECORD_FACTS,
-    RestoreRecord,
-    read_record,
 )
 from kbootstrap.workflows.restore.steps import STAGE
 
@@ -35,7 +29,7 @@ SPARE_BYTES = 256 * 2**20
 STATUS = OWN.etcd_status
 SPACES = {path: DiskSpace(PurePosixPath(path)) for path in (etcd.DATA, STAGE)}
 
-ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, *SPACES.values(), *RECORD_FACTS)
+ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, *SPACES.values())
 """The facts to read from etcd and control-plane hosts."""
 
 
@@ -79,32 +73,6 @@ def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluste
             problems,
             hint="free up space on these hosts; the old data is kept, so the restore needs room for both",
         )
-
-
-def require_no_other_restore(record: Mapping[str, RestoreRecord], backup: str) -> None:
-    """Raise PreflightFailed if a restore of other data than the arguments `backup` select is in progress."""
-    others = sorted({each.arguments for each in record.values()} - {backup})
-    if others:
-        raise PreflightFailed(
-            f"a restore of {', '.join(others)} is unfinished; nothing was changed",
-            hint=f"resume it with `kbootstrap restore {others[0]}`, or roll it back with `kbootstrap restore --undo`",
-        )
-
-
-def unfinished_restores(seen: Mapping[str, Facts]) -> dict[str, RestoreRecord]:
-    """The restores in progress, by host. An unfinished recovery is not among them: a restore may replace it."""
-    return {name: record for name, record in _in_progress(seen).items() if not record.survivor}
-
-
-def _in_progress(seen: Mapping[str, Facts]) -> dict[str, RestoreRecord]:
-    records = {name: read_record(facts, IN_PROGRESS) for name, facts in seen.items() if RECORD_FACTS[0] in facts}
-    return {name: record for name, record in records.items() if record}
-
-
-def read_unfinished(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, RestoreRecord]:
-    """Read the restores and recoveries in progress from the connected etcd hosts, by host."""
-    hosts = {host.name: connections[host.name] for host in cluster.etcd_members if host.name in connections}
-    return _in_progress(on_all(hosts, lambda _name, host: read_facts(host, RECORD_FACTS)))
 
 
 def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> str:

@@ -4,11 +4,12 @@ import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, RCLONE, SCRIPT
-from kbootstrap.errors import CommandFailed, InvalidInput
+from kbootstrap.errors import Advice, CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, parse_volume
 from kbootstrap.grouping import grouped
@@ -22,6 +23,8 @@ from kbootstrap.workflows.archives.sources import LATEST
 from kbootstrap.workflows.backups.targets import TargetDirectory, target_sources
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.operation.proposal import Stage, action
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.volumes.index import VolumeBackup, read_volume_backups
 
 PROVISIONER = ("pv.kubernetes.io/provisioned-by", "rancher.io/local-path")
@@ -178,6 +181,12 @@ def restore_volumes(
     on_all(grouped((one for one in restores if not one.exists), lambda one: one.host), restore_on)
 
 
+def volume_stage(run: Run, restores: Sequence[VolumeRestore], selection: BackupSelection) -> Stage:
+    """Return the stage that creates the missing directories."""
+    work = partial(restore_volumes, run.cluster, run.connections, restores, selection, run.emit)
+    return action(run, "volume-data", "restore the data of missing volumes", work, reported=False)
+
+
 def is_set_up(host: Connection) -> bool:
     """Whether a host has the script and the credentials to restore volumes."""
     return host.run(f"test -x {SCRIPT} && test -s {RCLONE}").ok
@@ -191,7 +200,9 @@ def _create_directory(cluster: Cluster, host: Connection, restore: VolumeRestore
         return
     words = (SCRIPT, "restore", backup.target, backup.index.repository, backup.snapshot.id, volume.path)
     if not is_set_up(host):
-        raise CommandFailed(f"{what}: the host is not set up for volume backups", host=host.name, hint="kbootstrap up")
+        raise CommandFailed(
+            f"{what}: the host is not set up for volume backups", host=host.name, hint=Advice("{} sets it up", "up")
+        )
     host.run(
         " ".join(map(quote, words)),
         stdin=_decrypt_password(backup, identity),

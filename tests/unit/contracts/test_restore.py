@@ -11,8 +11,7 @@ from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.workflows.archives.archive import open_archive
 from kbootstrap.workflows.archives.opening import BackupSelection
-from kbootstrap.workflows.planning.planner import InitialFacts
-from kbootstrap.workflows.restore.restore import PreparedRestore, RestoreOptions, _with_volumes
+from kbootstrap.workflows.restore.claims import plan_volumes
 from kbootstrap.workflows.volumes.restore import PROVISIONER
 from tests.fakes import FakeConnection
 from tests.golden import contexts
@@ -44,21 +43,9 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
     api.kubectl("create --filename=-", volume("second", "db"))
 
     with open_archive(tmp_path, BACKUP, maker.identity, CLUSTER, {}) as archive:
-        ready = PreparedRestore(
-            cluster=contexts.TOPOLOGIES["vip"],
-            archive=archive,
-            source="here",
-            connections={"cp1": api},
-            looks={"cp1": InitialFacts(read_facts(api, (RELEASES,)), 0.0)},
-            pki=maker.pki,
-            record=Mock(),
-            loss=Mock(),
-            fresh=False,
-            resumed=False,
-            run=Mock(emit=ignore),
-        )
-        options = RestoreOptions(BackupSelection(maker.identity))
-        created, *deleted = _with_volumes(ready, options).volume_warnings
+        run = Mock(cluster=contexts.TOPOLOGIES["vip"], connections={"cp1": api}, emit=ignore, dry_run=False)
+        source, seen = (archive, maker.pki, BackupSelection(maker.identity)), {"cp1": read_facts(api, (RELEASES,))}
+        _, (created, *deleted) = plan_volumes(run, *source, seen)
         assert created == (
             "Claim shop/db got the volume second after the backup: its data remains at /srv/second on w1,"
             " but nothing uses or deletes it."
@@ -72,16 +59,17 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
         worker.expect(re.compile(".*/srv/same.*"), "exists")
         worker.expect(re.compile(".*"))
         backup = {"recipients": ["age1" + "q" * 58], "targets": {"disk": {"type": "local", "path": "/mnt"}}}
-        cluster = contexts.cluster(ready.cluster.hosts, {"backup": {**backup, "volumes": True}})
-        planned = _with_volumes(replace(ready, cluster=cluster, connections={"cp1": api, "w1": worker}), options)
-        assert [(one.volume.path, one.host) for one in planned.volumes] == [("/srv/deleted", "w1")]
-        _, lost, kept, empty, stranded = planned.volume_warnings
+        cluster = contexts.cluster(run.cluster.hosts, {"backup": {**backup, "volumes": True}})
+        with_worker = Mock(cluster=cluster, connections={"cp1": api, "w1": worker}, emit=ignore, dry_run=False)
+        volumes, warnings = plan_volumes(with_worker, *source, seen)
+        assert [(one.volume.path, one.host) for one in volumes] == [("/srv/deleted", "w1")]
+        _, lost, kept, empty, stranded = warnings
         assert (lost, kept) == (deleted[1], "Volumes that keep their current data: 1.")
         assert empty.startswith("Volume of claim shop/cache: NO BACKUP")
         assert stranded.startswith("Volume of claim shop/far: NOT RESTORED")
 
-        [unknown] = _with_volumes(replace(ready, looks={"cp1": InitialFacts(Facts(), 0.0)}), options).volume_warnings
+        [unknown] = plan_volumes(run, *source, {"cp1": Facts()})[1]
         assert unknown.endswith("cannot be listed: the API does not respond.")
         archive.database.write_bytes(b"damaged")
-        [unknown] = _with_volumes(ready, options).volume_warnings
+        [unknown] = plan_volumes(run, *source, seen)[1]
         assert "cannot be listed" in unknown

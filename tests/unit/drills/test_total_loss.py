@@ -6,6 +6,7 @@ from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -35,10 +36,15 @@ def run(
         if (age := next(remaining)) is None:
             raise CommandFailed("offsite cannot be read")
         at = datetime.fromtimestamp(NOW - age, UTC)
-        archive = SimpleNamespace(manifest=SimpleNamespace(made=at))
-        yield SimpleNamespace(at=at, archive=archive, moment="then", source="offsite")
+        yield SimpleNamespace(at=at)
 
-    for name, value in {"open_backup": opened, "prepare_restore": opened, "restore": restored.append}.items():
+    def run_operation(_cluster: object, restore: Any, operator: Any) -> None:
+        with opened() as backup:
+            restore.manifest, restore.moment, restore.source = SimpleNamespace(made=backup.at), "then", "offsite"
+        operator.review()
+        restored.append(restore)
+
+    for name, value in {"open_backup": opened, "run_operation": run_operation}.items():
         monkeypatch.setattr(total_loss, name, value)
     monkeypatch.setattr(total_loss, "target_sources", lambda *_: nullcontext(["offsite"]))
     monkeypatch.setattr(DrillContext, "unlocked", lambda _: nullcontext())

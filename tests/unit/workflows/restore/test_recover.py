@@ -23,19 +23,17 @@ from kbootstrap.workflows.hosts.etcd import HAS_DATA, current_list
 from kbootstrap.workflows.restore import liveness
 from kbootstrap.workflows.restore.liveness import _speaks_tls, require_lost, require_no_quorum
 from kbootstrap.workflows.restore.newer_backups import newer_backups
-from kbootstrap.workflows.restore.recover import RecoverOptions, _can_resume
 from kbootstrap.workflows.restore.survivors import Survivor, choose_survivor
-from kbootstrap.workflows.restore.validation import recovery_advice, unfinished_restores
+from kbootstrap.workflows.restore.validation import recovery_advice
 from kbootstrap.workflows.restore.wal import LogEnd, _frame, read_log_end
 from kbootstrap.workflows.status.status import Status
 from tests.fakes import FakeConnection
 from tests.unit.workflows.etcd import listed
 from tests.unit.workflows.guards.stage import BOUNDARY, expect_facts
-from tests.unit.workflows.restore.test_validation import RECORD, manifest, record_facts
+from tests.unit.workflows.restore.test_validation import manifest
 from tests.unit.workflows.status.test_status import CLUSTER, NOW, fact_of, member, problems, status
 
 LOST = ("cp2", "cp3")
-RECOVERY = RECORD.model_copy(update={"survivor": "cp1", "members": ("cp1",)})
 
 
 def survivor(host: str, revision: int, term: int = 2, cluster: int = 0xAB, **more: Any) -> Survivor:
@@ -144,24 +142,6 @@ def test_a_reachable_member_cannot_be_abandoned() -> None:
 def test_a_tcp_handshake_alone_is_no_evidence() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         assert not _speaks_tls(PeerPort(IPv4Address("127.0.0.1"), server.getsockname()[1]), 0.05)
-
-
-@pytest.mark.parametrize(
-    ("members", "has_snapshot", "resumes"),
-    [(("cp1",), True, True), (("cp1", "cp2"), True, False), (("cp1",), False, False)],
-)
-def test_a_killed_recovery_starts_over_if_the_hosts_changed(
-    members: tuple[str, ...], has_snapshot: bool, resumes: bool
-) -> None:
-    host = FakeConnection("cp1")
-    aside = RECOVERY.aside
-    test = f"[ -e /var/lib/kbootstrap/restore/etcd.db ] || {{ [ -e {aside}/moved ] && [ -d /var/lib/etcd/member ]; }}"
-    host.expect(test, exit_code=0 if has_snapshot else 1)
-    assert _can_resume(RECOVERY, members, {"cp1": host}, RecoverOptions()) is resumes
-
-
-def test_a_restore_may_replace_an_unfinished_recovery() -> None:
-    assert unfinished_restores({"cp1": record_facts(RECOVERY)}) == {}
 
 
 @pytest.mark.parametrize(

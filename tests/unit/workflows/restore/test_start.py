@@ -3,7 +3,7 @@
 from unittest.mock import Mock
 
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.workflows.restore import restore
+from kbootstrap.workflows.restore import start
 from tests.golden.contexts import TOPOLOGIES
 
 
@@ -14,10 +14,10 @@ def test_unavailable_charts_are_neither_applied_nor_pruned(monkeypatch):
             raise InvalidInput("nothing was done", [Problem("charts.shop: no route")])
         return components
 
-    execute, run = Mock(), Mock()
-    monkeypatch.setattr(restore, "build_plan", build_plan)
-    monkeypatch.setattr(restore, "execute_plan", execute)
-    restore._run_playbook("up", TOPOLOGIES["vip"], {}, run)
+    execute, run = Mock(), Mock(cluster=TOPOLOGIES["vip"], connections={})
+    monkeypatch.setattr(start, "build_plan", build_plan)
+    monkeypatch.setattr(start, "apply_late_plan", execute)
+    start.apply_playbook(run, "up")
     applied = execute.call_args.args[2]
     assert {"kube-apiserver", "kubelet", "coredns"} <= applied
     assert not {"inventory-objects", "custom-objects", "pod-network"} & applied

@@ -111,6 +111,9 @@ def test_killed_between_moving_and_writing_the_marker(world: World) -> None:
     world.old_data()
     world.aside.mkdir()
     (world.data / "member").rename(world.aside / "member")
+    apply_steps(back())
+    assert world.present == "old"
+    (world.data / "member").rename(world.aside / "member")
     assert apply_steps(aside())
     assert (world.aside / "member" / "db").read_text() == "old"
 
@@ -164,6 +167,18 @@ def test_undo_after_a_restore_was_killed_at_any_point(world: World, far: str) ->
     if far == "restored":
         apply_steps(restored(world))
     apply_steps(back())
+    apply_steps(back())
+    assert world.present == "old"
+
+
+@pytest.mark.parametrize("undone", [False, True])
+def test_a_second_attempt_keeps_the_old_data_for_the_undo(world: World, undone: bool) -> None:
+    world.old_data()
+    for step in (aside(), restored(world), *([back()] if undone else [])):
+        apply_steps(step)
+    host, again = ctx(TOPOLOGIES["vip"], "cp2"), RECORD.model_copy(update={"attempt": "again"})
+    assert all(map(apply_steps, (*module.move_data_aside(host, again), module._restore_snapshot(host, again))))
+    assert "-again --bump-revision" in world.log.read_text()
     apply_steps(back())
     assert world.present == "old"
 

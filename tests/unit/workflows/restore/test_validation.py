@@ -15,16 +15,14 @@ from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.archives.errors import WrongVersion
 from kbootstrap.workflows.archives.manifest import Manifest
-from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RestoreRecord
+from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RestoreRecord, last_restore
 from kbootstrap.workflows.nodes.remaining import cluster_without
 from kbootstrap.workflows.restore.validation import (
     SPACES,
     STATUS,
     estimate_loss,
     require_free_space,
-    require_no_other_restore,
     require_versions,
-    unfinished_restores,
 )
 from tests.unit.workflows.looks import cluster
 from tests.unit.workflows.restore.backups import BACKUP, MADE
@@ -130,13 +128,10 @@ def record_facts(record: RestoreRecord | None, ended: RestoreRecord | None = Non
 RECORD = RestoreRecord(backup=BACKUP, run="20261121-070000-abcd", began="2026-11-21T07:00:00+00:00")
 
 
-def test_only_the_unfinished_restore_can_be_resumed() -> None:
-    seen = {"cp1": record_facts(RECORD), "cp2": record_facts(None, RECORD), "w1": Facts()}
-    assert unfinished_restores(seen) == {"cp1": RECORD}
-    require_no_other_restore(unfinished_restores(seen), BACKUP)
-    with pytest.raises(PreflightFailed, match="is unfinished") as error:
-        require_no_other_restore(unfinished_restores(seen), "demo-20261121T080000Z-cp2")
-    assert BACKUP in str(error.value.hint)
+def test_the_marker_of_an_abandoned_host_is_ignored_after_a_later_restore() -> None:
+    later = RECORD.model_copy(update={"began": "2026-11-21T07:05:00+00:00"})
+    assert last_restore([record_facts(RECORD), record_facts(None, RECORD), Facts()], IN_PROGRESS) == RECORD
+    assert last_restore([record_facts(RECORD), record_facts(None, later)], IN_PROGRESS) is None
 
 
 def test_hosts_are_abandoned_by_name() -> None:
