@@ -31,6 +31,7 @@ from kbootstrap.errors import (
 from kbootstrap.events import Event, Note, Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, newest_record
+from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.facts.installed.runs import OWNER_FILE, LockOwnerFile
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.converge.apply import require_initial_checks
@@ -44,11 +45,12 @@ from kbootstrap.workflows.guards.drain_checks import (
     require_drains,
     warn_of_drain_blockers,
 )
-from kbootstrap.workflows.hosts.access import connect_reachable, require_all
+from kbootstrap.workflows.hosts.access import connect_unidentified, require_all
 from kbootstrap.workflows.hosts.gather import FactsOfHost, gather_facts_over
+from kbootstrap.workflows.hosts.local_state import claim_local_state
 from kbootstrap.workflows.hosts.maintenance import readable_record
 from kbootstrap.workflows.operation.admission import admit, way_on
-from kbootstrap.workflows.operation.identity import identify, identity_facts
+from kbootstrap.workflows.operation.identity import identify_hosts
 from kbootstrap.workflows.operation.inventory_history import history_facts, require_current_inventory
 from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
 from kbootstrap.workflows.operation.record import holds_record
@@ -90,14 +92,14 @@ def run_operation(cluster: Cluster, operation: Operation, operator: Operator) ->
     )
     named = {*wanted, *needs.peers}
     hosts = [host for host in cluster.hosts if host.name in named or not host.is_only_worker]
-    with connect_reachable(cluster, hosts) as (connections, failures):
+    with connect_unidentified(cluster, hosts) as (connections, failures):
         owner = new_owner(request.title or request.kind)
         run = Run(cluster, connections, request, owner, operator.emit, operator.mode, unreachable=failures)
         run.allowed, recorder = operator.allowed, Recorder(run)
         with run.locks, run.resources:
-            _read(run, lambda host: (RECORDED_VERSION, _LOCK, MAINTENANCE, *identity_facts(host)))
+            _read(run, lambda _host: (RECORDED_VERSION, _LOCK, MAINTENANCE, *MEMBERSHIP_FACTS))
+            identify_hosts(run, {*wanted} - {*needs.optional})
             _skip_drained(run, needs)
-            run.identity = identify(cluster, run.records, request)
             _lock(run, needs, recorder)
             _read(run, _cluster_facts)
             _skip_drained(run, needs)  # again: a drain may have ended while this run waited for the lock
@@ -111,6 +113,7 @@ def run_operation(cluster: Cluster, operation: Operation, operator: Operator) ->
             proposal = _with_confirmed_losses(run, proposal, operator)
             if run.dry_run:
                 return Outcome(proposal.plan, list_evictions(run.cluster, run.connections, drains))
+            claim_local_state(run.identity)
             return Outcome(_apply(run, proposal, recorder))
 
 

@@ -174,7 +174,8 @@ def open_sources(cluster: Cluster, origin: str | None, targets: Sequence[Source]
     elif origin is not None and origin not in hosts:
         yield [DirectoryPath(Path(origin).expanduser())]
     else:
-        with connect_reachable(cluster, [hosts[origin]] if origin else list(hosts.values())) as (connections, failures):
+        wanted = [hosts[origin]] if origin else list(hosts.values())
+        with connect_reachable(cluster, wanted, strict=not targets) as (connections, failures):
             for failure in failures.values():
                 emit(Note(f"cannot be queried for backups: {failure.message}", host=failure.host, level="warning"))
             yield [*(HostDirectory(connection) for connection in connections.values()), *targets]

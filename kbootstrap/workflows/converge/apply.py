@@ -140,7 +140,7 @@ def _apply(
     delivered = [artifact for artifact in plan_ctx.artifacts.all if artifact.sha256 in digests]
     with (
         serve_artifacts(delivered, addresses, settings.delivery, settings.servers) as deliver,
-        storing_inventory(cluster, connections, plan_ctx.plan.playbook, run.emit),
+        storing_inventory(run, cluster, connections, plan_ctx.plan.playbook),
         updating_baseline(connections, plan_ctx),
     ):
         Runner(

@@ -9,21 +9,39 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import PurePosixPath
 
+from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.events import Note, Sink
-from kbootstrap.facts.installed.inventory import INVENTORY, INVENTORY_HOSTS
+from kbootstrap.events import Note
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.inventory import INVENTORY, INVENTORY_HOSTS, holder_lines
+from kbootstrap.facts.system.paths import PathStat
+from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.generations import (
+    HISTORY,
+    Generation,
+    Summary,
+    current_history,
+    extended,
+    summarize,
+)
+from kbootstrap.workflows.operation.inventory_history import Comparison, compare
+from kbootstrap.workflows.operation.request import Kind
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.planner import VERSION_PLAYBOOKS
+
+REPLACED = INVENTORY.with_name("inventory.replaced.yml")
+"""The last copy that an older inventory replaced."""
 
 
 @contextmanager
 def storing_inventory(
-    cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook, emit: Sink
+    run: Run, cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook
 ) -> Iterator[None]:
     """Store the inventory on the hosts around a run, which is the `with` block, if its playbook configures backups.
 
@@ -34,37 +52,67 @@ def storing_inventory(
         yield
         return
     is_upgrade = playbook.name in VERSION_PLAYBOOKS
-    _store(cluster, connections, emit, overwrite=not is_upgrade)
-    yield
     if is_upgrade:
-        _store(cluster, connections, emit, overwrite=True)
+        _store(run, cluster, connections, _write(INVENTORY, cluster.inventory, overwrite=False))
+        yield
+    _store(run, cluster, connections, _next_generation(run, cluster))
+    if not is_upgrade:
+        yield
 
 
-def _store(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, overwrite: bool) -> None:
+def _next_generation(run: Run, cluster: Cluster) -> str:
+    """Add the inventory to the history in the run's records. Return shell code that stores it, and the copy.
+
+    Hosts that the inventory lacks stay in the history, and the copy that lists them stays too.
+    """
+    request, history, summary = run.request, current_history(run.records), summarize(cluster)
+    leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
+    left_out = {host.name for host in run.cluster.hosts} - summary.hosts.keys()
+    older = compare(summary, history, run.records, {*leaving, *left_out}) if history else Comparison({})
+    lacking = {} if request.reverts or cluster.settings.managed_by else older.lacking
+    undated = history.current.settings if history and not history.serial else {}
+    script = ""
+    if lacking:
+        run.emit(Note(f"the hosts keep their copy of the inventory: this one lacks {named(lacking)}", level="warning"))
+    elif older or (undated and undated != summary.settings):
+        script = f"[ ! -f {INVENTORY} ] || cp -p {INVENTORY} {REPLACED}\n"
+        text = f"the hosts' copy of the inventory {'is' if older else 'may be'} newer, and is kept as {REPLACED}"
+        run.emit(Note(text, level="warning"))
+    change = Generation(who=run.owner.who, at=current_time(), command=request.title or request.kind)
+    applied = Summary(hosts={**summary.hosts, **lacking}, settings=summary.settings)
+    content = extended(history, applied, change, leaving).model_dump_json() + "\n"
+    stored = Facts({HISTORY: PathStat("file", content=content.encode())})
+    holders = {name: facts.merged(stored) for name, facts in run.records.items() if HISTORY in facts}
+    run.records = {**run.records, **holders}
+    script += _write(INVENTORY, cluster.inventory, overwrite=not lacking)
+    return script + (_write(HISTORY.path, content) if holders else "")
+
+
+def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], with_copy: str) -> None:
     """Write the copy or the list of its hosts to each host. A failure, such as a full disk, is only a warning."""
-    holders = {host.name: host for host in (*cluster.control_planes, *cluster.etcd_members)}
-    listing = "".join(f"{host.ssh_address or host.address} ({name})\n" for name, host in holders.items())
-    with_copy = _write(INVENTORY, cluster.inventory, overwrite=overwrite)
-    with_list = f"rm -f {INVENTORY}\n{_write(INVENTORY_HOSTS, listing, overwrite=overwrite)}"
+    holders = holder_lines(cluster)
+    listing = "".join(f"{line}\n" for line in holders.values())
+    with_list = f"rm -f {INVENTORY} {REPLACED} {HISTORY.path}\n{_write(INVENTORY_HOSTS, listing)}"
+    start = f"set -e\n[ -d {INVENTORY.parent} ] || exit 0\n"  # a bare host that this run does not change
 
     def store(name: str, connection: Connection) -> None:
         try:
             with log_as("store the inventory"):
-                connection.run_script(f"set -e\n{with_copy if name in holders else with_list}").require()
+                connection.run_script(start + (with_copy if name in holders else with_list)).require()
         except KbootstrapError as error:
             reason = (error.output or error.message).splitlines()[-1]
-            emit(Note(f"the copy of the inventory in {INVENTORY.parent} was not updated: {reason}", name, "warning"))
+            text = f"the copy of the inventory in {INVENTORY.parent} was not updated: {reason}"
+            run.emit(Note(text, name, "warning"))
 
     on_all(connections, store)
 
 
-def _write(path: PurePosixPath, text: str, *, overwrite: bool) -> str:
-    """Return a script that writes a root-only file, unless it is current or, without `overwrite`, exists."""
+def _write(path: PurePosixPath, text: str, *, overwrite: bool = True) -> str:
+    """Return shell code that writes a root-only file, unless it is current or, without `overwrite`, exists."""
     content = text.encode()
     state = f"{hashlib.sha256(content).hexdigest()}  -\n600 root"
     current = f"""[ -f {path} ] && [ "$(sha256sum <{path}; stat --format='%a %U' {path})" = '{state}' ]"""
     return (
-        f"[ -d {path.parent} ] || exit 0\n"  # a host that is not installed yet, and that this run does not change
-        f"if {current if overwrite else f'[ -s {path} ]'}; then exit 0; fi\n"
-        f"{write_file(path, content, 0o600, 'root', 'root')}\nsync {path}"
+        f"if {current if overwrite else f'[ -s {path} ]'}; then :; else\n"
+        f"{write_file(path, content, 0o600, 'root', 'root')}\nsync {path}\nfi\n"
     )

@@ -6,6 +6,8 @@ from pathlib import Path
 
 from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import HostsFailed, KbootstrapError
+from kbootstrap.facts.fact import Facts, read_facts
+from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.proxy_config import no_proxy_entries
 from kbootstrap.transport.connection import Connection
@@ -13,6 +15,8 @@ from kbootstrap.transport.log import open_log_file
 from kbootstrap.transport.masking import register_secrets
 from kbootstrap.transport.ssh import connect_all
 from kbootstrap.transport.timeouts import Timeouts
+from kbootstrap.workflows.hosts.identity import as_failure, identify, refusal
+from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.passwords import secret_values, sudo_passwords
 
 
@@ -26,9 +30,34 @@ def connect_hosts(cluster: Cluster, hosts: Sequence[Host] | None = None) -> Iter
 
 @contextmanager
 def connect_reachable(
+    cluster: Cluster, hosts: Sequence[Host] | None = None, *, strict: bool = True
+) -> Iterator[tuple[dict[str, Connection], dict[str, KbootstrapError]]]:
+    """Connect to the reachable hosts that are what the inventory says. Yields them, and the errors of the others.
+
+    If the inventory as a whole leads to another cluster, `strict` raises PreflightFailed.
+    """
+
+    def read(_name: str, connection: Connection) -> Facts | KbootstrapError:
+        try:
+            return read_facts(connection, MEMBERSHIP_FACTS)
+        except KbootstrapError as error:
+            return error
+
+    with connect_unidentified(cluster, hosts) as (connections, failures):
+        outcomes = on_all(connections, read)
+        found = identify(cluster, {name: one for name, one in outcomes.items() if isinstance(one, Facts)})
+        if strict and found.is_other_cluster:
+            raise refusal(found.mismatches.values())
+        failures |= {name: one for name, one in outcomes.items() if isinstance(one, KbootstrapError)}
+        failures |= {name: as_failure(problem) for name, problem in found.mismatches.items()}
+        yield {name: one for name, one in connections.items() if name not in failures}, failures
+
+
+@contextmanager
+def connect_unidentified(
     cluster: Cluster, hosts: Sequence[Host] | None = None
 ) -> Iterator[tuple[dict[str, Connection], dict[str, KbootstrapError]]]:
-    """Connect to the reachable hosts. Yields the connections, and the errors of the other hosts."""
+    """Connect to whatever responds at the hosts' addresses, for a caller that reads their identity with other facts."""
     register_secrets(secret_values(cluster.settings))
     with suppress(RuntimeError):  # the home directory is unknown
         open_log_file(log_directory(cluster))
@@ -46,9 +75,6 @@ def connect_reachable(
     finally:
         for connection in connections.values():
             connection.close()
-
-
-connect_unidentified = connect_reachable
 
 
 def log_directory(cluster: Cluster) -> Path:

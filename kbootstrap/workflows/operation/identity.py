@@ -1,55 +1,46 @@
 """Keep a run away from the hosts of other clusters, and give its own hosts their identity."""
 
 import uuid
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING, Any
 
 from kbootstrap.errors import Advice, PreflightFailed
 from kbootstrap.events import Note
-from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.installed.membership import IDENTITY, MEMBERSHIP_FACTS, Membership, StoredIdentity
-from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.workflows.hosts import identity as hosts
-from kbootstrap.workflows.hosts.identity import ClusterIdentity as ClusterIdentity  # noqa: PLC0414
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.membership import IDENTITY, Membership, StoredIdentity
+from kbootstrap.model.cluster import Host
+from kbootstrap.workflows.hosts.identity import (
+    WRONG_HOST,
+    ClusterIdentity,
+    agreement,
+    as_failure,
+    derived_id,
+    identify,
+    refusal,
+)
 from kbootstrap.workflows.operation.record import write_record
-from kbootstrap.workflows.operation.request import Kind, Request
-
-if TYPE_CHECKING:
-    from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.operation.request import Kind
+from kbootstrap.workflows.operation.run import Run
 
 
-def identity_facts(host: Host) -> Sequence[Fact[Any]]:
-    """Return the facts that `identify` needs from a host."""
-    return MEMBERSHIP_FACTS
-
-
-def identify(cluster: Cluster, seen: Mapping[str, Facts], request: Request) -> ClusterIdentity:
-    """Return the identity of the hosts' cluster."""
-    found = hosts.identify(cluster, seen, request.renamed_from)
-    if found.mismatches:
-        raise hosts.refusal(found.mismatches.values())
-    return replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
-
-
-def identify_hosts(run: "Run", required: Collection[str]) -> None:
+def identify_hosts(run: Run, required: Collection[str]) -> None:
     """Set the run's identity. Raises PreflightFailed if a required host is not what the inventory says.
 
     Any other host whose address leads into another cluster counts as unreachable. One that is mistaken for another of
     this cluster does not, unless it is being removed: it would go on running while the run takes it for lost.
     """
     request = run.request
-    found = hosts.identify(run.cluster, run.records, request.renamed_from)
+    found = identify(run.cluster, run.records, request.renamed_from)
     leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
     if found.is_other_cluster or any(
-        name in required or (problem.code == hosts.WRONG_HOST and name not in leaving and request.kind != Kind.ABANDON)
+        name in required or (problem.code == WRONG_HOST and name not in leaving and request.kind != Kind.ABANDON)
         for name, problem in found.mismatches.items()
     ):
-        raise hosts.refusal(found.mismatches.values())
+        raise refusal(found.mismatches.values())
     for name, problem in found.mismatches.items():
         run.emit(Note(f"{problem.message}; that machine is left alone", name, "warning"))
-    run.unreachable = {**run.unreachable, **{name: hosts.as_failure(one) for name, one in found.mismatches.items()}}
+    run.unreachable = {**run.unreachable, **{name: as_failure(one) for name, one in found.mismatches.items()}}
     run.connections = {name: one for name, one in run.connections.items() if name not in found.mismatches}
     run.records = {name: one for name, one in run.records.items() if name not in found.mismatches}
     run.identity = replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
@@ -59,13 +50,13 @@ def identify_hosts(run: "Run", required: Collection[str]) -> None:
         run.emit(Note(text + Advice("; afterward, run {}", "backup run"), level="warning"))
 
 
-def take_backup_identity(run: "Run", cluster_uid: str, keys: Mapping[PurePosixPath, bytes]) -> None:
+def take_backup_identity(run: Run, cluster_uid: str, keys: Mapping[PurePosixPath, bytes]) -> None:
     """Give bare hosts the ID of the backup that is restored. Raises PreflightFailed if they are of another cluster."""
     backup = Membership(keys)
     installed = [one for one in map(Membership.of, run.records.values()) if one.keys]
     if not installed:
-        run.identity = replace(run.identity, id=cluster_uid or hosts.derived_id(run.cluster.name, backup))
-    elif cluster_uid not in ("", run.identity.id) and all(hosts.agreement(one, backup) < 0 for one in installed):
+        run.identity = replace(run.identity, id=cluster_uid or derived_id(run.cluster.name, backup))
+    elif cluster_uid not in ("", run.identity.id) and all(agreement(one, backup) < 0 for one in installed):
         raise PreflightFailed(
             f"the keys on the hosts do not match the backup, which is of another cluster named {run.cluster.name}"
             f" (ID {cluster_uid}, not {run.identity.id}); nothing was changed",

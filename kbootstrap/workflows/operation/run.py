@@ -15,7 +15,7 @@ from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
-from kbootstrap.workflows.operation.identity import ClusterIdentity
+from kbootstrap.workflows.hosts.identity import ClusterIdentity
 from kbootstrap.workflows.operation.record import Unfinished
 from kbootstrap.workflows.operation.request import Request
 

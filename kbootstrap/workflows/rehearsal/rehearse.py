@@ -109,7 +109,10 @@ def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtc
     Return whether they were compared. Raises Unproven if they differ.
     """
     reason, layout = "no etcd member of the backup's cluster responds", layout_of(cluster)
-    with reported_phase(emit, "compare"), connect_reachable(cluster, cluster.etcd_members) as (connections, _):
+    with (
+        reported_phase(emit, "compare"),
+        connect_reachable(cluster, cluster.etcd_members, strict=False) as (connections, _),
+    ):
         for connection in connections.values():
             status = read_facts(connection, (layout.etcd_status,))[layout.etcd_status]
             if status is None or f"{status.cluster:x}" != backup.archive.manifest.cluster_id:

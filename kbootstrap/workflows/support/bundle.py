@@ -19,7 +19,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.yaml.document import is_secret, parse_document
 from kbootstrap.transport.log import newest_files
 from kbootstrap.transport.masking import MASK, mask
-from kbootstrap.workflows.hosts.access import connect_reachable, log_directory
+from kbootstrap.workflows.hosts.access import connect_unidentified, log_directory
 from kbootstrap.workflows.hosts.gather import gather_facts_over
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
@@ -49,7 +49,7 @@ def collect_diagnostics(cluster: Cluster, limit: Sequence[str], seconds: int) ->
     size = min(FILE_BYTES, ALL_HOSTS_BYTES // len(hosts))
     selected = {host.name for host in hosts}
     skipped = {host.name: KbootstrapError("excluded by --limit") for host in cluster.hosts if host.name not in selected}
-    with connect_reachable(cluster, hosts) as (connections, failures):
+    with connect_unidentified(cluster, hosts) as (connections, failures):
         facts = gather_facts_over(cluster, connections, lambda host: all_facts(cluster, host), skipped | failures)
         status = build_full_status(cluster, facts.seen, facts.unread, datetime.now(UTC))
         found = on_all(connections, lambda name, to: collect_host(to, cluster.host(name), seconds, size))

@@ -109,13 +109,13 @@ def test_invalid_input_leaves_no_file(inventory, tmp_path, arguments, message, m
 
 
 def test_a_failure_names_the_log(inventory: str, tmp_path: Path, monkeypatch, capsys) -> None:
-    original = bundle.connect_reachable
+    original = bundle.connect_unidentified
 
     def fail(cluster, selected):
         with original(cluster, selected) as (_, failures):
             raise failures["cp1"]
 
-    monkeypatch.setattr(bundle, "connect_reachable", fail)
+    monkeypatch.setattr(bundle, "connect_unidentified", fail)
     assert run(["support-bundle", "-i", inventory, "-o", str(tmp_path / "out"), "-l", "cp1"]) == 4
     (log,) = (tmp_path / "state/kbootstrap/demo/logs").iterdir()
     assert capsys.readouterr().err.endswith(f"  log: {log}\n")

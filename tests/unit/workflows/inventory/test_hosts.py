@@ -9,12 +9,16 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.cli.main import run
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.installed import inventory as facts
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Host
 from kbootstrap.workflows.converge import inventory_copy
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.inventory import recover
+from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.run import Run
 from tests.local_host import LocalConnection
 from tests.unit.model.inventories import BASE, InventoryLoader
 from tests.unit.transport.conftest import Server, make_server, server
@@ -40,7 +44,8 @@ class Machine:
     def running(self, text: str, playbook: str = "up", name: str = "cp1") -> AbstractContextManager[None]:
         cluster = replace(InventoryLoader(self.root).load(BASE), inventory=text)
         connections = {name: LocalConnection(name)}
-        return inventory_copy.storing_inventory(cluster, connections, builtin_playbook(playbook), self.events.append)
+        current = Run(cluster, connections, Request(Kind.UP), new_owner("up"), self.events.append)
+        return inventory_copy.storing_inventory(current, cluster, connections, builtin_playbook(playbook))
 
     def apply(self, text: str, playbook: str = "up", name: str = "cp1") -> None:
         with self.running(text, playbook, name):
@@ -55,12 +60,14 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
         "STATE_DIR": "state",
         "INVENTORY_HOSTS": "state/inventory-hosts",
         "FORMER_INVENTORY": "former.yml",
+        "REPLACED": "state/replaced.yml",
         "HOSTS_FILE": "hosts",
     }
     for module in (facts, inventory_copy, recover):
         for name, path in (paths if module is recover else paths | {"INVENTORY": "state/inventory.yml"}).items():
             if hasattr(module, name):
                 monkeypatch.setattr(module, name, root / path)
+    monkeypatch.setattr(inventory_copy, "HISTORY", PathState(root / "state/history.json"))
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
     return Machine(root, [])
