@@ -23,7 +23,7 @@ class ReleaseSet:
     """A Kubernetes version and the versions of everything that goes with it, all without a leading `v`."""
 
     versions: Mapping[str, str]
-    """Versions by project name in the catalog."""
+    """Versions by project name in the catalog. The name of one of a project's binaries overrides it for that one."""
     entries: Mapping[str, CatalogueEntry] = field(repr=False, compare=False)
 
     @property
@@ -39,7 +39,7 @@ class ReleaseSet:
     def ref(self, name: str) -> ArtifactRef:
         """The artifact of that name (`kubelet`, `etcdctl`, `bridge`, `pause` …) in this set's version."""
         entry = self._entry(name)
-        return ArtifactRef(name, self.versions[entry.project], entry.kind)
+        return ArtifactRef(name, self.versions.get(name) or self.versions[entry.project], entry.kind)
 
     def refs(self, *names: str) -> tuple[ArtifactRef, ...]:
         """Return the named artifacts in this set's versions; by default, all required binaries and images."""

@@ -177,10 +177,11 @@ def node_journal(settings: Settings) -> str:
 def node_ready(scope: CheckContext) -> Check:
     """Check that the host's node is Ready and reports the desired version."""
     states = '{.status.nodeInfo.kubeletVersion} {.status.conditions[?(@.type=="Ready")].status}'
+    version = scope.cluster.kept_versions.get(scope.host.name, {}).get("kubelet", scope.cluster.kubernetes)
     return Check(
         "node-ready",
         f"reply=$({KUBECTL} get node {scope.host.name} --output=jsonpath='{states}') && echo \"$reply\" &&"
-        f' [ "$reply" = "v{scope.cluster.kubernetes} True" ]',
+        f' [ "$reply" = "v{version} True" ]',
         deadline=120,
         interval=0.5,
         hint=f"on the host: {node_journal(scope.cluster.settings)}",

@@ -177,6 +177,8 @@ class Cluster:
     """Whether checks probe every pair of hosts, regardless of cluster size."""
     away: frozenset[str] = field(default=frozenset(), compare=False)
     """The hosts that a run must do without: those in maintenance and, in an upgrade, unreachable ones."""
+    kept_versions: Mapping[str, Mapping[str, Version]] = field(default_factory=dict, repr=False, compare=False)
+    """While versions are mixed: each host's, by component. `kubernetes` is then that of the oldest apiserver."""
     former_names: tuple[str, ...] = field(default=(), compare=False)
     """The cluster's earlier names, the latest first, once a run has read them from the hosts."""
     unusable: tuple[tuple[Path | None, Problem], ...] = field(default=(), compare=False)

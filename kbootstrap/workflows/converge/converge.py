@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -16,11 +16,12 @@ from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.engine.version_record import RECORDED_VERSION, require_not_newer
 from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed
 from kbootstrap.events import Sink, ignore
-from kbootstrap.facts.fact import Fact
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import NOBODY_LEAVING
-from kbootstrap.model.versions import Version
+from kbootstrap.pki.ca import Pki
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.converge.alarms import require_clearable_alarms
@@ -39,6 +40,7 @@ from kbootstrap.workflows.converge.former_settings import report_former_settings
 from kbootstrap.workflows.converge.immutable import immutable_facts, require_immutable_unchanged
 from kbootstrap.workflows.converge.ingresses import ingress_facts, warn_of_ingresses
 from kbootstrap.workflows.converge.losses import Confirm, decline
+from kbootstrap.workflows.converge.mixed_versions import keep_versions
 from kbootstrap.workflows.converge.node_ports import warn_of_node_ports
 from kbootstrap.workflows.converge.pod_cidrs import require_updated_controllers
 from kbootstrap.workflows.converge.service_cidr import require_dns_moved
@@ -46,12 +48,12 @@ from kbootstrap.workflows.converge.unknown_hosts import NODES, require_known_mem
 from kbootstrap.workflows.converge.versions import (
     ETCD_VERSION,
     VERSIONS,
-    require_etcd_upgrade_path,
-    require_installed_version,
 )
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import Drains, drained_nodes, require_drains, warn_of_drain_blockers
-from kbootstrap.workflows.planning.artifacts import release_of
+from kbootstrap.workflows.operation.unfinished import operation_facts
+from kbootstrap.workflows.planning.artifacts import architecture_of
+from kbootstrap.workflows.planning.installed import InstalledArtifacts
 from kbootstrap.workflows.planning.planner import (
     ExtraSteps,
     InitialFacts,
@@ -60,6 +62,7 @@ from kbootstrap.workflows.planning.planner import (
     gather_initial_facts,
     no_extra_steps,
 )
+from kbootstrap.workflows.planning.supply import fetch_for_bare_hosts
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
 
 PLAN_KIND = "kbootstrap-plan/v1"
@@ -109,6 +112,12 @@ class PlaybookRequest:
     including: tuple[str, ...] = ()
     """The hosts to change even if they are in maintenance, whatever version they have."""
     extra_steps: ExtraSteps = no_extra_steps
+    repairs: bool = False
+    """Whether an inventory with a newer Kubernetes than the hosts' is accepted. The hosts keep their versions."""
+    assume: Callable[[str, Facts], Facts] = lambda _host, facts: facts
+    """Returns a host's facts as the run's earlier stages will leave them."""
+    pki: Pki | None = field(default=None, repr=False)
+    """Overrides the keys on the hosts."""
 
 
 def plan(cluster: Cluster, goal: PlaybookRequest, emit: Sink) -> Plan:
@@ -197,24 +206,55 @@ def gather_and_preflight(
     wanted: Collection[str],
     emit: Sink,
     more: Callable[[Host], Sequence[Fact[Any]]] = lambda _host: (),
+    assume: Callable[[str, Facts], Facts] = lambda _host, facts: facts,
 ) -> dict[str, InitialFacts]:
     """Return the initial facts of all connected hosts, after preflight. `more` returns extra facts to read from a host.
 
-    Raises PreflightFailed if a host in `wanted` fails preflight, or etcd cannot move to the requested version.
+    Raises PreflightFailed if a host in `wanted` fails preflight.
     """
     hosts = {name: cluster.host(name) for name in connections}
     common: tuple[Fact[Any], ...] = (RECORDED_VERSION, VERSIONS, ETCD_VERSION, MAINTENANCE, *JOIN_FACTS)
     facts = {
-        name: (*preflight_facts(cluster, host), *immutable_facts(cluster, host), *common, *more(host))
+        name: (
+            *preflight_facts(cluster, host),
+            *immutable_facts(cluster, host),
+            *operation_facts(host),
+            *common,
+            *more(host),
+        )
         for name, host in hosts.items()
     }
     looks = gather_initial_facts(cluster, connections, facts)
+    looks = {name: replace(look, facts=assume(name, look.facts)) for name, look in looks.items()}
     for name, look in looks.items():  # plans and dry runs take no lock, which checks this too
         require_not_newer(name, look.facts[RECORDED_VERSION])
     require_preflight(cluster, {name: look for name, look in looks.items() if name in wanted}, emit)
-    etcd_version = Version.parse(release_of(cluster).etcd)
-    require_etcd_upgrade_path(etcd_version, {name: look.facts for name, look in looks.items()}, cluster.away_members)
     return looks
+
+
+def check_ahead(
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    goal: PlaybookRequest,
+    emit: Sink,
+    wiped: Collection[str] = (),
+) -> None:
+    """Make the checks of a later `check_and_plan` that do not depend on etcd's members, and fetch its artifacts.
+
+    `cluster` is the one after the run's earlier stages, which reset the `wiped` hosts.
+    """
+    connections = {host.name: connections[host.name] for host in cluster.hosts if host.name in connections}
+    wanted = [host.name for host in apply_limit(cluster, goal.limit) if host.name in connections]
+    looks = gather_and_preflight(cluster, connections, wanted, emit, assume=goal.assume)
+    seen = {name: look.facts for name, look in looks.items()}
+    cluster = keep_versions(cluster, connections, seen, emit, fresh={*wiped, *goal.including}, repairs=goal.repairs)
+    staying = {name: one for name, one in connections.items() if name not in wiped}
+    require_immutable_unchanged(cluster, {name: seen[name] for name in staying})
+    changing, left = {name: staying[name] for name in wanted if name in staying}, {n: looks[n] for n in staying}
+    build_plan(cluster, changing, left, goal.playbook, goal.directory, emit, pki=goal.pki, peers=staying)
+    if bare := [name for name in wanted if name in wiped]:
+        architectures = {name: architecture_of(name, facts[Identity()].arch) for name, facts in seen.items()}
+        fetch_for_bare_hosts(InstalledArtifacts(cluster, connections, architectures, emit), seen, bare)
 
 
 def check_and_plan(
@@ -226,10 +266,10 @@ def check_and_plan(
         return (*data_path_facts(cluster, host), *ingress_facts(cluster, host))
 
     wanted = {host.name for host in apply_limit(cluster, goal.limit)}
-    looks = gather_and_preflight(cluster, connections, wanted, emit, extra_facts)
+    looks = gather_and_preflight(cluster, connections, wanted, emit, extra_facts, goal.assume)
     seen = {name: look.facts for name, look in looks.items()}
     require_in_service(seen, wanted - {*goal.including})
-    require_installed_version(cluster, {name: facts for name, facts in seen.items() if name not in goal.including})
+    cluster = keep_versions(cluster, connections, seen, emit, fresh=goal.including, repairs=goal.repairs)
     require_immutable_unchanged(cluster, seen)
     report_former_settings(cluster, seen, emit)
     components = {name for phase in goal.playbook.phases for name in phase.components}
@@ -254,6 +294,7 @@ def check_and_plan(
         goal.playbook,
         goal.directory,
         emit,
+        pki=goal.pki,
         faults=faults,
         extra_steps=goal.extra_steps,
         joining=joining,

@@ -64,15 +64,22 @@ class ClusterArtifacts:
         return (*named, *debs, *(image.archive for image in self.images))
 
 
-def release_of(cluster: Cluster) -> ReleaseSet:
+def release_of(cluster: Cluster, host: str = "") -> ReleaseSet:
     """Return the versions of Kubernetes, etcd and the other components for the cluster. Raises UnknownRelease.
 
+    While versions are mixed, they are those of `host`; without one, the oldest of each project.
     A cluster that another tool manages needs only tools such as age, so it may have any version.
     """
     catalogue = load_catalogue()
     version = catalogue.newest() if cluster.settings.managed_by else cluster.kubernetes
     settings = cluster.settings.artifacts
-    return catalogue.release(version, settings.versions, allow_next_minor=settings.allow_next_minor)
+    release = catalogue.release(version, settings.versions, allow_next_minor=settings.allow_next_minor)
+    kept = cluster.kept_versions.get(host) or {
+        project: min(versions)
+        for project in release.versions
+        if (versions := [parts[project] for parts in cluster.kept_versions.values() if project in parts])
+    }
+    return replace(release, versions={**release.versions, **{name: str(one) for name, one in kept.items()}})
 
 
 def with_artifact_settings(cluster: Cluster, **overrides: object) -> Cluster:

@@ -58,6 +58,7 @@ from kbootstrap.workflows.planning.manifests import load_user_objects
 from kbootstrap.workflows.planning.order import RECORDED_ORDER, in_recorded_order
 from kbootstrap.workflows.planning.registry_images import user_images
 from kbootstrap.workflows.planning.rollouts import batch_groups, with_batch_settings
+from kbootstrap.workflows.planning.space import require_space
 from kbootstrap.workflows.planning.supply import cache_test_image, fetch_cluster_artifacts
 from kbootstrap.workflows.planning.user_steps import to_step
 
@@ -233,7 +234,7 @@ def _build_plan(
             cluster=cluster,
             host=cluster.host(name),
             facts=facts[name],
-            release=artifacts.release,
+            release=release_of(cluster, name) if cluster.kept_versions else artifacts.release,
             artifacts=artifacts.artifacts[name],
             pulls=frozenset(artifacts.pulls.get(name, ())),
             chart_images=None if chart_images is None else tuple(map(str, chart_images)),
@@ -266,6 +267,7 @@ def _build_plan(
         ),
     )
     plan = leaders_last(make_plan(playbook, steps, seen, batch_groups(cluster)), connections)
+    require_space(plan, artifacts.all, installed)
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
 
 

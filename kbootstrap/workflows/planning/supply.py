@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import PurePosixPath
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.obtain import get_artifacts
@@ -12,7 +13,8 @@ from kbootstrap.components.node.images import NODE_IMAGES, ImportedImages
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.installed.binaries import DeliveredState
+from kbootstrap.facts.installed.binaries import NOT_DELIVERED, DeliveredState
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.sections.addons import images as images_of_addons
 from kbootstrap.workflows.planning.artifacts import (
@@ -55,7 +57,7 @@ def fetch_cluster_artifacts(
     cluster, release = hosts.cluster, release_of(hosts.cluster)
     local_files = read_inventory_files(cluster)
     local_files.update(read_daemon_files(cluster))
-    files = {name: files_of(binaries_of(cluster, cluster.host(name)), release) for name in targets}
+    files = {name: _binary_files(cluster, name) for name in targets}
     if cluster.first_control_plane.name in files:
         files[cluster.first_control_plane.name] |= files_of(tools, release)
     hosts.read({name: (*map(DeliveredState, own.values()), ImportedImages()) for name, own in files.items()})
@@ -74,6 +76,18 @@ def fetch_cluster_artifacts(
     connections = {name: hosts.connections[name] for name in targets}
     packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit)
     return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), pulls=pulls)
+
+
+def fetch_for_bare_hosts(hosts: InstalledArtifacts, facts: Mapping[str, Facts], targets: Sequence[str]) -> None:
+    """Cache what the hosts in `targets` will need after a reset. Raises ArtifactError."""
+    for name in targets:
+        files = map(DeliveredState, _binary_files(hosts.cluster, name).values())
+        hosts.facts[name] = Facts({ImportedImages(): {}, **dict.fromkeys(files, NOT_DELIVERED)})
+    fetch_cluster_artifacts(hosts, facts, targets)
+
+
+def _binary_files(cluster: Cluster, host: str) -> dict[ArtifactRef, PurePosixPath]:
+    return files_of(binaries_of(cluster, cluster.host(host)), release_of(cluster, host))
 
 
 def cache_test_image(hosts: InstalledArtifacts, arch: str) -> None:

@@ -37,6 +37,7 @@ from kbootstrap.workflows.converge.versions import (
     absent_versions,
     installed_versions,
     kubelet_versions,
+    require_etcd_upgrade_path,
     rollout_stages,
     upgrade_path,
 )
@@ -50,6 +51,7 @@ from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.operation.proposal import Prompt, Proposal
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.planning.planner import PlanContext, build_plan
 from kbootstrap.workflows.probing.paced import probe_paced
 from kbootstrap.workflows.probing.probing import ProbeSettings
@@ -156,6 +158,7 @@ def _plan(run: Run, options: UpgradeOptions) -> tuple[Rollout, PlanContext, Clus
     cluster, connections, changing, emit = run.cluster, run.connections, run.targets, run.emit
     looks = gather_and_preflight(cluster, connections, changing, emit)
     seen = {name: look.facts for name, look in looks.items()}
+    require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), seen, cluster.away_members)
     require_in_service(seen, changing)
     require_immutable_unchanged(cluster, seen)
     require_dns_moved(cluster, seen)

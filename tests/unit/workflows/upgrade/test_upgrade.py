@@ -32,7 +32,7 @@ from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.away import require_quorum_without_away
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.unknown_hosts import NODES
-from kbootstrap.workflows.converge.versions import VERSIONS
+from kbootstrap.workflows.converge.versions import ETCD_VERSION, VERSIONS
 from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.artifacts import ClusterArtifacts
 from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext
@@ -111,7 +111,7 @@ class World:
         )
         api = ApiView(tuple(nodes), ()) if self.api_responds else None
         return {
-            host: InitialFacts(Facts({VERSIONS: parts, ENDPOINT_VIP: None, NODES: api}), 0.0)
+            host: InitialFacts(Facts({VERSIONS: parts, ETCD_VERSION: {}, ENDPOINT_VIP: None, NODES: api}), 0.0)
             for host, parts in seen.items()
         }
 
