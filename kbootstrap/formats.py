@@ -97,6 +97,7 @@ JSON_FIELDS = {
     "workflows.certificates.check.CheckedCertificate": "host path purpose days_left issuer faults",
     "workflows.history.PastRun": "run at who command outcome changes seconds error",
     "workflows.hosts.gather.ReadFailure": "why=reason hint",
+    "workflows.operation.record.Unfinished": "kind arguments run who since hosts target progress error paused",
     "workflows.rehearsal.rehearse.Rehearsal": (
         "id at by ok seconds revision keys hash_compared objects error replayed replay_compared"
     ),

@@ -44,6 +44,7 @@ from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
 from kbootstrap.workflows.history import PastRun
 from kbootstrap.workflows.hosts.gather import ReadFailure
+from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.preflight.report import HostReport, PreflightReport
 from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.upgrade.upgrade import Rollout
@@ -234,6 +235,7 @@ def _status_of_many(console: Output) -> None:
         found,
         hosts=tuple(names),
         unreachable=gone,
+        if_lost=lost_host_advice(test_status.CLUSTER, [*gone]),
         endpoint=replace(found.endpoint, responded=tuple(name for name in names if name not in gone)),
         api=replace(found.api, nodes=nodes),
         missing_nodes=("w9",),

@@ -52,10 +52,11 @@ def status(
     with show_progress(Output(stderr=True), f"status {cluster.name}"):
         found = read_status(cluster)
     problems, weak = diagnose(found, cluster.settings), weak_points(found, cluster.settings)
-    drilled = _newest_drills(cluster.name)
+    drilled = _newest_drills(found)
     if json_:
         value = {
             "healthy": not problems,
+            "unfinished": to_value(found.unfinished[::-1]),
             "problems": problems_value(problems, "status"),
             "weak_points": problems_value(weak, "status"),
             "status": to_value(found),
@@ -76,10 +77,10 @@ def status(
     return CheckFailed.exit_code if problems else 0
 
 
-def _newest_drills(cluster: str) -> "Sequence[DrillResult]":
-    from kbootstrap.drills.results.directory import drills_dir  # noqa: PLC0415 - heavy; not for --help
+def _newest_drills(found: "Status") -> "Sequence[DrillResult]":
+    from kbootstrap.workflows.hosts.local_state import own_drills_dir  # noqa: PLC0415 - heavy; not for --help
 
-    directory = drills_dir(cluster)
+    directory = own_drills_dir(found.identity)
     if not directory.is_dir():
         return ()
     from kbootstrap.drills.results.store import load_latest  # noqa: PLC0415 - takes 0.1 s; only needed if there are results
@@ -96,6 +97,7 @@ def show_status(found: "Status", console: Output, drilled: "Sequence[DrillResult
     tool = f", managed by {found.foreign.tool}" if found.foreign else ""
     console.print(f"[bold]{escape(found.cluster)}[/]  Kubernetes {escape(found.version)}{tool}")
     for title, lines in (
+        ("unfinished", _unfinished(found)),
         ("endpoint", _endpoint(found, brief=brief)),
         ("etcd", _etcd(found)),
         ("control plane", _control_plane(found, brief=brief)),
@@ -140,6 +142,12 @@ def _show_list(heading: str, mark: str, problems: list[Problem], console: Output
     for problem in problems:
         console.print(f"  {mark} [bold]{escape(problem.where)}[/]: {escape(problem.message)}{code_label(problem.code)}")
         console.print(f"    [dim]next: {escape(problem.hint or '')}[/]")
+
+
+def _unfinished(found: "Status") -> Iterator[str]:
+    for one in reversed(found.unfinished):
+        mark = "[yellow]in progress[/]:" if found.lock and found.lock.run == one.run else BAD
+        yield f"{mark} {escape(one.description)}"
 
 
 def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:

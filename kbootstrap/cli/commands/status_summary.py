@@ -66,7 +66,9 @@ def merge_problems(problems: Iterable[Problem], hosts: Collection[str]) -> list[
         if problem.where not in known:
             return problem.where, problem.message, problem.hint or ""
         name = re.compile(rf"(?<![\w.-]){re.escape(problem.where)}(?![\w.-])")
-        return "", name.sub("HOST", problem.message), name.sub("HOST", problem.hint or "")
+        hint = problem.hint or ""
+        is_shared = any(len(known.intersection(command)) > 1 for command in problem.commands)
+        return "", name.sub("HOST", problem.message), hint if is_shared else name.sub("HOST", hint)
 
     return [
         same[0]

@@ -9,6 +9,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import system_user
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, PRIVATE, STRICT_SANDBOX, Service, flags, unit_path
 from kbootstrap.components.wrapper import wrapper
+from kbootstrap.errors import Advice
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster, Host
@@ -207,9 +208,9 @@ def servers_for(cluster: Cluster, host: Host) -> str:
 
 def quota_hint(db_bytes: int) -> str:
     """Return the error hint for an etcd database of `db_bytes` that has reached its quota."""
-    return f"`kbootstrap etcd defrag --compact`; if that frees too little, {larger_quota_hint(db_bytes)}"
+    return Advice("{}; if that frees too little, ", "etcd defrag --compact") + larger_quota_hint(db_bytes)
 
 
 def larger_quota_hint(db_bytes: int) -> str:
     """Return the error hint for an etcd database of `db_bytes` whose current data fills its quota."""
-    return f"set `etcd: {{quota_bytes: {2 * db_bytes}}}` in the inventory, then run `kbootstrap up`"
+    return Advice(f"set `etcd: {{quota_bytes: {2 * db_bytes}}}` in the inventory, then run {{}}", "up")

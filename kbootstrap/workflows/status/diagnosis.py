@@ -1,18 +1,19 @@
 """Derive a cluster's problems from its status, each with a next step."""
 
-import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
+from operator import itemgetter
 
 from kbootstrap.checks.catalogue import node_journal
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
 from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
 from kbootstrap.facts.network.proxies import RECOVERING
+from kbootstrap.grouping import grouped, named
 from kbootstrap.layouts.catalogue import LAYOUTS
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
@@ -20,8 +21,10 @@ from kbootstrap.workflows.certificates.check import renewal_advice
 from kbootstrap.workflows.converge.member_hints import removal_hint, role_change_hint
 from kbootstrap.workflows.converge.versions import kubelet_versions
 from kbootstrap.workflows.history import CUT_SHORT
+from kbootstrap.workflows.operation.admission import way_on
+from kbootstrap.workflows.operation.request import Kind
 from kbootstrap.workflows.status.advice import RESTORE_FILES
-from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags
+from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags, lost_hosts_advice
 from kbootstrap.workflows.status.foreign_diagnosis import unready_daemon_sets, with_working_advice
 from kbootstrap.workflows.status.host_diagnosis import (
     broken_hosts,
@@ -31,17 +34,19 @@ from kbootstrap.workflows.status.host_diagnosis import (
     unhealthy_units,
 )
 from kbootstrap.workflows.status.issuer_diagnosis import diagnose_issuers
+from kbootstrap.workflows.status.operation_diagnosis import with_operations
 from kbootstrap.workflows.status.status import Status, describe_response
 from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
 
 _Source = Callable[[Status, Settings], Iterable[Problem]]
 
-_REVERT = "`kbootstrap up` reverts changes to its objects; otherwise: "
+_REVERT = Advice("{} reverts changes to its objects; otherwise: ", "up")
 
 
 def diagnose(status: Status, settings: Settings) -> list[Problem]:
     """All problems, most important first. Empty for a healthy cluster."""
-    return [*failures(status, settings), *_collect(_MAINTENANCE, status, settings)]
+    outdated = [problem for problem in status.inventory_problems if problem.fatal]
+    return with_operations(status, [*outdated, *failures(status, settings), *_collect(_MAINTENANCE, status, settings)])
 
 
 def failures(status: Status, settings: Settings) -> list[Problem]:
@@ -54,6 +59,15 @@ def failures(status: Status, settings: Settings) -> list[Problem]:
 def degraded(status: Status, settings: Settings) -> list[Problem]:
     """The problems that currently impair the cluster's service or reduce its redundancy."""
     return [*_collect(_DEGRADING, status, settings), *_in_maintenance(status)]
+
+
+def failed_requests(status: Status, settings: Settings) -> list[Problem]:
+    """The failures of the API and of DNS, except on hosts that are unreachable or have a fault of their own."""
+    faulty = {one.host for one in status.stopped} | {name for name, one in status.host_runtimes.items() if one.faults}
+    replicas = status.api.dns if status.api else None
+    dns = failed_queries if replicas is None or replicas.ready else _dns
+    sources = (_endpoint,) if replicas is not None and not replicas.wanted else (_endpoint, dns)
+    return [problem for problem in _collect(sources, status, settings) if problem.where not in faulty]
 
 
 def etcd_problems(status: Status, settings: Settings) -> list[Problem]:
@@ -74,27 +88,38 @@ def _in_maintenance(status: Status) -> Iterator[Problem]:
     for host, entry in status.maintenance.items():
         what = f"is in maintenance since {entry.since}, drained by {entry.who}"
         when = "once it is reachable, " if host in status.unreachable else ""
-        yield Problem.of(host, "host-drained", what, f"{when}{entry.advice}")
+        yield Problem.of(host, "host-drained", what, when + entry.advice)
 
 
-def _lagging_nodes(status: Status, _: Settings) -> Iterator[Problem]:
-    """Report nodes that an upgrade has skipped. A running or failed upgrade is reported as such."""
-    run = status.last_run
-    if status.api is None or status.lock or (run and run.outcome != "ok" and run.command.startswith("upgrade")):
+def _mixed_versions(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report a control plane with several versions, and nodes that a finished upgrade has skipped."""
+    if status.lock:
+        return
+    is_upgrading = any(one.kind == Kind.UPGRADE for one in status.unfinished)
+    installed = sorted((version, host) for host, one in status.host_runtimes.items() for version in one.versions)
+    if len(hosts := grouped(installed, itemgetter(0))) > 1:
+        what = "; ".join(f"{version} on {named(host for _, host in same)}" for version, same in hosts.items())
+        finish = Advice("{} brings all to one version", f"upgrade --to {max(hosts)}")
+        advice = way_on(status.unfinished) if is_upgrading else finish
+        yield Problem.of("control plane", "versions-mixed", f"has several Kubernetes versions: {what}", advice)
+    if status.api is None or is_upgrading:
         return
     versions = kubelet_versions(node for node in status.api.nodes if node.name in status.hosts)
     newest = max(versions.values(), default=None)
     for host, version in versions.items():
         if version != newest:
             when = "once it is reachable, " if host in status.unreachable else ""
-            advice = f"{when}`kbootstrap upgrade --to {newest}` lets it catch up"
+            advice = when + Advice("{} lets it catch up", f"upgrade --to {max([*hosts, *versions.values()])}")
             yield Problem.of(host, "node-outdated", f"runs Kubernetes {version}, other nodes {newest}", advice)
 
 
 def _unreachable(status: Status, _: Settings) -> Iterator[Problem]:
+    yield from status.mismatches.values()
+    if_lost = lost_hosts_advice(status)
     for host, unread in status.unreachable.items():
-        dead = f"; if it is lost permanently: `kbootstrap node replace {host}`, or `node remove {host} --gone`"
-        yield Problem.of(host, "host-unreachable", f"cannot be read: {unread.reason}", unread.hint + dead)
+        if host not in status.mismatches:
+            advice = f"{unread.hint}; if it is lost permanently: " + if_lost
+            yield Problem.of(host, "host-unreachable", f"cannot be read: {unread.reason}", advice)
 
 
 def _endpoint(status: Status, _: Settings) -> Iterator[Problem]:
@@ -121,8 +146,11 @@ def _endpoint6(status: Status, settings: Settings) -> Iterator[Problem]:
                 host,
                 "endpoint-ipv6-unreachable",
                 f"cannot reach the API at its IPv6 VIP: {describe_response(found.endpoint6)}",
-                f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {', '.join(status.vip_holders)};"
-                " `kbootstrap preflight` checks the hosts' IPv6 addresses",
+                Advice(
+                    f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {', '.join(status.vip_holders)};"
+                    " {} checks the hosts' IPv6 addresses",
+                    "preflight",
+                ),
             )
 
 
@@ -140,7 +168,7 @@ def _holder_problems(status: Status, vip: str, holders: Sequence[str]) -> Iterat
     if not holders and not status.unreachable:
         journal = f"on the keepalived hosts: journalctl -u {keepalived.UNIT} -n 50"
         advice = (
-            journal if vip == status.vip else f"if it is new in the inventory, `kbootstrap up`; otherwise, {journal}"
+            journal if vip == status.vip else Advice(f"if it is new in the inventory, {{}}; otherwise, {journal}", "up")
         )
         yield Problem.of(vip, "vip-unheld", "no host holds the VIP", advice)
     if len(holders) > 1:
@@ -160,7 +188,7 @@ def _forwarding(status: Status, _: Settings) -> Iterator[Problem]:
                 entry.host,
                 "ipvs-empty",
                 f"IPVS forwards nothing for {entry.address}",
-                "`kbootstrap up` restores its table",
+                Advice("{} restores its table", "up"),
             )
 
 
@@ -175,7 +203,7 @@ def _nodes(status: Status, settings: Settings) -> Iterator[Problem]:
             )
         return
     for name in status.missing_nodes:
-        yield Problem.of(name, "node-missing", "is not a node of the cluster", "`kbootstrap up` joins it")
+        yield Problem.of(name, "node-missing", "is not a node of the cluster", Advice("{} joins it", "up"))
     for node in status.api.nodes:
         if node.ready != "True" and node.name not in status.unreachable:
             what = f"the node is not Ready: {node.message}" if node.message else "the node is not Ready"
@@ -215,7 +243,7 @@ def _out_of_rotation(status: Status, settings: Settings) -> Iterator[Problem]:
         part.host for part in status.daemons if part.unit == kube_apiserver.UNIT and part.health and part.health.ok
     }
     advice = {
-        "out": "`kbootstrap up` puts it back into rotation",
+        "out": Advice("{} puts it back into rotation", "up"),
         "unready": f"open TCP port {settings.endpoint.port} between these hosts",
     }
     for server in status.unused_apiservers if status.lock is None else ():
@@ -232,7 +260,7 @@ def _cordons(status: Status, _: Settings) -> Iterator[Problem]:
                 node.name,
                 "node-cordoned",
                 f"the node accepts no new pods: the run {node.cordoned_by} left it cordoned",
-                "`kbootstrap up` uncordons it",
+                Advice("{} uncordons it", "up"),
             )
 
 
@@ -251,13 +279,13 @@ def _dns(status: Status, _: Settings) -> Iterator[Problem]:
     replicas, runtime = status.api.dns if status.api else None, status.runtime
     if runtime is not None and runtime.missing_objects:
         what = f"objects of CoreDNS or RBAC were deleted: {', '.join(runtime.missing_objects)}"
-        yield Problem.of("kube-system", "core-objects-missing", what, "`kbootstrap up` recreates them")
+        yield Problem.of("kube-system", "core-objects-missing", what, Advice("{} recreates them", "up"))
     elif replicas is not None and not replicas.wanted:
-        yield Problem.of("CoreDNS", "dns-not-ready", "it is scaled to 0", "`kbootstrap up` scales it up")
+        yield Problem.of("CoreDNS", "dns-not-ready", "it is scaled to 0", Advice("{} scales it up", "up"))
     elif replicas is not None and replicas.ready < replicas.wanted:
         what = f"{replicas.ready} of {replicas.wanted} pods are ready"
         yield Problem.of(
-            "CoreDNS", "dns-not-ready", what, f"{_REVERT}kubectl -n kube-system describe pods -l k8s-app=kube-dns"
+            "CoreDNS", "dns-not-ready", what, _REVERT + "kubectl -n kube-system describe pods -l k8s-app=kube-dns"
         )
 
 
@@ -266,26 +294,29 @@ def _addons(status: Status, _: Settings) -> Iterator[Problem]:
         if is_service(name):
             continue  # reported with the stopped services
         if pods is None:
-            yield Problem.of(name, "addon-missing", "the add-on is not in the cluster", "`kbootstrap up` installs it")
+            yield Problem.of(name, "addon-missing", "the add-on is not in the cluster", Advice("{} installs it", "up"))
         elif not pods.wanted:
-            yield Problem.of(name, "addon-not-ready", "the add-on is scaled to 0", "`kbootstrap up` scales it up")
+            yield Problem.of(name, "addon-not-ready", "the add-on is scaled to 0", Advice("{} scales it up", "up"))
         elif pods.ready < pods.wanted:
             what = f"{pods.ready} of {pods.wanted} pods are ready"
             yield Problem.of(
                 name,
                 "addon-not-ready",
                 what,
-                f"{_REVERT}kubectl describe pods --all-namespaces --selector={PART_OF}={name}",
+                _REVERT + f"kubectl describe pods --all-namespaces --selector={PART_OF}={name}",
             )
 
 
 def _charts(status: Status, _: Settings) -> Iterator[Problem]:
     for name, state in status.charts.items() if status.api else ():
         if not state:
-            yield Problem.of(name, "chart-missing", "the chart is not installed", "`kbootstrap up` installs it")
+            yield Problem.of(name, "chart-missing", "the chart is not installed", Advice("{} installs it", "up"))
         elif state != DEPLOYED:
             yield Problem.of(
-                name, "chart-failed", f"its last upgrade is {state}", "`kbootstrap up` retries it and reports any error"
+                name,
+                "chart-failed",
+                f"its last upgrade is {state}",
+                Advice("{} retries it and reports any error", "up"),
             )
 
 
@@ -299,10 +330,12 @@ def _certificates(status: Status, settings: Settings) -> Iterator[Problem]:
         return
     run, log = f"{last.at:%Y-%m-%d %H:%M} UTC, {last.who}", "on that machine: journalctl -u 'kbootstrap-certs-*'"
     if status.seen_at - last.at > LONGEST_INTERVAL:
-        advice = f"{log}; `kbootstrap certs schedule` with `--every day` reinstalls it, and with `--off` ends it"
+        advice = Advice(
+            f"{log}; {{}} reinstalls it, and {{}} ends it", "certs schedule --every day", "certs schedule --off"
+        )
         yield Problem.of("certificates", "renewal-stopped", f"scheduled renewal has stopped (last: {run})", advice)
     elif last.error:
-        advice = f"fix the cause, then run `kbootstrap certs renew --scheduled`; {log}"
+        advice = Advice(f"fix the cause, then run {{}}; {log}", "certs renew --scheduled")
         yield Problem.of(
             "certificates", "renewal-failed", f"the last scheduled renewal ({run}) failed: {last.error}", advice
         )
@@ -318,12 +351,14 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
                 host,
                 "backup-failed",
                 f"its last backup ({last.at}) failed: {last.error}",
-                f"`kbootstrap backup run --limit {host}`; on the host: journalctl -u {backup.SERVICE} -t etcd-backup",
+                Advice(
+                    f"{{}}; on the host: journalctl -u {backup.SERVICE} -t etcd-backup", f"backup run --limit {host}"
+                ),
             )
     for stored, location in status.backups.unreplaced_damage:
         what = f"its copy of {stored.id} is damaged: {stored.damaged[location]}"
         yield Problem.of(
-            location, "backup-damaged", what, f"`kbootstrap backup run --limit {stored.host}` creates a newer one"
+            location, "backup-damaged", what, Advice("{} creates a newer one", f"backup run --limit {stored.host}")
         )
     point = status.backups.recovery_point
     if status.backups.overdue and point is not None:
@@ -332,12 +367,12 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
             "backups",
             "backup-overdue",
             f"overdue: the last valid one is {old} old, and one is due every {status.backups.interval}",
-            f"`kbootstrap backup run`; on the etcd hosts: systemctl list-timers {backup.TIMER}",
+            Advice(f"{{}}; on the etcd hosts: systemctl list-timers {backup.TIMER}", "backup run"),
         )
     scheduled = settings.backup.schedule is not None
     if scheduled and point is None and not status.unreachable and not status.backups.runs:
         yield Problem.of(
-            "backups", "backup-missing", "there is none yet", "`kbootstrap backup run`, or wait for the schedule"
+            "backups", "backup-missing", "there is none yet", Advice("{}, or wait for the schedule", "backup run")
         )
 
 
@@ -357,66 +392,32 @@ def _continuous_backups(status: Status, _: Settings) -> Iterator[Problem]:
                 host,
                 "recorder-no-snapshot",
                 f"its recorded changes have lacked a snapshot for {timedelta(seconds=recorder.waiting)}",
-                f"`kbootstrap backup run --limit {host}`; {journal}",
+                Advice(f"{{}}; {journal}", f"backup run --limit {host}"),
             )
 
 
-def warnings(status: Status, settings: Settings) -> list[Problem]:
-    """The problems that `up` reports without failing, since it cannot repair them."""
-    return _collect((diagnose_issuers, _rotation), status, settings)
-
-
-def _rotation(status: Status, _: Settings) -> Iterator[Problem]:
-    if status.runtime and status.lock is None and (record := status.runtime.rotation).in_progress:
-        yield Problem.of(
-            "keys",
-            "operation-unfinished",
-            f"the rotation of {record.started:%Y-%m-%d %H:%M} UTC has not finished: the old keys are still accepted",
-            f"`kbootstrap rotate {record.name}` finishes it",
-        )
-
-
-def _runs(status: Status, _: Settings) -> Iterator[Problem]:
-    run = status.last_run
-    if run is None or status.lock is not None or run.outcome == "ok":
-        return
-    how = "was interrupted" if run.outcome == CUT_SHORT else f"ended as {run.outcome}: {run.error}".removesuffix(": ")
-    is_drill = bool(run.drill)  # the host itself, or the next drill, cleans up after a drill
-    if is_drill and run.outcome != CUT_SHORT:  # it was reverted, and any remaining problem is reported separately
-        return
-    yield Problem.of(
-        "runs",
-        "operation-unfinished",
-        f"the last run (`{run.command}` by {run.who}, {run.at}) {how}",
-        "the next drill cleans up after it" if is_drill else _resume_advice(run.command, status),
-    )
-
-
-def _resume_advice(command: str, status: Status) -> str:
-    """The advice for completing an unfinished run."""
-    if command == "reboot" and not status.pending_reboots:
-        return "its hosts have rebooted: `kbootstrap up` cleans up after it, and reboots none"
-    if command == "reboot":
-        return f"`kbootstrap reboot` resumes with {', '.join(status.pending_reboots)}, and reboots no others"
-    upgrade = re.fullmatch(r"upgrade \S+ -> (\S+)", command)
-    return f"`kbootstrap {f'upgrade --to {upgrade[1]}' if upgrade else command}` resumes it"
+def _interrupted_drill(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report a drill that has not ended. It is not an unfinished operation, because the hosts revert its fault."""
+    if (run := status.last_run) and run.drill and run.outcome == CUT_SHORT and status.lock is None:
+        what = f"the last run (`{run.command}` by {run.who}, {run.at}) was interrupted"
+        yield Problem.of("runs", "drill-interrupted", what, "the next drill cleans up after it")
 
 
 _DEGRADING = (_unreachable, _endpoint, _vip, _forwarding, diagnose_etcd, stopped_units, unhealthy_units, _nodes)
 """Sources of problems that impair the cluster's service or reduce its redundancy."""
 
 _MAINTENANCE = (
-    _lagging_nodes,
     drifted_files,
     _ready_nodes,
     _out_of_rotation,
     _cordons,
     _certificates,
-    warnings,
+    diagnose_issuers,
     diagnose_backups,
     diagnose_volume_backups,
     _continuous_backups,
     failed_defrags,
-    _runs,
+    _mixed_versions,
+    _interrupted_drill,
 )
 """Sources of problems that need attention even though the cluster works."""

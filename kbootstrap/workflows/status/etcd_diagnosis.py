@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from kbootstrap.components.control_plane import defrag, etcd
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.installed.etcd import AlarmKind
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
@@ -16,7 +16,7 @@ RAFT_LAG = 1_000
 DATABASE_SHARE = 0.8
 """Fraction of the quota above which the database size is reported. At 1, etcd rejects writes."""
 
-RESTORE = "restore a backup (`kbootstrap restore -h`)"
+RESTORE = Advice("restore a backup ({})", "restore")
 _OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
 
 
@@ -40,7 +40,7 @@ def failed_defrags(status: Status, _: Settings) -> Iterator[Problem]:
     """Report etcd hosts whose last scheduled defragmentation failed."""
     for host, runtime in status.host_runtimes.items():
         if runtime.defrag_failed:
-            advice = f"`kbootstrap etcd defrag`; the cause is in journalctl -u {defrag.SERVICE} on the host"
+            advice = Advice(f"{{}}; the cause is in journalctl -u {defrag.SERVICE} on the host", "etcd defrag")
             yield Problem.of(
                 host, "etcd-defrag-failed", "the scheduled defragmentation of its etcd member failed", advice
             )
@@ -50,17 +50,38 @@ def replacement_advice(status: Status, host: str) -> str:
     """Return the advice for repairing an etcd member that has damaged data or was removed."""
     if host in status.non_members:  # all at once: `node replace` refuses while other hosts are broken
         removed = (name for name in status.non_members if name == host or status.is_crashing(name, etcd.UNIT))
-        return f"`kbootstrap node replace {' '.join(removed)} --force`"
+        return Advice("{}", f"node replace {' '.join(removed)} --force")
     others = sum(member is not None for name, member in status.members.items() if name != host)
     if others >= quorum(len(status.members)):
-        return f"`kbootstrap node replace {host} --force`"
+        return Advice("{}", f"node replace {host} --force")
     if len(status.members) > 2:
-        return f"bring the other members back first; if they are lost or damaged too, {_recover(status)}"
-    return f"etcd has no quorum without this member: {_recover(status)}"
+        return "bring the other members back first; if they are lost or damaged too, " + _recover(status)
+    return "etcd has no quorum without this member: " + _recover(status)
 
 
 def _recover(status: Status) -> str:
-    return f"{recover_command(status.unreachable)} rebuilds etcd from the newest data that is left"
+    return recover_command(status.unreachable) + " rebuilds etcd from the newest data that is left"
+
+
+def lost_hosts_advice(status: Status) -> str:
+    """Return the advice for the unreachable hosts if they are lost permanently, given etcd's actual members."""
+    lost = [host for host in status.unreachable if host not in status.maintenance]
+    if {*lost} & {*status.non_members}:  # a recovery has left them out, and etcd has a leader
+        text = f"provide a freshly installed machine for {', '.join(lost)}, then run {{}}"
+        return Advice(text, ("node", "replace", *lost))
+    reachable = [one for host, one in status.members.items() if host not in (*status.unreachable, *status.non_members)]
+    needed = quorum(len(status.members.keys() - status.non_members))
+    others_are_down = sum(one is not None for one in reachable) < needed <= len(reachable)
+    return _start_members(status) + _recover(status) if others_are_down else status.if_lost
+
+
+def _start_members(status: Status) -> str:
+    """Return the start of the advice for a lost quorum: members that were only stopped need no recovery."""
+    stopped = [one.host for one in status.stopped if one.unit == etcd.UNIT and one.state.startswith("inactive")]
+    drained = [host for host in stopped if host in status.maintenance]
+    limit = (word for host in status.unreachable for word in ("--limit", f"!{host}"))
+    command = ("node", "resume", drained[0]) if drained else ("up", *limit)
+    return Advice("{} starts stopped members; otherwise, ", command) if stopped else ""
 
 
 def _quorum(status: Status) -> Iterator[Problem]:
@@ -69,13 +90,15 @@ def _quorum(status: Status) -> Iterator[Problem]:
     members = status.members.keys() - status.non_members
     unknown = sum(host in status.unreachable for host in members)
     needed = quorum(len(members))
-    bring_back = f"bring back the hosts that cannot be read; if they are lost permanently, {_recover(status)}"
+    bring_back = "bring back the hosts that cannot be read; if they are lost permanently, " + _recover(status)
     if len(responding) + unknown < needed:
         yield Problem.of(
             "etcd",
             "etcd-no-quorum",
             f"{len(responding)} of {len(members)} members respond, quorum is {needed}: nothing can be written",
-            f"bring the other members back, as listed below; if they are lost permanently, {_recover(status)}",
+            _start_members(status)
+            + "bring the other members back, as listed below; if they are lost permanently, "
+            + _recover(status),
         )
     elif responding and not any(member.leader for member in responding):
         advice = bring_back if len(responding) < needed else _OPEN_PEER_PORT
@@ -93,7 +116,7 @@ def _alarms(status: Status, settings: Settings) -> Iterator[Problem]:
         what = f"alarm:NOSPACE: the database has reached its quota at {size / 2**20:.0f} MiB, and rejects writes"
         has_space = size < settings.etcd.quota_bytes * DATABASE_SHARE
         yield Problem.of(
-            "etcd", "etcd-quota", what, "`kbootstrap up` disarms the alarm" if has_space else etcd.quota_hint(size)
+            "etcd", "etcd-quota", what, Advice("{} disarms the alarm", "up") if has_space else etcd.quota_hint(size)
         )
     if not any(member.has_alarm(AlarmKind.CORRUPT) for member in members):
         return
@@ -103,12 +126,12 @@ def _alarms(status: Status, settings: Settings) -> Iterator[Problem]:
         yield Problem.of(host, "etcd-corrupt", what, replacement_advice(status, host))
     if diverged == ():
         yield Problem.of(
-            "etcd", "etcd-corrupt", "alarm:CORRUPT, though all members now agree", "`kbootstrap up` disarms the alarm"
+            "etcd", "etcd-corrupt", "alarm:CORRUPT, though all members now agree", Advice("{} disarms the alarm", "up")
         )
     if diverged is None:
         what = "alarm:CORRUPT, and no quorum of members is known to have the same data"
         yield Problem.of(
-            "etcd", "etcd-corrupt", what, f"bring back the members that do not respond; if all respond, {RESTORE}"
+            "etcd", "etcd-corrupt", what, "bring back the members that do not respond; if all respond, " + RESTORE
         )
 
 
@@ -121,9 +144,10 @@ def _reconnect_advice(status: Status) -> str:
     leader = next((host for host, one in status.members.items() if one and one.leader == one.member), None)
     if leader is None:
         return _OPEN_PEER_PORT
-    return (
-        f"{_OPEN_PEER_PORT}; if it is open, run `systemctl restart etcd` on {leader}, the leader,"
-        f" and if that helps, `kbootstrap node replace {leader} --force`"
+    return Advice(
+        f"{_OPEN_PEER_PORT}; if it is open, run `systemctl restart etcd` on {leader}, the leader, and if"
+        " that helps, {}",
+        f"node replace {leader} --force",
     )
 
 
@@ -142,7 +166,7 @@ def _members(status: Status, settings: Settings) -> Iterator[Problem]:
         if has_former_cluster and host in status.non_members:
             what = "its etcd member belongs to the cluster from before a restore or recovery, and serves stale data"
             yield Problem.of(
-                host, "etcd-former-cluster", what, f"on the host: `{SET_DATA_ASIDE}`; then `kbootstrap up`"
+                host, "etcd-former-cluster", what, Advice(f"on the host: `{SET_DATA_ASIDE}`; then {{}}", "up")
             )
             continue
         if member.learner:
@@ -150,14 +174,14 @@ def _members(status: Status, settings: Settings) -> Iterator[Problem]:
                 host,
                 "etcd-learner",
                 "its etcd member is still a learner and cannot vote",
-                "`kbootstrap up` finishes adding it",
+                Advice("{} finishes adding it", "up"),
             )
         if host in status.stale_member_lists and not has_former_cluster:
             yield Problem.of(
                 host,
                 "etcd-stale-members",
                 "its etcd member still lists removed members",
-                f"`kbootstrap node replace {host} --force`",
+                Advice("{}", f"node replace {host} --force"),
             )
         if not member.leader and any(other and other.leader for other in status.members.values()):
             yield Problem.of(
@@ -177,5 +201,5 @@ def _members(status: Status, settings: Settings) -> Iterator[Problem]:
                 host,
                 "etcd-quota",
                 f"its etcd database uses {member.db_bytes / 2**20:.0f} MiB of {settings.etcd.quota_bytes / 2**20:.0f}",
-                "`kbootstrap etcd defrag`" if fragmented else etcd.quota_hint(member.db_bytes),
+                Advice("{}", "etcd defrag") if fragmented else etcd.quota_hint(member.db_bytes),
             )

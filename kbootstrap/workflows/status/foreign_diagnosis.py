@@ -1,16 +1,18 @@
 """Diagnose a cluster that another tool manages: its weak points, and advice that does not need `kbootstrap up`."""
 
-import re
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import timedelta
 
-from kbootstrap.errors import Problem
+from kbootstrap.components.control_plane import backup, etcd
+from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.grouping import named
 from kbootstrap.layouts.catalogue import LAYOUTS
 from kbootstrap.layouts.kubeadm import MANIFESTS
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.workflows.hosts.gather import SSH_HINT
 from kbootstrap.workflows.status.advice import SHOW_DNS_ENDPOINTS
 from kbootstrap.workflows.status.foreign import ForeignChecks
 from kbootstrap.workflows.status.status import Status
@@ -18,36 +20,53 @@ from kbootstrap.workflows.status.status import Status
 EXPIRY_WARNING = timedelta(days=90)
 """kubeadm renews certificates only in an upgrade or on request, so its users need more notice."""
 
-_OWN_ADVICE = re.compile(
-    r"`kbootstrap (up|upgrade|node|recover|restore|rotate|certs)\b|(journalctl -u|systemctl restart) (etcd|kube-)"
-    r"|keepalived"
-)
-"""Matches advice that works only in kbootstrap's own layout."""
+_SUPPORTED = frozenset({"adopt", "backup", "etcd"})
+"""The advised commands that also work on another tool's cluster."""
 _PODS = f"its manifest belongs in {MANIFESTS}; `crictl ps --all` and `crictl logs ID` show why it exits"
+_ETCD = f"on the host: journalctl -u etcd; for a static pod, {_PODS}"
+_HOSTS = "update `hosts` in the inventory; see kubectl get nodes -o wide"
+_QUORUM = "bring the other members back; if they are lost, see docs/how-to/kubeadm.md"
 _ADVICE = {
-    "^cannot be read": "is it powered on, and does `ssh` to it work by hand?",
-    "API endpoint": "see the problems below: etcd first, then the apiservers; then check the load balancer",
-    "DNS Service": "kubectl -n kube-system get pods -o wide; read the log of this node's kube-proxy or its replacement",
-    "no endpoint": SHOW_DNS_ENDPOINTS,
-    "cannot resolve": "compare `network.domain` with kubectl -n kube-system get configmap coredns -o yaml",
-    "etcd-backup": "`kbootstrap backup run` installs and starts it",
-    "alarm:NOSPACE|etcd database uses": "`kbootstrap etcd defrag --compact`",
-    "nothing can be written|quorum": "bring the other members back; if they are lost, see docs/how-to/kubeadm.md",
-    "etcd": f"on the host: journalctl -u etcd; for a static pod, {_PODS}",
-    "kube-(apiserver|controller-manager|scheduler)": f"on the host: {_PODS}",
-    "kubelet": "on the host: systemctl start kubelet; journalctl -u kubelet -n 50",
-    "not in the inventory|is not a node|not Ready": "update `hosts` in the inventory; see kubectl get nodes -o wide",
-    "scaled to 0|pods are ready": "kubectl -n kube-system describe deployment,pods -l k8s-app=kube-dns",
+    "endpoint-down": "see the problems below: etcd first, then the apiservers; then check the load balancer",
+    "dns-service-unreachable": (
+        "kubectl -n kube-system get pods -o wide; read the log of this node's kube-proxy or its replacement"
+    ),
+    "etcd-member-down": _ETCD,
 }
-"""Advice by a pattern of the problem; the first match applies."""
+"""Advice by code, in place of advice that names kbootstrap's own units."""
+_WITHOUT_COMMANDS = {
+    "host-unreachable": SSH_HINT,
+    "dns-no-endpoints": SHOW_DNS_ENDPOINTS,
+    "dns-not-resolving": "compare `network.domain` with kubectl -n kube-system get configmap coredns -o yaml",
+    "dns-not-ready": "kubectl -n kube-system describe deployment,pods -l k8s-app=kube-dns",
+    "etcd-quota": Advice("{}", "etcd defrag --compact"),
+    **dict.fromkeys(("etcd-no-quorum", "etcd-no-leader"), _QUORUM),
+    **dict.fromkeys(("etcd-corrupt", "etcd-learner", "etcd-member-isolated", "etcd-stale-members"), _ETCD),
+    **dict.fromkeys(("node-missing", "node-not-ready", "node-unknown"), _HOSTS),
+}
+"""Advice by code, in place of advice with a command that is not supported."""
 
 
 def with_working_advice(problem: Problem, settings: Settings) -> Problem:
     """Return the problem with advice that works in the cluster's layout."""
-    if settings.managed_by is None or not _OWN_ADVICE.search(problem.hint or ""):
+    if settings.managed_by is None:
         return problem
-    found = (advice for pattern, advice in _ADVICE.items() if re.search(pattern, problem.message))
-    return replace(problem, hint=next(found, f"repair it with {settings.managed_by}, which manages this cluster"))
+    if problem.code in _ADVICE:
+        return replace(problem, hint=_ADVICE[problem.code])
+    if all(command[0] in _SUPPORTED for command in problem.commands):
+        return problem
+    default = f"repair it with {settings.managed_by}, which manages this cluster"
+    return replace(problem, hint=_WITHOUT_COMMANDS.get(problem.code or "", default))
+
+
+def foreign_unit_advice(unit: str) -> str:
+    """Return the advice for a stopped or unhealthy daemon of another tool's cluster."""
+    if unit in (backup.TIMER, backup.RECORDER):
+        return Advice("{} installs and starts it", "backup run")
+    if unit in CONTROL_PLANE_UNITS:
+        return f"on the host: {_PODS}"
+    name = unit.removesuffix(".service")
+    return _ETCD if unit == etcd.UNIT else f"on the host: systemctl start {name}; journalctl -u {name} -n 50"
 
 
 def unready_daemon_sets(status: Status, _: Settings) -> Iterator[Problem]:
@@ -66,9 +85,9 @@ def unready_daemon_sets(status: Status, _: Settings) -> Iterator[Problem]:
 
 
 def weak_points(status: Status, settings: Settings) -> list[Problem]:
-    """Return what works now, but would turn the next failure into an outage or a loss. Empty for our own clusters."""
+    """Return what works now, but would turn the next failure into an outage or a loss."""
     if (checks := status.foreign) is None:
-        return []
+        return [problem for problem in status.inventory_problems if problem.warning]
     return [*_expiries(status, checks, settings), *_backups(status, settings), *_design(status, checks)]
 
 
@@ -84,18 +103,18 @@ def _expiries(status: Status, checks: ForeignChecks, settings: Settings) -> Iter
 def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
     point = status.backups.recovery_point if status.backups else None
     if status.backups is None:
-        advice = "`age-keygen -o backup.key`; put its public key into `backup.recipients`; `kbootstrap backup run`"
+        advice = Advice("`age-keygen -o backup.key`; put its public key into `backup.recipients`; {}", "backup run")
         yield Problem.of("backups", "backup-disabled", "kbootstrap takes none", advice)
         return
     if point is None:
-        yield Problem.of("backups", "backup-missing", "there is none yet", "`kbootstrap backup run`")
+        yield Problem.of("backups", "backup-missing", "there is none yet", Advice("{}", "backup run"))
     elif not any(one.proven for one in status.backups.backups):
         yield Problem.of(
-            "backups", "backup-unrehearsed", "none was rehearsed", "`kbootstrap backup rehearse --identity backup.key`"
+            "backups", "backup-unrehearsed", "none was rehearsed", Advice("{}", "backup rehearse --identity backup.key")
         )
     if not (settings.backup.schedule or settings.backup.continuous):
         yield Problem.of(
-            "backups", "backup-unscheduled", "they are not scheduled", "`kbootstrap backup schedule '0 */6 * * *'`"
+            "backups", "backup-unscheduled", "they are not scheduled", Advice("{}", "backup schedule '0 */6 * * *'")
         )
     if not settings.backup.targets:
         yield Problem.of(
@@ -131,8 +150,8 @@ def _design(status: Status, checks: ForeignChecks) -> Iterator[Problem]:
             what,
             f"finish the upgrade with {checks.tool}, and update `cluster.kubernetes`",
         )
-    if checks.in_adoption:
-        advice = "`kbootstrap adopt` continues it, and `kbootstrap adopt --undo` reverts it"
+    if checks.in_adoption and not status.unfinished:
+        advice = Advice("{} continues it, and {} reverts it", "adopt", "adopt --undo")
         yield Problem.of(
             "adoption",
             "adoption-unfinished",

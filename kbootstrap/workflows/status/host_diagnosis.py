@@ -9,13 +9,14 @@ from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.endpoint import keepalived
 from kbootstrap.components.node import kube_proxy
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.advice import RESTORE_FILES, SHOW_DNS_ENDPOINTS
 from kbootstrap.workflows.status.etcd_diagnosis import replacement_advice
+from kbootstrap.workflows.status.foreign_diagnosis import foreign_unit_advice
 from kbootstrap.workflows.status.status import Status, describe_response
 
 _DAMAGED_DATA = re.compile(
@@ -27,15 +28,17 @@ _DAMAGED_DATA = re.compile(
 _OTHER_CAUSE = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
 
 
-def stopped_units(status: Status, _: Settings) -> Iterator[Problem]:
+def stopped_units(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report units that are not running or keep crashing."""
     crashing = dict(_crashing(status))
     yield from crashing.values()
     stopped = (service for service in status.stopped if (service.host, service.unit) not in crashing)
     for (host, state), services in grouped(stopped, attrgetter("host", "state")).items():
         names = ", ".join(service.unit.removesuffix(".service") for service in services)
-        advice = f"`kbootstrap up` installs and starts missing services; on the host: journalctl -u {services[0].unit}"
-        yield Problem.of(host, "unit-stopped", f"{state}: {names}", f"{advice} -n 50")
+        unit = services[0].unit
+        own = Advice(f"{{}} installs and starts missing services; on the host: journalctl -u {unit} -n 50", "up")
+        advice = foreign_unit_advice(unit) if settings.managed_by else own
+        yield Problem.of(host, "unit-stopped", f"{state}: {names}", advice)
 
 
 def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Problem]]:
@@ -65,7 +68,7 @@ def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
         return replacement_advice(status, host)
     if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host):
         return "it needs etcd: repair that first"
-    return f"`kbootstrap up`, after correcting the inventory if a setting is the cause; see journalctl -u {unit}"
+    return Advice(f"{{}}, after correcting the inventory if a setting is the cause; see journalctl -u {unit}", "up")
 
 
 def _etcd_is_down_for(status: Status, host: str) -> bool:
@@ -74,7 +77,7 @@ def _etcd_is_down_for(status: Status, host: str) -> bool:
     return not any(member and member.leader and not member.active_alarms for member in members)
 
 
-def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
+def unhealthy_units(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report running units whose health endpoint fails."""
     responses = [(part.host, part.unit, part.health) for part in status.daemons if part.active == "active"]
     responses += [
@@ -85,7 +88,8 @@ def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
         if health is None or health.ok or (host, unit) in crashing:
             continue
         needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
-        advice = "it needs etcd: repair that first" if needs_etcd else status.restart_advice(host, unit)
+        restart = foreign_unit_advice(unit) if settings.managed_by else status.restart_advice(host, unit)
+        advice = "it needs etcd: repair that first" if needs_etcd else restart
         yield Problem.of(host, "unit-unhealthy", f"{unit} is not healthy: {describe_response(health)}", advice)
 
 
@@ -97,12 +101,14 @@ def broken_hosts(status: Status, _: Settings) -> Iterator[Problem]:
         is_bare = any(service.state == "not installed" for service in stopped.get(host, ()))
         if runtime.bad_credentials and not is_bare:
             what = f"missing or unreadable: {named(runtime.bad_credentials)}"
-            yield Problem.of(host, "credentials-missing", what, "`kbootstrap up` restores them")
+            yield Problem.of(host, "credentials-missing", what, Advice("{} restores them", "up"))
         if runtime.vrrp and "FAULT" in runtime.vrrp.states.values():
             yield _vrrp_fault(status, host, runtime.vrrp.failing_scripts)
         if runtime.disabled:
             names = ", ".join(unit.removesuffix(".service") for unit in runtime.disabled)
-            yield Problem.of(host, "unit-disabled", f"would not start at boot: {names}", "`kbootstrap up` enables them")
+            yield Problem.of(
+                host, "unit-disabled", f"would not start at boot: {names}", Advice("{} enables them", "up")
+            )
 
 
 def _vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> Problem:
@@ -123,7 +129,7 @@ def drifted_files(status: Status, _: Settings) -> Iterator[Problem]:
                 host,
                 "files-drifted",
                 what,
-                "`kbootstrap up` restores them; `kbootstrap plan` shows the differences first",
+                Advice("{} restores them; {} shows the differences first", "up", "plan"),
             )
 
 
@@ -134,7 +140,7 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
             "CoreDNS",
             "dns-no-endpoints",
             "its pods are ready, but the API listed no endpoint of its Service, so no query was sent",
-            "`kbootstrap up` reverts changes to the Service; otherwise: " + SHOW_DNS_ENDPOINTS,
+            Advice("{} reverts changes to the Service; otherwise: ", "up") + SHOW_DNS_ENDPOINTS,
         )
     for host, responses in status.dns_responses.items():
         lost = [response for response in responses if _is_lost(response)]
@@ -169,7 +175,7 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
             "CoreDNS",
             "dns-not-resolving",
             what,
-            "`kbootstrap up` restores its configuration; its pods reload it within 2 min",
+            Advice("{} restores its configuration; its pods reload it within 2 min", "up"),
         )
 
 
@@ -179,9 +185,10 @@ def _is_lost(response: DnsResponse) -> bool:
     return response.rcode is None and not is_optional
 
 
-_IPV6_ADVICE = (
-    "allow ICMPv6, forwarding and the pod network's ports in the IPv6 firewalls of these nodes;"
-    " `kbootstrap preflight` checks their IPv6 addresses"
+_IPV6_ADVICE = Advice(
+    "allow ICMPv6, forwarding and the pod network's ports in the IPv6 firewalls of these nodes; {}"
+    " checks their IPv6 addresses",
+    "preflight",
 )
 
 
@@ -191,8 +198,11 @@ def _path_advice(settings: Settings, *, remote: bool) -> str:
     if not remote or not settings.is_tunnelled:
         return "look for a firewall or a NetworkPolicy that drops traffic between pods"
     if settings.network.cni != "flannel":
-        return "open Cilium's UDP port between all nodes (`kbootstrap preflight` tests it), or look for a NetworkPolicy"
-    return (
-        f"open UDP port {settings.flannel.port} between all nodes (`kbootstrap preflight` tests it);"
-        " VMware NSX drops VXLAN on port 8472, so choose another there: flannel: {port: 8473}"
+        return Advice(
+            "open Cilium's UDP port between all nodes ({} tests it), or look for a NetworkPolicy", "preflight"
+        )
+    return Advice(
+        f"open UDP port {settings.flannel.port} between all nodes ({{}} tests it); VMware NSX drops VXLAN"
+        " on port 8472, so choose another there: flannel: {port: 8473}",
+        "preflight",
     )

@@ -1,4 +1,4 @@
-"""The health check at the end of `up` and in `verify`, which waits for the cluster to stabilize."""
+"""The health check at the end of each operation and in `verify`, which waits for the cluster to stabilize."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -16,11 +16,12 @@ from kbootstrap.model.sections.settings import Settings
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program
 from kbootstrap.workflows.hosts.gather import SSH_HINT, ReadFailure, gather_facts_over
+from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.planning.planner import PlanContext
-from kbootstrap.workflows.status.diagnosis import diagnose, diagnose_backups, failures, warnings
+from kbootstrap.workflows.status.diagnosis import diagnose, diagnose_backups, failed_requests, failures
+from kbootstrap.workflows.status.new_service import new_service_check
 from kbootstrap.workflows.status.runtime import without_drift
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
-from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
 
 PHASE = "health"
 
@@ -29,7 +30,14 @@ SETTLE_SECONDS = 150
 after a long etcd outage: gRPC's reconnect backoff reaches 120 s, plus 20 % jitter."""
 RETRY_SECONDS = 10
 """How long to retry, so that a single timeout on a busy host does not fail the check."""
+WORKING_SECONDS = 180
+"""Unscaled time for the API's clients to reconnect after an outage: client-go backs off twice, for up to 60 s each."""
 PAUSE_SECONDS = 1
+
+_WARNINGS = frozenset({"operation-unfinished", "versions-mixed", "node-outdated", "issuer-unusable"})
+"""The problems that `up` reports without failing, since it cannot repair them."""
+_IGNORED = frozenset({"host-drained", "volume-backup-failed", "volume-backup-overdue"})
+"""The run has warned of drained hosts at its start, and a tenant's backup hook must not fail `up`."""
 
 _NOT_CONNECTED = ReadFailure("there is no connection to it", SSH_HINT)
 
@@ -72,9 +80,7 @@ def _require_healthy(
     is_limited = len(plan_ctx.contexts) < len(cluster.hosts)
 
     def remaining(status: Status, find: Callable[[Status, Settings], list[Problem]] = diagnose) -> list[Problem]:
-        ignored = set(diagnose_volume_backups(status, cluster.settings))  # a tenant's hook must not fail `up`
-        ignored.update(warnings(status, cluster.settings))
-        found = (one for one in find(status, cluster.settings) if one not in ignored)
+        found = (one for one in find(status, cluster.settings) if one.code not in _WARNINGS | _IGNORED)
         return [one for one in found if not is_limited or one.where in plan_ctx.contexts]
 
     def except_backups(status: Status) -> list[Problem]:
@@ -83,6 +89,8 @@ def _require_healthy(
 
     began, host = time.monotonic(), next(iter(plan_ctx.contexts))
     emit(PhaseStarted(PHASE, host))
+    if first and first.unfinished:  # the run may have taken them over since
+        first = _read_status(cluster, connections, {})
     # Wait long only for failures: waiting does not fix a drifted file or an expiring certificate.
     status = first or _poll_status(cluster, connections, partial(remaining, find=failures), SETTLE_SECONDS)
     status = _poll_status(cluster, connections, except_backups, RETRY_SECONDS, status)
@@ -90,8 +98,9 @@ def _require_healthy(
         is_running = [_back_up(connections[name], emit) for name in due]
         wait = (remaining, SETTLE_SECONDS) if any(is_running) else (except_backups, RETRY_SECONDS)
         status = _poll_status(cluster, connections, *wait)
-    for one in warnings(status, cluster.settings):
-        emit(Note(f"{one.text} ({one.hint})", level="warning"))
+    for one in diagnose(status, cluster.settings):
+        if one.code in _WARNINGS:
+            emit(Note(f"{one.text} ({one.hint})", level="warning"))
     found = remaining(status)
     message = "the inventory is applied, but the cluster is not healthy"
     emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if found else None))
@@ -109,9 +118,19 @@ def persistent_failures(cluster: Cluster, connections: Mapping[str, Connection])
 
 
 def require_working(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> None:
-    """Wait until the cluster has no failure, and warn of those that remain."""
-    for problem in persistent_failures(cluster, connections):
-        emit(Note(str(problem), level="warning"))
+    """Wait until the API and DNS work from the connected hosts, whatever else is wrong. Raises Unhealthy."""
+    with reported_phase(emit, PHASE):
+        find = partial(failed_requests, settings=cluster.settings)
+        status = _poll_status(cluster, connections, find, WORKING_SECONDS)
+        found, ready = find(status), [one for one in cluster.control_planes if one.name in status.endpoint.responded]
+        if ready and not found and not cluster.settings.managed_by:
+            deadline = time.monotonic() + cluster.settings.timeouts.scaled(WORKING_SECONDS)
+            with new_service_check(cluster, connections[ready[0].name]) as check:
+                while (found := check()) and time.monotonic() < deadline:
+                    time.sleep(3 * PAUSE_SECONDS)
+        if found:
+            hint = Advice("{} shows the causes", "status")
+            raise Unhealthy("the operation is finished, but the API or DNS does not work", found, hint=hint)
 
 
 def _poll_status(

@@ -4,7 +4,6 @@ Commands that poll the cluster while they work on it, such as drills, skip these
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -16,7 +15,7 @@ from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
-from kbootstrap.errors import PkiUnusable, Problem
+from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFiles
@@ -26,18 +25,17 @@ from kbootstrap.facts.kubernetes.nodes import ApiView
 from kbootstrap.facts.kubernetes.objects import MissingObjects
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse, api_service_name
 from kbootstrap.facts.network.vrrp import VrrpStatus
-from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
-from kbootstrap.pki.rotation_record import RotationRecord, newest_record
 from kbootstrap.steps.unit import STARTS_AT_BOOT
 from kbootstrap.workflows.certificates.check import unusable_credentials
+from kbootstrap.workflows.converge.versions import VERSIONS
 from kbootstrap.workflows.hosts.etcd import HASH, STATUS
 
 _DRIFTED = DriftedFiles()
-_ROTATION = PathState(paths.ROTATION)
 _DEFRAG = UnitState(defrag.SERVICE)
 
 
@@ -63,6 +61,8 @@ class HostRuntime:
     """Why its apiserver cannot use an OIDC issuer, by the issuer's name."""
     endpoint6: HealthResult | None = None
     """The API's response at its IPv6 VIP, on a host that may hold that VIP."""
+    versions: frozenset[Version] = frozenset()
+    """The installed Kubernetes versions of a control-plane host."""
 
     @property
     def fault_messages(self) -> tuple[str, ...]:
@@ -78,7 +78,6 @@ class Runtime:
     """Core objects that every cluster should have and this one lacks."""
     diverged: tuple[str, ...] | None
     """The hosts that an etcd CORRUPT alarm applies to; None if no quorum of members has the same data."""
-    rotation: RotationRecord = field(default_factory=RotationRecord)
 
 
 def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -92,7 +91,7 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     if host.is_control_plane:
         yield MissingObjects(core_objects(cluster))
         yield from issuer_checks(cluster).values()
-        yield _ROTATION
+        yield VERSIONS
     if host in cluster.vip_hosts:
         yield VRRP_STATES
         yield from _endpoint6(cluster)
@@ -124,6 +123,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             dns=tuple(response for fact in _dns(cluster) for response in facts.get(fact, ())),
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
+            versions=frozenset(one.linked for one in facts.get(VERSIONS, {}).values()),
             drifted=facts[_DRIFTED],
             defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",
             issuers={issuer: why for issuer, fact in issuer_checks(cluster).items() if (why := facts.get(fact, ""))},
@@ -131,13 +131,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
         )
     objects = MissingObjects(core_objects(cluster))
     missing = dict.fromkeys(name for facts in seen.values() for name in facts.get(objects, ()))
-    return Runtime(hosts, tuple(missing), _diverged(cluster.etcd_members, seen), _rotation(seen))
-
-
-def _rotation(seen: Mapping[str, Facts]) -> RotationRecord:
-    with suppress(PkiUnusable):  # damaged files are reported as drift
-        return newest_record({paths.ROTATION: facts.get(_ROTATION, ABSENT).content} for facts in seen.values())
-    return RotationRecord()
+    return Runtime(hosts, tuple(missing), _diverged(cluster.etcd_members, seen))
 
 
 def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:

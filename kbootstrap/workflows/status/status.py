@@ -14,7 +14,7 @@ from kbootstrap.components.node.kube_proxy import IPVS_LINK
 from kbootstrap.distros.facts import PendingUpdates
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.engine.lock import LockOwner, parse_owner_file
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import KbootstrapError, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.certificates import Expiry, by_expiry
 from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
@@ -47,7 +47,12 @@ from kbootstrap.workflows.certificates.check import renew_before
 from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
 from kbootstrap.workflows.hosts.etcd import current_list
 from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts, gather_facts_over
+from kbootstrap.workflows.hosts.identity import ClusterIdentity
+from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL
+from kbootstrap.workflows.operation.inventory_history import history_facts, inventory_problems
+from kbootstrap.workflows.operation.record import Unfinished
+from kbootstrap.workflows.operation.unfinished import operation_facts, unfinished_operations
 from kbootstrap.workflows.status.advice import RESTORE_FILES
 from kbootstrap.workflows.status.balancing import (
     Forwarding,
@@ -170,6 +175,14 @@ class Status:
     """What replaces the runtime checks in a cluster that another tool manages."""
     other_vips: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """The holders of each further VIP: those of additional VRRP instances, former ones, and IPv6 ones."""
+    unfinished: tuple[Unfinished, ...] = ()
+    """The operations that have begun and not ended, oldest first; empty if the runtime checks were skipped."""
+    identity: ClusterIdentity = field(default_factory=ClusterIdentity)
+    mismatches: Mapping[str, Problem] = field(default_factory=dict)
+    """The hosts that count as unreachable because their address leads to another machine."""
+    inventory_problems: tuple[Problem, ...] = ()
+    if_lost: str = ""
+    """The advice for the unreachable hosts if they are lost permanently."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
@@ -214,21 +227,25 @@ class Status:
 def read_status(cluster: Cluster) -> Status:
     """Read the status of the reachable hosts. Never raises because of the cluster's state."""
     updates = () if cluster.settings.managed_by else (_UPDATES,)
-    responses = gather_facts(cluster, lambda host: (*all_facts(cluster, host), *updates), partial(dns_queries, cluster))
-    return build_full_status(cluster, responses.seen, responses.unread, datetime.now(UTC))
+    found = gather_facts(
+        cluster, lambda host: (*all_facts(cluster, host), *history_facts(host), *updates), partial(dns_queries, cluster)
+    )
+    status = build_full_status(cluster, found.seen, found.unread, datetime.now(UTC))
+    outdated = tuple(inventory_problems(cluster, found.seen))
+    return replace(status, identity=found.identity, mismatches=found.mismatches, inventory_problems=outdated)
 
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_full_status` needs from a host."""
     more = foreign_facts if cluster.settings.managed_by else runtime_facts
-    return (*status_facts(cluster, host), *more(cluster, host))
+    return (*status_facts(cluster, host), *more(cluster, host), *operation_facts(host))
 
 
 def build_full_status(
     cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
 ) -> Status:
     """Build the cluster's status, including the runtime checks."""
-    status = build_status(cluster, seen, unreachable, now)
+    status = replace(build_status(cluster, seen, unreachable, now), unfinished=unfinished_operations(seen))
     if cluster.settings.managed_by:
         return replace(status, foreign=foreign_checks(cluster, seen), reboot_reasons={})
     return replace(status, runtime=runtime(cluster, seen, status.api))
@@ -299,12 +316,14 @@ def build_status(
     drained = {entry.host: entry for entry in newest_record(seen.values()).hosts}
     declared = [host.name for host in cluster.nodes]
     registered = [node.name for node in api.nodes] if api else []
+    lost = [host.name for host in cluster.hosts if host.name in unreachable and host.name not in drained]
     return Status(
         cluster=cluster.name,
         version=str(cluster.kubernetes),
         seen_at=now,
         hosts=tuple(host.name for host in cluster.hosts),
         unreachable=unreachable,
+        if_lost=lost_host_advice(cluster, lost) if lost else "",
         endpoint=_endpoint_state(cluster, seen),
         vip=str(vip) if vip else None,
         vip_holders=_holders(cluster, seen, vip) if vip else (),

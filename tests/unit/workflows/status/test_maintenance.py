@@ -5,6 +5,8 @@ from dataclasses import replace
 from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, MaintenanceRecord
 from kbootstrap.facts.kubernetes.nodes import ApiState
+from kbootstrap.workflows.operation.record import Unfinished
+from kbootstrap.workflows.operation.request import Kind
 from kbootstrap.workflows.status.diagnosis import degraded, etcd_problems
 from tests.unit.workflows.status.test_status import CLUSTER, everywhere, node, problems, status, view
 
@@ -38,6 +40,5 @@ def test_a_lagging_node_is_named_with_the_command() -> None:
     found = status(everywhere(ApiState, view(node("w1", version="1.35.8"))))
     advice = "`kbootstrap upgrade --to 1.36.4` lets it catch up"
     assert problems(found) == [Problem.of("w1", "node-outdated", "runs Kubernetes 1.35.8, other nodes 1.36.4", advice)]
-    assert found.last_run is not None
-    rollback = replace(found.last_run, command="upgrade 1.36.4 -> 1.35.8", outcome="failed")
-    assert [problem.where for problem in problems(replace(found, last_run=rollback))] == ["runs"]
+    rollback = Unfinished(kind=Kind.UPGRADE, arguments=("upgrade", "--rollback"))
+    assert [problem.where for problem in problems(replace(found, unfinished=(rollback,)))] == ["runs"]

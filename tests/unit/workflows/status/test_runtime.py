@@ -14,6 +14,7 @@ from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
 from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.installed.versions import VersionsInUse
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
 from kbootstrap.facts.kubernetes.objects import MissingObjects
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
@@ -43,7 +44,7 @@ UP = "`kbootstrap up`"
 
 def good(host, fact):
     match fact:
-        case RecentRestarts() | DriftedFiles():
+        case RecentRestarts() | DriftedFiles() | VersionsInUse():
             return {}
         case Succeeds():
             return True
@@ -51,8 +52,6 @@ def good(host, fact):
             return "1"
         case Flannel():
             return FlannelState(CIDRS[host.name], frozenset(str(c) for n, c in CIDRS.items() if n != host.name))
-        case PathState(paths.ROTATION):
-            return ABSENT
         case DetachedPods() | MissingObjects():
             return ()
         case ClusterDns():
@@ -325,5 +324,5 @@ def test_a_full_database_is_reported_once():
 def test_an_unfinished_rotation_is_reported() -> None:
     paused = RotationRecord(revision=3, stage=Stage.SWITCH, name="ca", started=NOW)
     [(_, what, advice)] = reported(cp2={PathState(paths.ROTATION): replace(ABSENT, content=paused.content)})
-    assert "old keys are still accepted" in what
-    assert advice == "`kbootstrap rotate ca` finishes it"
+    assert what.startswith("`rotate ca`")
+    assert advice == "`kbootstrap resume` continues it"

@@ -24,6 +24,7 @@ from kbootstrap.facts.network.proxies import ProxyUpstreams, Upstream
 from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.identity import Identity, Interface
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.units import NO_UNIT, UnitState, UnitStatus
 from kbootstrap.model.cluster import Host
 from kbootstrap.model.sections.addons import Addons
@@ -96,6 +97,8 @@ def good(host: Host, fact: Fact[Any]) -> object:
             return replace(identity(host), interfaces=(interface,))
         case LastLines():
             return STARTED + ENDED
+        case PathState():
+            return ABSENT
         case LockOwnerFile():
             return ""
         case DrillMarkerFile() | LastRenewal():
@@ -284,7 +287,7 @@ def test_member_that_is_cut_off_from_the_leader() -> None:
 
 def test_unreadable_host_may_be_permanently_lost() -> None:
     [problem] = problems(status(unreachable=("w1",)))
-    assert problem.hint == "look; if it is lost permanently: `kbootstrap node replace w1`, or `node remove w1 --gone`"
+    assert problem.commands == (("node", "replace", "w1"), ("node", "remove", "w1", "--gone"))
 
 
 def test_stopped_services_are_reported_once_per_host() -> None:
@@ -379,11 +382,6 @@ def test_the_newest_scheduled_renewal_counts() -> None:
     assert problems(status({"w1": {LastRenewal(): failed}, "cp1": {LastRenewal(): Renewal(NOW, "ada@ops")}})) == []
 
 
-def test_interrupted_run() -> None:
-    [problem] = problems(status(everywhere(LastLines, STARTED)))
-    assert "was interrupted" in problem.message
-
-
 def test_interrupted_drill_is_not_resumed() -> None:
     [problem] = problems(status(everywhere(LastLines, STARTED.replace('"up"', '"drill run nginx-stop"'))))
     assert "`drill run nginx-stop`" in problem.message
@@ -396,7 +394,6 @@ def test_a_drill_that_did_not_pass_was_undone(outcome: str) -> None:
     found = status(everywhere(LastLines, ended))
     assert found.last_run is not None
     assert (found.last_run.outcome, problems(found)) == (outcome, [])
-    assert problems(status(everywhere(LastLines, STARTED.replace('"started"', f'"{outcome}"'))))
 
 
 def test_the_newest_run_of_each_drill_is_known_whoever_ran_it() -> None:
@@ -498,25 +495,6 @@ def test_a_chart(state: str, says: list[str]) -> None:
 def test_coredns_without_all_its_pods(ready: int, says: list[str]) -> None:
     found = status(everywhere(ApiState, replace(view(), dns=Replicas(2, ready))))
     assert [problem.message for problem in problems(found)] == says
-
-
-@pytest.mark.parametrize(
-    ("command", "due", "next_step"),
-    [
-        ("up", (), "`kbootstrap up` resumes it"),
-        ("upgrade 1.36.4 -> 1.37.1", (), "`kbootstrap upgrade --to 1.37.1` resumes it"),
-        ("node remove w1 --gone", (), "`kbootstrap node remove w1 --gone` resumes it"),
-        ("reboot", ("cp3", "w1"), "`kbootstrap reboot` resumes with cp3, w1, and reboots no others"),
-        ("reboot", (), "its hosts have rebooted: `kbootstrap up` cleans up after it, and reboots none"),
-    ],
-)
-def test_advice_for_a_failed_run(command: str, due: tuple[str, ...], next_step: str) -> None:
-    ended = STARTED.replace('"up"', f'"{command}"').replace('"started"', '"failed"')
-    found = everywhere(LastLines, ended)
-    for name in due:
-        found[name][RebootDue()] = BootState("r1")
-    [problem] = problems(status(found))
-    assert problem.hint == next_step
 
 
 def test_damaged_marker_files_are_ignored() -> None:

@@ -1,0 +1,69 @@
+"""Test whether CoreDNS still learns of new objects.
+
+After an outage of the API, each of its watches backs off for up to two minutes, while its pods stay ready.
+"""
+
+import json
+import secrets
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+
+from kbootstrap.components.cluster.core_addons import DNS_PORT
+from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.node import kube_proxy
+from kbootstrap.errors import KbootstrapError, Problem
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.network.dns import NOERROR, ClusterDns
+from kbootstrap.grouping import named
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
+
+LABEL = "kbootstrap-dns-check"
+
+
+@contextmanager
+def new_service_check(cluster: Cluster, connection: Connection) -> Iterator[Callable[[], list[Problem]]]:
+    """Yield a check that creates a Service from a control-plane host, and queries each DNS pod for it.
+
+    It passes if a policy rejects the objects. Its namespace is deleted at the end, with any of an interrupted run.
+    """
+    namespace, numbers = f"{LABEL}-{secrets.token_hex(4)}", count(1)
+
+    def check() -> list[Problem]:
+        name = f"try-{next(numbers)}"  # CoreDNS caches the absence of the last one
+        objects = _objects(namespace, name, str(cluster.host(connection.name).address))
+        if not connection.run_script(f"{kubectl('apply --server-side --filename=-')} <<'END'\n{objects}\nEND").ok:
+            return []
+        domain = f"{name}.{namespace}.svc.{cluster.settings.network.domain}"
+        fact = ClusterDns(domain, cluster.dns_addresses[0], DNS_PORT, kube_proxy.KUBECONFIG)
+        responses = read_facts(connection, (fact,))[fact]
+        stale = sorted({one.node for one in responses if one.node and one.rcode not in (None, NOERROR)})
+        what = f"its pods on {named(stale)} do not resolve a new Service"
+        hint = "kubectl -n kube-system rollout restart deployment coredns"
+        return [Problem.of("CoreDNS", "dns-stale", what, hint)] if stale else []
+
+    try:
+        yield check
+    finally:
+        with suppress(KbootstrapError):
+            connection.run_script(kubectl(f"delete namespaces --selector={LABEL} --wait=false"))
+
+
+def _objects(namespace: str, name: str, address: str) -> str:
+    """Return a headless Service, which resolves only if the watches of all three kinds work."""
+    metadata = {"name": name, "namespace": namespace, "labels": {"kubernetes.io/service-name": name}}
+    ports = [{"port": 1}]
+    items = [
+        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": {LABEL: ""}}},
+        {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"clusterIP": "None", "ports": ports}},
+        {
+            "apiVersion": "discovery.k8s.io/v1",
+            "kind": "EndpointSlice",
+            "metadata": metadata,
+            "addressType": "IPv4",
+            "endpoints": [{"addresses": [address], "conditions": {"ready": True}}],
+            "ports": ports,
+        },
+    ]
+    return json.dumps({"apiVersion": "v1", "kind": "List", "items": items})

@@ -1,0 +1,81 @@
+"""Report unfinished operations, and keep all advice within what they admit."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from kbootstrap.errors import Advice, Command, PreflightFailed, Problem
+from kbootstrap.workflows.converge.member_hints import recover_command
+from kbootstrap.workflows.operation.admission import RESTORES, admit, way_on
+from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.status.status import Status
+
+_NODE_REPAIRS = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
+_ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
+_LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
+
+
+def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem]:
+    """Return the unfinished operations, newest first, and then the problems, with advice that is admitted now."""
+    if not status.unfinished:
+        return [*problems]
+    leaving = {host for one in status.unfinished if one.kind in _NODE_REPAIRS for host in one.hosts}
+    problems = [one for one in problems if one.where not in leaving or one.where in status.unreachable]
+    first = next(_prerequisites(status, problems), None)
+    advice = first + "; then " + way_on(status.unfinished) if first else way_on(status.unfinished)
+    stopped = () if status.lock else reversed(status.unfinished)
+    return [
+        *(Problem.of("runs", "operation-unfinished", one.description, advice) for one in stopped),
+        *(one if _is_admitted(status, one) else _postponed(one) for one in problems),
+    ]
+
+
+def kind_of(command: Command) -> Kind | None:
+    """Return the kind of operation that a command starts; None if it starts none."""
+    kinds = (kind for kind in Kind if command[0] == kind.command and {*kind.split()} <= {*command})
+    return max(kinds, key=len, default=None)
+
+
+def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]:
+    """Yield the repairs without which the newest operation cannot be resumed, most urgent first."""
+    newest = status.unfinished[-1]
+    for one in (*status.mismatches.values(), *status.inventory_problems):
+        if one.fatal and one.where not in newest.hosts and _is_admitted(status, one):
+            yield f"first see to {one.where}: " + (one.hint or "")
+    yield from _for_lost_hosts(status, [one for one in problems if one.code == "host-unreachable"])
+    for one in problems:
+        kind = kind_of(one.commands[0]) if one.commands and _is_admitted(status, one) else None
+        has_lost_data = one.code in _LOST_DATA and kind in _NODE_REPAIRS | RESTORES
+        is_stopped = one.code == "unit-stopped" and newest.kind in _ROLLOUTS
+        if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
+            yield Advice(f"first repair {one.where}: {{}}", one.commands[0])
+
+
+def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[str]:
+    newest, names = status.unfinished[-1], [one.where for one in unreachable]
+    does_without = newest.kind == Kind.RECOVER or "--gone" in newest.arguments
+    if not names or (does_without and {*names} <= {*newest.arguments}):
+        return
+    text = f"first bring back {', '.join(names)}; if lost permanently: "
+    if newest.kind == Kind.RECOVER:
+        yield text + recover_command(names)
+    elif newest.kind == Kind.NODE_REMOVE and {*names} <= {*newest.hosts}:
+        yield text + Advice("{}", ("node", "remove", *newest.hosts, "--gone"))
+    elif unreachable[0].commands and _is_admitted(status, unreachable[0]):
+        yield text + Advice("{}", unreachable[0].commands[0])
+    else:
+        yield text + "provide a freshly installed machine"
+
+
+def _is_admitted(status: Status, problem: Problem) -> bool:
+    try:
+        for command in problem.commands:
+            if kind := kind_of(command):
+                named = tuple(word for word in command[2:] if kind.command == "node" and not word.startswith("-"))
+                admit(status.unfinished, Request(kind, hosts=named))
+    except PreflightFailed:
+        return False
+    return True
+
+
+def _postponed(problem: Problem) -> Problem:
+    return replace(problem, hint="end the unfinished operation first")
