@@ -1,0 +1,1 @@
+"""Real commands against a simulated cluster. `simulation.Simulation` is the entry point."""

@@ -1,0 +1,1 @@
+"""A POSIX shell and its utilities on a file system in memory. It knows nothing of kbootstrap."""

@@ -1,0 +1,1 @@
+"""Models of what runs on hosts: systemd, etcd, Kubernetes and their clients."""

@@ -1,0 +1,69 @@
+"""The programs that maintain etcd, which are written in bash. Backups are real archives, without targets or changes."""
+
+import json
+import re
+
+import pyrage
+
+from tests.simulated.shell.disk import Entry, to_bytes, to_text
+from tests.simulated.shell.files import archive
+from tests.simulated.shell.filters import digest
+from tests.simulated.shell.programs import program
+from tests.simulated.shell.syntax import Unsupported
+from tests.simulated.world import etcd
+from tests.simulated.world.apiserver import timestamp
+from tests.simulated.world.host import INSTALLED
+
+
+@program("etcd-backup", table=INSTALLED)
+def etcd_backup(shell, verb, *arguments):
+    settings = dict(
+        re.findall(r"^readonly (\w+)=\(?(.*?)\)?(?: #.*)?$", shell.read(shell.variables["0"]), re.MULTILINE)
+    )
+    if verb == "run":
+        return _back_up(shell, settings)
+    if verb == "note":
+        if shell.disk.find(f"{settings['BACKUP_DIR']}/{arguments[0]}.json"):
+            shell.write(f"{settings['BACKUP_DIR']}/{'.'.join(arguments)}.json", shell.read())
+    elif verb not in ("refresh", "show-changes"):
+        raise Unsupported(f"etcd-backup {verb}")
+    return 0
+
+
+@program()
+def bash(shell, source, *arguments):
+    """Beyond POSIX, only the script that defragments a member is known. It needs all members."""
+    if source == "-c":
+        return shell.call("sh", source, *arguments)
+    if "etcd-defrag check" not in shell.read("-" if source == "-s" else source):
+        raise Unsupported(f"bash {source} {arguments}")
+    return shell.call("etcdctl", "endpoint", "health", "--cluster")
+
+
+def _measure(text):
+    return {"sha256": digest(text), "bytes": len(text)}
+
+
+def _back_up(shell, settings):
+    host, disk = shell.host, shell.disk
+    if not (process := host.running("etcd")):
+        raise OSError(f"the etcd member of {host.name} does not respond")
+    host.world.now += 1
+    database, made = etcd.Server(host, process).database, timestamp(host.now)
+    name = f"{settings['CLUSTER']}-{re.sub('[-:]', '', made)}-{settings['HOST']}"
+    keys = {path + rest: one for path in settings["KEYS"].split() for rest, one in disk.tree(f"/{path}").items()}
+    files = {"etcd.db": str(database), "keys.tar": archive(keys.items())}
+    files["inventory.yml"] = shell.read(settings["INVENTORY"])
+    manifest = {"kind": "kbootstrap-backup/v1", "id": name, "cluster": settings["CLUSTER"], "host": settings["HOST"]}
+    manifest |= {"cluster_id": f"{database.cluster:x}", "made": made, "revision": database.revision}
+    manifest |= {"keys": len(database.data), "hash": database.hash, "db_bytes": len(str(database))}
+    manifest |= {"etcd": process.version, "kubernetes": settings["KUBERNETES"]}
+    manifest["files"] = {file: _measure(text) for file, text in files.items()}
+    plain = archive((file, Entry("f", text)) for file, text in {"manifest.json": json.dumps(manifest), **files}.items())
+    recipients = map(pyrage.x25519.Recipient.from_str, re.findall(r"age1\w+", shell.read(settings["RECIPIENTS"])))
+    encrypted = to_text(pyrage.encrypt(to_bytes(plain), [*recipients]))
+    listing = manifest | {"file": {"name": f"{name}.tar.age", **_measure(encrypted)}}
+    disk.put(f"{settings['BACKUP_DIR']}/{name}.tar.age", encrypted, modified=host.now)
+    disk.put(f"{settings['BACKUP_DIR']}/{name}.json", json.dumps(listing) + "\n", modified=host.now)
+    disk.put(settings["LAST"], json.dumps({"at": made, "ok": True, "id": name}))
+    return f"begin snapshot\n{name}\n"

@@ -1,0 +1,171 @@
+"""What kubelets, flannel and the controllers make of the objects, at once and without grace periods."""
+
+import shlex
+from contextlib import suppress
+from functools import lru_cache
+from ipaddress import ip_network
+
+import yaml
+
+from tests.simulated.shell.filters import digest
+from tests.simulated.shell.interpreter import Blocked, Shell
+from tests.simulated.world import network, systemd
+from tests.simulated.world.apiserver import Apiserver, compact, is_ready, timestamp
+from tests.simulated.world.host import BOOT_ID
+from tests.simulated.world.trust import kubeconfig
+
+MANIFESTS = "/etc/kubernetes/manifests"
+IMAGES = "/var/lib/containerd/images"
+"""The binaries of static pods."""
+
+
+def settle(world):
+    for host, _ in world.processes("kubelet"):
+        _run_static_pods(host)
+    apis = {}
+    for host, process in world.processes("kube-apiserver"):
+        with suppress(OSError):
+            api = Apiserver(host, process)
+            apis |= {api.etcd.database.cluster: api} if process.unit else {}
+    for api in apis.values():
+        _create_defaults(api)
+        kubelets = {_report_node(api, *client): client[0] for client in _clients(api, "kubelet")}
+        manager, scheduler = (_elect(api, name) for name in ("kube-controller-manager", "kube-scheduler"))
+        if manager:
+            _manage_nodes(api, manager, kubelets)
+        for client in _clients(api, "flanneld", "kubeconfig-file"):
+            _lease_subnet(api, *client)
+        for deployment in api.list("deployments") if manager else ():
+            _deploy(api, deployment, kubelets, can_schedule=bool(scheduler))
+        for budget in api.list("poddisruptionbudgets") if manager else ():
+            _count_disruptions(api, budget["metadata"], budget["spec"])
+
+
+@lru_cache
+def _command(manifest):
+    return shlex.join(yaml.safe_load(manifest)["spec"]["containers"][0]["command"])
+
+
+def _run_static_pods(host):
+    wanted, running = host.disk.names(MANIFESTS), {one.unit for one in host.processes.values()}
+    for name in running - {*wanted}:
+        if name.endswith(".yaml"):
+            host.end(name)
+    for name in sorted({*wanted} - running):
+        with suppress(Blocked):
+            Shell(host).script(f"UNIT={name} {IMAGES}/{_command(host.disk.text(f'{MANIFESTS}/{name}'))}")
+
+
+def _clients(api, name, flag="kubeconfig"):
+    """The hosts and processes of a daemon that reach this cluster's API with the credentials that they started with."""
+    found = []
+    for host, process in api.host.world.processes(name):
+        with suppress(OSError):
+            if network.connect(host, kubeconfig(process.loaded[flag])).etcd.database is api.etcd.database:
+                found.append((host, process))
+    return found
+
+
+def _create_defaults(api):
+    if not api.find("namespaces", "", "default"):
+        for name in ("default", "kube-system", "kube-public", "kube-node-lease"):
+            api.patch("namespaces", "", name, {})
+        api.patch("configmaps", "kube-system", "extension-apiserver-authentication", {"data": {}})
+        cidrs = api.process.flags["service-cluster-ip-range"].split(",")
+        api.patch("servicecidrs", "", "kubernetes", {"spec": {"cidrs": cidrs}})
+
+
+def _conditions(status):
+    return {"conditions": [{"type": "Ready", "status": str(status)}]}
+
+
+def _report_node(api, host, kubelet):
+    """A kubelet registers its node only once after it has started."""
+    name, runtime = kubelet.flags.get("hostname-override", host.name), host.running("containerd")
+    if api.find("nodes", "", name) or not kubelet.is_registered:
+        host.processes[kubelet.pid] = kubelet._replace(is_registered=True)
+        info = {"kubeletVersion": f"v{kubelet.version}", "bootID": host.disk.text(BOOT_ID).strip()}
+        info |= {"containerRuntimeVersion": f"containerd://{runtime and runtime.version}", "operatingSystem": "linux"}
+        status = {"nodeInfo": info, "addresses": [{"type": "InternalIP", "address": host.address}]}
+        status |= _conditions(bool(runtime and host.disk.glob("/etc/cni/net.d/*.conflist")))
+        api.patch("nodes", "", name, {"spec": {}, "status": status})
+    return name
+
+
+def _elect(api, name):
+    candidates = {f"{host.name}_0": process for host, process in _clients(api, name)}
+    lease = api.find("leases", "kube-system", name)
+    holder = lease["spec"]["holderIdentity"] if lease else ""
+    if holder not in candidates and (holder or candidates):
+        holder = next(iter(candidates), "")
+        api.patch("leases", "kube-system", name, {"spec": {"holderIdentity": holder}})
+    return candidates.get(holder)
+
+
+def _manage_nodes(api, manager, kubelets):
+    nodes = {node["metadata"]["name"]: node for node in api.list("nodes")}
+    taken = {node["spec"].get("podCIDR") for node in nodes.values()}
+    subnets = map(str, ip_network(manager.flags["cluster-cidr"]).subnets(new_prefix=24))
+    for name, node in nodes.items():
+        if "podCIDR" not in node["spec"]:
+            cidr = next(subnet for subnet in subnets if subnet not in taken)
+            api.patch("nodes", "", name, {"spec": {"podCIDR": cidr, "podCIDRs": [cidr]}})
+        if name not in kubelets:
+            api.patch("nodes", "", name, {"status": _conditions("Unknown")})
+
+
+def _lease_subnet(api, host, flanneld):
+    node = api.find("nodes", "", host.name)
+    if flanneld.is_registered or not (cidr := node and node["spec"].get("podCIDR")):
+        return
+    host.processes[flanneld.pid], host.world.is_settled = flanneld._replace(is_registered=True), False
+    api.patch("nodes", "", host.name, {"metadata": {"annotations": {"flannel.alpha.coreos.com/backend-data": "{}"}}})
+    settings = f"FLANNEL_NETWORK={cidr}\nFLANNEL_SUBNET={cidr.replace('.0/', '.1/')}\nFLANNEL_MTU=1450\n"
+    host.disk.put("/run/flannel/subnet.env", settings)
+    systemd.run_commands(host, flanneld.unit, "ExecStartPost")
+
+
+def _count_disruptions(api, metadata, spec):
+    pods = api.list("pods", metadata["namespace"], ",".join(map("=".join, spec["selector"]["matchLabels"].items())))
+    healthy, desired = sum(map(is_ready, pods)), spec.get("minAvailable", len(pods) - spec.get("maxUnavailable", 0))
+    status = {"expectedPods": len(pods), "currentHealthy": healthy, "desiredHealthy": desired}
+    status["disruptionsAllowed"] = max(0, healthy - desired)
+    api.patch("poddisruptionbudgets", metadata["namespace"], metadata["name"], {"status": status})
+
+
+def _deploy(api, deployment, kubelets, can_schedule):
+    """Keep a Deployment's pods on ready nodes, spread evenly. Any toleration tolerates every taint."""
+    namespace, name, spec = deployment["metadata"]["namespace"], deployment["metadata"]["name"], deployment["spec"]
+    template, wanted = spec["template"], spec.get("replicas", 1)
+    revision = digest(compact(template))[:8]
+    nodes = {node["metadata"]["name"]: node["spec"] for node in api.list("nodes") if is_ready(node)}
+    usable = [
+        node
+        for node, own in nodes.items()
+        if can_schedule
+        and not own.get("unschedulable")
+        and ("tolerations" in template["spec"] or not own.get("taints"))
+    ]
+    placed = dict.fromkeys(f"{name}-{revision}-{number}" for number in range(wanted))
+    for pod in api.list("pods", namespace, f"deployment={name}"):
+        if pod["metadata"]["name"] in placed and pod["spec"].get("nodeName") in (None, *nodes):
+            placed[pod["metadata"]["name"]] = pod["spec"].get("nodeName")
+        else:
+            api.delete(pod)
+    metadata = {
+        "labels": {**template["metadata"]["labels"], "pod-template-hash": revision, "deployment": name},
+        "ownerReferences": [
+            {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": name, "uid": "", "controller": True}
+        ],
+    }
+    ready = 0
+    for pod, former in placed.items():
+        node = placed[pod] = former or min(usable, key=[*placed.values()].count, default=None)
+        ready += (works := bool(node) and (namespace == "kube-system" or not kubelets[node].breaks_pods))
+        status = {"phase": "Running" if node else "Pending", **_conditions(works)}
+        if node != former:
+            status["containerStatuses"] = [{"state": {"running": {"startedAt": timestamp(api.host.now)}}}]
+        api.patch("pods", namespace, pod, {"metadata": metadata, "spec": {"nodeName": node}, "status": status})
+    status = {"observedGeneration": 1, "replicas": wanted, "updatedReplicas": wanted}
+    status |= {"readyReplicas": ready, "availableReplicas": ready, **_conditions(ready == wanted)}
+    api.patch("deployments", namespace, name, {"status": status})
