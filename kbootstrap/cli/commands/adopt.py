@@ -1,7 +1,6 @@
 """The `adopt` command: take over a cluster of kubeadm."""
 
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -13,11 +12,7 @@ from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.grouping import named
 
 if TYPE_CHECKING:
-    from kbootstrap.engine.plan import Plan
-    from kbootstrap.events import Sink
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.adoption.adopt import AdoptOptions
-    from kbootstrap.workflows.converge.dry_run import Preview
+    from kbootstrap.workflows.operation.proposal import Outcome, Proposal
 
 LAST_STEP = (
     "Last step, which cannot be undone: the inventory is replaced, kube-proxy becomes a systemd unit, CoreDNS is rolled"
@@ -46,73 +41,37 @@ def adopt(
     One host at a time, with the same version, keys and data. With --limit, it stops before the last step, until which
     --undo hands hosts back.
     """
-    from kbootstrap.workflows.adoption import adopt as workflow  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.adoption.adopt import Adopt  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.adoption.undo import UndoAdoption  # noqa: PLC0415
 
     options.require_file(inventory)
     cluster, screen = options.load(inventory, foreign=True), Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    request = workflow.AdoptOptions(inventory, tuple(limit or ()), tuple(discard or ()), dry_run)
     if undo:
-        return screen.run(
-            f"adopt --undo {cluster.name}", lambda emit: _result(workflow.undo(cluster, request, emit), screen)
-        )
-    if cluster.settings.managed_by:
-        code = _take_over(cluster, request, screen, ask=not (yes or dry_run or limit))
-        if dry_run or limit:
-            return code
-    return _finish(inventory, screen)
+        return screen.report(screen.operate(f"adopt --undo {cluster.name}", cluster, UndoAdoption(tuple(limit or ()))))
+    adoption, has_stages = Adopt(inventory, tuple(limit or ()), tuple(discard or ())), False
 
+    def show(_run: object, proposal: "Proposal") -> None:
+        nonlocal has_stages
+        if not (has_stages := bool(proposal.stages)):
+            screen.print(f"Nothing to adopt: no host of {escape(cluster.name)} belongs to kubeadm.")
+        elif adoption.inventory and not (yes or dry_run or limit):
+            screen.print(f"kbootstrap takes over all hosts; `kbootstrap adopt --plan` shows how. {LAST_STEP}")
 
-def _result(plan: "Plan", screen: Screen) -> "Plan | Preview":
-    from kbootstrap.workflows.converge.dry_run import Preview  # noqa: PLC0415
-
-    if not screen.dry_run:
-        return plan
-    if not (screen.verbose or screen.json_):  # the diffs have some 700 lines for each host
-        tasks = (replace(task, changes=tuple(replace(one, diff="") for one in task.changes)) for task in plan.tasks)
-        plan = replace(plan, tasks=tuple(tasks))
-    return Preview(plan)
-
-
-def _take_over(cluster: "Cluster", request: "AdoptOptions", screen: Screen, *, ask: bool) -> int:
-    from kbootstrap.workflows.adoption import adopt as workflow  # noqa: PLC0415
-
-    if ask:
-        screen.print(f"kbootstrap takes over all hosts; `kbootstrap adopt --plan` shows how. {LAST_STEP}")
-        screen.confirm_name(cluster.name)
-    found: list[workflow.Adoption] = []
-
-    def run(emit: "Sink") -> "Plan | Preview":
-        found.append(workflow.adopt(cluster, request, emit))
-        return _result(found[0].plan, screen)
-
-    code = screen.run(f"adopt {cluster.name}", run, lambda: {"inventory": found[0].inventory})
-    if request.dry_run and not request.limit:
-        screen.print(f"{LAST_STEP} The new inventory:\n{escape(found[0].inventory)}")
-        return CHANGES_PENDING
-    if request.limit and not request.dry_run:
-        left = f"kubeadm still has {named(found[0].remaining)}" if found[0].remaining else "The last step remains"
+    outcome = screen.operate(f"adopt {cluster.name}", cluster, adoption, yes=yes, show=show)
+    code = screen.report(outcome if verbose or json_ else _without_diffs(outcome), inventory=adoption.inventory)
+    if dry_run:
+        if adoption.inventory and not limit:
+            screen.print(f"{LAST_STEP} The new inventory:\n{escape(adoption.inventory)}")
+    elif adoption.inventory and limit:
+        left = f"kubeadm still has {named(adoption.remaining)}" if adoption.remaining else "The last step remains"
         screen.print(f"{escape(left)}. `kbootstrap adopt` continues; `kbootstrap adopt --undo` goes back.")
+    elif has_stages:
+        screen.print(f"kbootstrap manages [bold]{escape(cluster.name)}[/]. Do not run kubeadm on its hosts any more.")
     return code
 
 
-def _finish(inventory: Path, screen: Screen) -> int:
-    from kbootstrap.workflows.adoption.adopt import finish, is_unfinished  # noqa: PLC0415
-    from kbootstrap.workflows.converge.converge import PlaybookRequest, converge  # noqa: PLC0415
-    from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
-    from kbootstrap.workflows.status.ready import require_healthy_after  # noqa: PLC0415
-
-    cluster, goal = options.load(inventory), PlaybookRequest(builtin_playbook("up"))
-    is_due = is_unfinished(cluster)
-    if not is_due:
-        screen.print(f"Nothing to adopt: no host of {escape(cluster.name)} belongs to kubeadm.")
-    code = screen.run(
-        f"last step of adopt {cluster.name}",
-        lambda emit: _result(finish(cluster, emit, dry_run=screen.dry_run), screen),
-    )
-    if screen.dry_run or not is_due:
-        return code
-    screen.run(
-        f"up {cluster.name}", lambda emit: converge(cluster, goal, emit, command="up", around=require_healthy_after)
-    )
-    screen.print(f"kbootstrap manages [bold]{escape(cluster.name)}[/]. Do not run kubeadm on its hosts any more.")
-    return 0
+def _without_diffs(outcome: "Outcome") -> "Outcome":
+    """Return the outcome without its diffs, which have some 700 lines for each host."""
+    plan = outcome.plan
+    tasks = (replace(task, changes=tuple(replace(one, diff="") for one in task.changes)) for task in plan.tasks)
+    return replace(outcome, plan=replace(plan, tasks=tuple(tasks)))

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.layouts.kubeadm import MANIFESTS, STATIC_PODS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup
@@ -98,7 +98,7 @@ def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Probl
     found = [*_pods(setup), *_kubelet(setup), *_containerd(setup)]
     for daemon in (*(SECTIONS if host.is_control_plane else ()), "kubelet"):
         if not setup.flags(daemon):
-            yield obstacle(f"the flags of {daemon} cannot be read", "`kbootstrap status` shows why", host=host.name)
+            yield obstacle(f"the flags of {daemon} cannot be read", Advice("{} shows why", "status"), host=host.name)
         found += unsupported_flags(cluster, host, daemon, setup.flags(daemon))
         for name in (name for name, values in setup.arguments(daemon).items() if len({*values}) > 1):
             what = f"{daemon} has --{name} with several values, and an inventory has one for each flag"

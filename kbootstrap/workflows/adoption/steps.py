@@ -11,11 +11,12 @@ from kbootstrap.components.cluster.manifests import MANAGED_SELECTOR
 from kbootstrap.components.context import Component, HostContext
 from kbootstrap.components.control_plane import etcd, etcd_tools
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
-from kbootstrap.components.node import cni_plugins, containerd, kubelet
+from kbootstrap.components.node import cni_plugins, containerd, kube_proxy, kubelet
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.service import UNIT_DIRECTORY, unit_path
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.facts.fact import scaled
+from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.layouts.kubeadm import FUNCTIONS, KUBELET_PKI, MANIFESTS, find_processes
@@ -31,6 +32,7 @@ ARCHIVE = STATE_DIR / "before-adoption"
 """Where ADOPTION goes in the last step."""
 FINAL = ADOPTION / "final"
 """Marks the beginning of the last step."""
+IS_FINAL = Succeeds(f"[ -e {FINAL} ] || [ -e {unit_path(kube_proxy.UNIT)} ]")
 STOP_SECONDS = 120
 
 _DROP_IN = UNIT_DIRECTORY / "kubelet.service.d/10-kubeadm.conf"

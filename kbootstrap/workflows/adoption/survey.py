@@ -9,7 +9,7 @@ from typing import Any
 
 from kbootstrap.checks import endpoints
 from kbootstrap.components.control_plane import kube_apiserver
-from kbootstrap.errors import InvalidInput, PreflightFailed, Problem
+from kbootstrap.errors import Advice, InvalidInput, PreflightFailed, Problem
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.health import Health
@@ -103,7 +103,7 @@ def _findings(cluster: Cluster, seen: Mapping[str, Facts]) -> Findings:
     objects = next(filter(None, (facts[_OBJECTS] for facts in control_planes)), None)
     members = [member for facts in control_planes if (member := facts[KUBEADM.etcd_status])]
     if objects is None or not members:
-        hint = "`kbootstrap status` shows why; if an adoption was interrupted, `kbootstrap adopt --undo` reverts it"
+        hint = Advice("if an adoption was interrupted, {} reverts it; else {} shows why", "adopt --undo", "status")
         raise PreflightFailed("the API or the etcd on the control-plane hosts does not respond", hint=hint)
     specs = [one.spec for facts in control_planes for one in parse_certificates(facts[_SERVING].content)[:1]]
     return Findings(

@@ -1,0 +1,54 @@
+"""The checks of a cluster whose hosts are handed between kubeadm and kbootstrap."""
+
+import time
+from collections.abc import Collection, Mapping
+
+from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem, Unhealthy
+from kbootstrap.events import Sink
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.hosts.access import require_all
+from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.status.diagnosis import degraded
+from kbootstrap.workflows.status.status import read_basic_status
+
+HEALTHY_SECONDS = 180
+"""Timeout for the cluster to be healthy after a host's turn, before scaling."""
+SETTLE_SECONDS = 10
+"""A pause after a control-plane host's turn: a load balancer must notice its apiserver before the next one stops."""
+
+
+def require_reachable(run: Run, names: Collection[str]) -> None:
+    """Raise unless these hosts are connected. `node remove` and `node replace` work only after the adoption."""
+    try:
+        require_all({name: error for name, error in run.unreachable.items() if name in names})
+    except KbootstrapError as error:
+        text = "; if lost permanently: delete its node and its etcd member, remove it from the inventory, and run {}"
+        error.hint = (error.hint or "fix access") + Advice(text, run.request.arguments)
+        raise
+
+
+def _problems(cluster: Cluster, connections: Mapping[str, Connection]) -> list[Problem]:
+    return degraded(read_basic_status(cluster, connections), cluster.settings)
+
+
+def require_healthy(cluster: Cluster, connections: Mapping[str, Connection], excused: Collection[str]) -> None:
+    """Raise PreflightFailed unless all hosts are healthy, except those whose turn was interrupted."""
+    if problems := [one for one in _problems(cluster, connections) if one.where not in excused]:
+        raise PreflightFailed("the cluster is not healthy; nothing was changed", problems)
+
+
+def wait_until_healthy(
+    cluster: Cluster, connections: Mapping[str, Connection], host: str, emit: Sink, *, only_host: bool = False
+) -> None:
+    """Wait until the cluster, or only the host, is healthy after its turn. Raises Unhealthy."""
+    deadline = time.monotonic() + cluster.settings.timeouts.scaled(HEALTHY_SECONDS)
+    with reported_phase(emit, "health", host):
+        while problems := [one for one in _problems(cluster, connections) if one.where == host or not only_host]:
+            if time.monotonic() > deadline:
+                error = Unhealthy(f"the cluster is not healthy after the turn of {host}", problems)
+                error.hint = Advice("{} continues; {} hands it back", "resume", f"adopt --undo --limit {host}")
+                raise error
+            time.sleep(1)
+        time.sleep(SETTLE_SECONDS * cluster.host(host).is_control_plane)
