@@ -62,6 +62,13 @@ NODE_OOM_SCORE = -999
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceFile(File):
+    """A step that writes the unit file of a service that runs `command`."""
+
+    command: Sequence[str] = field(default=(), repr=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Service:
     """The settings of a daemon's systemd service. `command` is a binary and its arguments, unquoted.
 
@@ -98,7 +105,7 @@ class Service:
             "command": [unit_word(part) for part in self.command],
         }
         text = render_in(directory("templates"), "systemd/service.j2", **values)
-        return File(unit_path(name), text.encode(), self.mode)
+        return ServiceFile(unit_path(name), text.encode(), self.mode, command=tuple(self.command))
 
     def steps(self, name: str, *inputs: PurePosixPath) -> list[Step]:
         """Write the unit file and run the unit. It restarts when that file or one of `inputs` changes."""

@@ -4,7 +4,6 @@ import base64
 import gzip
 import io
 import zlib
-from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -135,17 +134,19 @@ def replica_queries(pods: Collection[PodState]) -> Iterator[str]:
             yield with_labels(namespace, f"!{_TEMPLATE_HASH},!{_DAEMON_GENERATION}")
 
 
-def newly_unhealthy(before: Collection[PodState], now: Collection[PodState]) -> list[PodState]:
+def unhealthy_counts(pods: Collection[PodState]) -> dict[str, int]:
+    """Return the number of unhealthy pods of each controller."""
+    return {owner: sum(pod.unhealthy for pod in own) for owner, own in grouped(pods, _owner).items()}
+
+
+def newly_unhealthy(before: Mapping[str, int], now: Collection[PodState]) -> list[PodState]:
     """Return the unhealthy pods of each controller that has more unhealthy pods `now` than `before`.
 
     Counts are compared because a rescheduled pod gets a new name. Controllers with no pods before are new, and ignored.
     """
-    known = {_owner(pod) for pod in before}
-    more = Counter(_owner(pod) for pod in now if pod.unhealthy) - Counter(
-        _owner(pod) for pod in before if pod.unhealthy
-    )
-    return [pod for pod in now if pod.unhealthy and _owner(pod) in known and _owner(pod) in more]
+    worse = {owner for owner, count in unhealthy_counts(now).items() if count > before.get(owner, count)}
+    return [pod for pod in now if pod.unhealthy and _owner(pod) in worse]
 
 
-def _owner(pod: PodState) -> tuple[str, str]:
-    return (pod.namespace, pod.owner)
+def _owner(pod: PodState) -> str:
+    return f"{pod.namespace}/{pod.owner}"

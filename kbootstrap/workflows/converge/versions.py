@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from kbootstrap.components.binaries import OPT
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.engine.plan import Task
-from kbootstrap.errors import InvalidInput, PreflightFailed
+from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import Maintenance
@@ -83,7 +83,7 @@ def upgrade_path(versions: skew.Installed, target: Version, known: Collection[Ve
     """Return the upgrade or downgrade from the installed Kubernetes versions. Raises InvalidInput if not allowed."""
     low, high = skew.oldest(versions), skew.newest(versions)
     if low is None or high is None:
-        raise InvalidInput("Kubernetes is not installed on these hosts", hint="`kbootstrap up` installs it")
+        raise InvalidInput("Kubernetes is not installed on these hosts", hint=Advice("{} installs it", "up"))
     # A minor version is rolled back as a whole, whatever its patches: no component may be newer than an apiserver.
     origin = high if target <= low or target.minor < high.minor else low
     if high == target and skew.control_plane_versions(versions) == {target}:
@@ -95,7 +95,7 @@ def upgrade_path(versions: skew.Installed, target: Version, known: Collection[Ve
     if not low <= target <= high and low.series != high.series:
         raise InvalidInput(
             f"an upgrade is in progress: some components run {low}, others {high}",
-            hint=f"first finish it with `upgrade --to {high}`, or roll back with `upgrade --to {low}`",
+            hint=Advice("first finish it with {}, or roll back with {}", f"upgrade --to {high}", f"upgrade --to {low}"),
         )
     return UpgradePath(origin, target)
 

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.manifests import MANAGED_BY
-from kbootstrap.errors import CheckFailed, Problem
+from kbootstrap.errors import Advice, CheckFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudget, DisruptionBudgets
 from kbootstrap.facts.kubernetes.nodes import ApiService, UnavailableServices
@@ -84,7 +84,7 @@ def _known(api: Connection, seen: Facts, fact: Fact[T | None]) -> T:
         raise CheckFailed(
             "cannot list pods from the API, so it is unknown whether they can be evicted",
             host=api.name,
-            hint="`kbootstrap status` shows what is wrong with the API; nothing was evicted",
+            hint=Advice("{} shows what is wrong with the API; nothing was evicted", "status"),
         )
     return value
 

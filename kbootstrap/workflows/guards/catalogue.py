@@ -9,7 +9,7 @@ from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.guards.drain import drained
 from kbootstrap.workflows.guards.etcd import etcd_member_removed
 from kbootstrap.workflows.guards.lvs import out_of_lvs
-from kbootstrap.workflows.guards.pods import no_new_failures
+from kbootstrap.workflows.guards.pods import NO_NEW_FAILURES, no_new_failures
 from kbootstrap.workflows.guards.registration import REREGISTERED, reregistered
 from kbootstrap.workflows.guards.vips import vips_moved
 
@@ -22,7 +22,7 @@ GUARDS: Mapping[str, Guard] = MappingProxyType(
         "etcd-member-removed": etcd_member_removed,
         "drained": drained,
         REREGISTERED: reregistered,
-        "no-new-failures": no_new_failures,
+        NO_NEW_FAILURES: no_new_failures,
         "out-of-lvs": out_of_lvs,
         "vips-moved": vips_moved,
     }

@@ -5,7 +5,7 @@ from contextlib import contextmanager, suppress
 
 from kbootstrap.components.cluster.cordons import cordon, uncordon
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Problem
+from kbootstrap.errors import Advice, CheckFailed, CommandFailed, KbootstrapError, Problem
 from kbootstrap.workflows.guards.blockers import (
     data_loss_blockers,
     read_pods,
@@ -73,7 +73,7 @@ def _is_cordoned_by_others(ctx: GuardContext) -> bool:
 def _patch_node(ctx: GuardContext, command: str) -> None:
     ctx.api.run(command).require(
         "the node cannot be changed in the API (cordon or uncordon)",
-        hint="once the API accepts node updates, `kbootstrap up` uncordons this node",
+        hint=Advice("once the API accepts node updates, {} uncordons this node", "up"),
     )
 
 

@@ -1,18 +1,52 @@
-"""Check that work on a host leaves no more pods unhealthy than before."""
+"""Check that work on a host leaves no more pods unhealthy than before.
 
+A rollout keeps the state before the work in its operation's memory until the check has passed. Otherwise the next run
+would take the broken pods for granted, and break those of the next host.
+"""
+
+import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 
-from kbootstrap.errors import CheckFailed
+from pydantic import BaseModel
+
+from kbootstrap.errors import Advice, CheckFailed
+from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.kubernetes.pods import ALL_PODS, PodState, PodStates, newly_unhealthy, on_node, replica_queries
+from kbootstrap.facts.kubernetes.nodes import ApiState
+from kbootstrap.facts.kubernetes.pods import (
+    ALL_PODS,
+    PodState,
+    PodStates,
+    newly_unhealthy,
+    on_node,
+    replica_queries,
+    unhealthy_counts,
+)
 from kbootstrap.workflows.guards.context import GuardContext
 
+NO_NEW_FAILURES = "no-new-failures"
 SETTLE_SECONDS = 180.0
 """The timeout for moved pods to become ready, which includes pulling images and attaching volumes."""
 
 POLL_SECONDS = 1.0
+
+ROLLOUT = "rollout"
+"""The key in an operation's memory for the ID of the run that keeps baselines there. Repairs do not."""
+BASELINE = "baseline/"
+"""The prefix of the key of a host's baseline."""
+
+_MEMORY = threading.Lock()
+
+
+class Baseline(BaseModel):
+    """The pods before a run began its work on a host: how to list them, and how many of each owner were unhealthy."""
+
+    run: str
+    queries: tuple[str, ...]
+    unhealthy: Mapping[str, int]
 
 
 @contextmanager
@@ -20,31 +54,98 @@ def no_new_failures(ctx: GuardContext) -> Iterator[None]:
     """After the block, wait until no pod owner has more unhealthy pods than before. Raises CheckFailed, listing them.
 
     On a node, only the owners of its pods are watched. The check is skipped if the pods could not be listed before
-    the block.
+    the block. A rollout first waits for the hosts whose check earlier runs have not passed, unless this is one of them.
     """
-    queries: tuple[str, ...] = (on_node(ctx.host.name) if ctx.host.is_node else ALL_PODS,)
-    before = _pods(ctx, queries)
-    if before and ctx.host.is_node and (replicas := [*replica_queries(before)]):
-        queries = (*queries, *replicas)
-        before = _pods(ctx, queries)
+    name, is_rollout = ctx.host.name, ctx.memory.get(ROLLOUT) == ctx.run
+    earlier = open_gates(ctx).get(name) if is_rollout else None
+    if is_rollout and not earlier:
+        wait_for_open_gates(ctx)
+    baseline = _read_baseline(ctx, earlier)
+    if baseline and is_rollout:
+        with _MEMORY:
+            ctx.memory[BASELINE + name] = baseline.model_dump_json()
     yield
-    if before is None:
+    if baseline is None:
         ctx.note("the pods could not be listed beforehand, so new pod failures cannot be detected")
         return
-    deadline = time.monotonic() + SETTLE_SECONDS * ctx.scale
-    while True:
-        after = _pods(ctx, queries)
-        failing = None if after is None else newly_unhealthy(before, after)
-        if failing == []:
-            return
-        if time.monotonic() >= deadline:
+    if failures := _settle(ctx, lambda: _failing_pods(ctx, baseline)):
+        raise CheckFailed(
+            f"previously healthy pods are not ready after {SETTLE_SECONDS * ctx.scale:.0f} s",
+            host=name,
+            output="\n".join(failures),
+            hint=Advice("kubectl describe pod shows why; {} continues once they are ready", "resume"),
+            code="gate-failed",
+        )
+    _forget(ctx, name)
+
+
+def open_gates(ctx: GuardContext) -> dict[str, Baseline]:
+    """Return, by host, the baselines of the checks that earlier runs have not passed."""
+    with _MEMORY:
+        stored = {key: Baseline.model_validate_json(one) for key, one in ctx.memory.items() if key.startswith(BASELINE)}
+    return {key.removeprefix(BASELINE): baseline for key, baseline in stored.items() if baseline.run != ctx.run}
+
+
+def wait_for_open_gates(ctx: GuardContext) -> None:
+    """Wait for the nodes and pods of the hosts whose checks earlier runs have not passed. Raises CheckFailed."""
+    for name, baseline in open_gates(ctx).items():
+        ctx.emit(Note("an earlier run stopped here: waiting for its node and pods", name))
+        if failures := _settle(ctx, partial(_failures, ctx, name, baseline)):
+            repair = Advice("{} repairs the node", "up") if _is_down(ctx, name) else "kubectl describe pod shows why"
+            text = "; {} continues once all is healthy; {} accepts the failure, for a new run"
             raise CheckFailed(
-                f"previously healthy pods are not ready after {SETTLE_SECONDS * ctx.scale:.0f} s",
-                host=ctx.host.name,
-                output="\n".join(pod.description for pod in failing) if failing else "cannot list pods from the API",
-                hint="kubectl describe pod shows why; `kbootstrap status` shows how to continue once they are ready",
+                f"the gate after {name} has not passed since run {baseline.run}",
+                output="\n".join(failures),
+                hint=repair + Advice(text, "resume", "resume --abandon"),
+                code="gate-failed",
             )
+        _forget(ctx, name)
+
+
+def _forget(ctx: GuardContext, name: str) -> None:
+    with _MEMORY:
+        ctx.memory.pop(BASELINE + name, None)
+
+
+def _read_baseline(ctx: GuardContext, earlier: Baseline | None) -> Baseline | None:
+    """Return the state of the host's pods and their replicas. That of an `earlier` run stays valid."""
+    queries: tuple[str, ...] = (on_node(ctx.host.name) if ctx.host.is_node else ALL_PODS,)
+    pods = _pods(ctx, queries)
+    if pods and ctx.host.is_node and (replicas := [*replica_queries(pods)]):
+        queries = (*queries, *replicas)
+        pods = _pods(ctx, queries)
+    if pods is None:
+        return earlier
+    if earlier is None:
+        return Baseline(run=ctx.run, queries=queries, unhealthy=unhealthy_counts(pods))
+    queries = tuple(dict.fromkeys((*queries, *earlier.queries)))
+    return Baseline(run=ctx.run, queries=queries, unhealthy={**unhealthy_counts(pods), **earlier.unhealthy})
+
+
+def _settle(ctx: GuardContext, find_failures: Callable[[], list[str]]) -> list[str]:
+    """Wait until there are no failures, and return those that are left at the deadline."""
+    deadline = time.monotonic() + SETTLE_SECONDS * ctx.scale
+    while (failures := find_failures()) and time.monotonic() < deadline:
         time.sleep(POLL_SECONDS)
+    return failures
+
+
+def _failures(ctx: GuardContext, name: str, baseline: Baseline) -> list[str]:
+    return [*([f"the node {name} is not Ready"] if _is_down(ctx, name) else []), *_failing_pods(ctx, baseline)]
+
+
+def _failing_pods(ctx: GuardContext, baseline: Baseline) -> list[str]:
+    pods = _pods(ctx, baseline.queries)
+    if pods is None:
+        return ["cannot list pods from the API"]
+    failing = newly_unhealthy(baseline.unhealthy, pods)
+    return [pod.description for pod in failing if pod.node not in ctx.cluster.away]
+
+
+def _is_down(ctx: GuardContext, name: str) -> bool:
+    """Whether the API has a node that is not Ready, and not in maintenance."""
+    api = None if name in ctx.cluster.away else read_facts(ctx.api, (ApiState(),))[ApiState()]
+    return api is not None and any(node.name == name and node.ready != "True" for node in api.nodes)
 
 
 def _pods(ctx: GuardContext, queries: tuple[str, ...]) -> tuple[PodState, ...] | None:

@@ -9,7 +9,7 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.cluster.registrations import replace_node, replacement_node
 from kbootstrap.components.node.pod_cidr_migration import leave_network
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.model.values.cidrs import free_subnets
 from kbootstrap.transport.connection import COMMAND_TIMEOUT
@@ -18,7 +18,7 @@ from kbootstrap.workflows.guards.context import GuardContext
 REREGISTERED = "reregistered"
 """The name of this guard in playbooks."""
 
-_RESUME_HINT = "`kbootstrap up` starts what is stopped on the node and continues"
+_RESUME_HINT = Advice("{} starts what is stopped on the node and continues", "up")
 
 
 @contextmanager
@@ -42,7 +42,7 @@ def _free_subnet(ctx: GuardContext) -> IPv4Network:
         raise CheckFailed(
             f"cannot choose a free subnet of the pod CIDR {network.pods}: the API did not list the nodes",
             host=ctx.host.name,
-            hint="run `kbootstrap up` again once `kubectl get nodes` works; the node keeps its old subnet",
+            hint=Advice("run {} again once `kubectl get nodes` works; the node keeps its old subnet", "up"),
         )
     taken = [node.pod_cidr for node in nodes.values() if node.pod_cidr]
     subnet = next(free_subnets(network.pods, network.node_prefix, taken), None)

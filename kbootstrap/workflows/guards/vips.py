@@ -9,7 +9,7 @@ from tenacity import Retrying, retry_if_not_result, stop_after_delay, wait_fixed
 from kbootstrap.components.endpoint.handover import drain_vips
 from kbootstrap.components.endpoint.keepalived import ALIVE_SCRIPT, USEFUL_SCRIPT
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -48,7 +48,7 @@ def vips_moved(ctx: GuardContext) -> Iterator[None]:
         raise CheckFailed(
             "no other host can take over this host's virtual IPs",
             host=ctx.host.name,
-            hint="`kbootstrap status` shows what is wrong with the others; this host keeps serving its virtual IPs",
+            hint=Advice("{} shows what is wrong with the others; this host keeps serving its virtual IPs", "status"),
         )
     held = _held_vips(ctx.cluster.vips, ctx.connection)
     # One command: the drained VIPs serve nobody until keepalived stops, so another round trip would add to the outage.

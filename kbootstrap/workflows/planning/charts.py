@@ -8,7 +8,7 @@ from typing import Any
 
 from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.components.cluster.charts import Objects, PackedChart, Release, Uninstall
-from kbootstrap.errors import CommandFailed, InvalidInput, Problem
+from kbootstrap.errors import Advice, CommandFailed, InvalidInput, Problem
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import (
     CHART_LABEL,
@@ -113,7 +113,7 @@ class ChartPlanner:
             between = f"{old[1]}.{int(old[2]) + (1 if step > 0 else -1)}"
             raise CommandFailed(
                 f"it cannot go from {texts[0]} to {texts[1]}: it supports only one minor version at a time",
-                hint=f"set addons.{name}.version to the latest patch of {between}, and run `kbootstrap up` first",
+                hint=Advice(f"set addons.{name}.version to the latest patch of {between}, and run {{}} first", "up"),
             )
 
     @cached_property

@@ -13,13 +13,13 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.package import InstallUpdates
 from kbootstrap.steps.reboot import RebootIfNeeded
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.guards.turns import UNFINISHED
 from kbootstrap.workflows.guards.vips import ACTIVE
 from kbootstrap.workflows.operation.proposal import Proposal
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.upgrade.gates import rollout_stage
 from kbootstrap.workflows.upgrade.reboot import rolling_playbook
 from kbootstrap.workflows.upgrade.updates import UpdateFinder
 
@@ -53,7 +53,8 @@ class Patch:
         finder = UpdateFinder(run.cluster, run.emit, self.security_only, run.dry_run)
         self.updates = finder.find(run.targets)
         goal = PlaybookRequest(rolling_playbook("patch"), limit=run.limit, extra_steps=self._steps)
-        stage = playbook_stage(run, run.cluster, check_and_plan(run.cluster, run.connections, goal, run.emit))
+        plan_ctx = check_and_plan(run.cluster, run.connections, goal, run.emit)
+        stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
 
         @contextmanager
         def downloaded() -> Iterator[None]:  # not a stage: a failed download leaves nothing to resume

@@ -17,13 +17,13 @@ from kbootstrap.facts.system.boot import REBOOT_MARKER, RebootDue
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.reboot import Reboot
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.operation.proposal import Proposal
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.upgrade.gates import rollout_stage
 
 _UNMARKED = "unmarked"
 """In the memory of a run that has not marked all its hosts, so that the markers do not say what is left."""
@@ -53,7 +53,8 @@ class RollingReboot:
             return [Reboot(requested=reboots_all)] if phase.rolling else []
 
         goal = PlaybookRequest(rolling_playbook("reboot"), limit=run.limit, extra_steps=steps)
-        stage = playbook_stage(run, run.cluster, check_and_plan(run.cluster, run.connections, goal, run.emit))
+        plan_ctx = check_and_plan(run.cluster, run.connections, goal, run.emit)
+        stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
 
         def apply(plan: Plan) -> None:
             if reboots_all:
@@ -81,9 +82,11 @@ def _resumes(run: Run) -> bool:
     if not covering:
         return False
     seen = on_all(run.targets, lambda _name, host: read_facts(host, (RebootDue(),))[RebootDue()])
+    # After a failure, the user may want to repair a single host with another reboot.
+    is_retry = not run.resumed and len(run.request.hosts) == 1 and covering[-1].error
     if marked := [name for name, state in seen.items() if state.run]:
         run.emit(Note(f"resuming an interrupted run: only {', '.join(marked)}"))
-    elif any(one in run.taken_over for one in covering):
+    elif not is_retry and any(one in run.taken_over for one in covering):
         run.emit(Note("resuming an interrupted run, which has rebooted all its hosts"))
     else:
         return False

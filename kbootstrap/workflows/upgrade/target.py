@@ -12,6 +12,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.versions import UpgradePath, previous_version
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.operation.admission import way_on
+from kbootstrap.workflows.operation.record import Unfinished
 from kbootstrap.workflows.operation.request import Kind, Request
 from kbootstrap.workflows.operation.run import Run
 
@@ -20,11 +21,20 @@ JOURNAL = LastLines(HOST_JOURNAL, 200)
 
 def unfinished_path(run: Run) -> UpgradePath | None:
     """Return the path of the newest unfinished upgrade, which the hosts do not show at its start and its end."""
-    for one in reversed(run.unfinished):
-        if one.kind == Kind.UPGRADE and one.target:
-            origin = one.rollback[one.rollback.index("--to") + 1] if "--to" in one.rollback else one.target
-            return UpgradePath(Version.parse(origin), Version.parse(one.target))
-    return None
+    return next(filter(None, map(_path, reversed(run.unfinished))), None)
+
+
+def reverts(path: UpgradePath, operation: Unfinished) -> bool:
+    """Whether a path leads away from the target of an unfinished upgrade: to its origin, or to an older version."""
+    begun = _path(operation)
+    return begun is not None and (path.target < begun.target or path.target == begun.origin != begun.target)
+
+
+def _path(one: Unfinished) -> UpgradePath | None:
+    if one.kind != Kind.UPGRADE or not one.target:
+        return None
+    origin = dict(pairwise(one.rollback)).get("--to", one.target)
+    return UpgradePath(Version.parse(origin), Version.parse(one.target))
 
 
 def default_target(run: Run, versions: skew.Installed, *, rollback: bool) -> Version:

@@ -21,7 +21,6 @@ from kbootstrap.model.yaml.edit import text_with_version
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import RATE
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.converge.away import (
     require_in_service,
 )
@@ -47,6 +46,7 @@ from kbootstrap.workflows.guards.drain_checks import (
     drained_nodes,
     plan_batches,
 )
+from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.operation.proposal import Prompt, Proposal
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
@@ -55,7 +55,9 @@ from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.planning.planner import PlanContext, build_plan
 from kbootstrap.workflows.probing.paced import probe_paced
 from kbootstrap.workflows.probing.probing import ProbeSettings
-from kbootstrap.workflows.upgrade.target import default_target, request_for, unfinished_path
+from kbootstrap.workflows.upgrade.flags import flag_trials
+from kbootstrap.workflows.upgrade.gates import rollout_stage
+from kbootstrap.workflows.upgrade.target import default_target, request_for, reverts, unfinished_path
 
 DRAIN_GUARDS = frozenset({DRAINED, "out-of-balancers"})
 """The guards that `--no-drain` skips."""
@@ -129,7 +131,8 @@ class Upgrade:
         self.run_id, run.request = run.owner.run, request_for(run, path)
         run.skipped_guards = frozenset() if self.options.drain else DRAIN_GUARDS
         turns_back = path.is_downgrade and not (begun and begun.target == path.target)
-        stage = playbook_stage(run, target, plan_ctx)
+        not_reverted = [one for one in run.unfinished if not reverts(path, one)]
+        stage = rollout_stage(run, target, plan_ctx, not_reverted)
         drains = drained_nodes(stage.plan) if self.options.drain else []
         prompt = Prompt.ON_TERMINAL if turns_back and self.rollout.stages else Prompt.NONE
         return Proposal([stage], prompt, drains, lambda: self._measuring(run, target, drains), health=target)
@@ -172,7 +175,8 @@ def _plan(run: Run, options: UpgradeOptions) -> tuple[Rollout, PlanContext, Clus
     if not options.drain and path.origin.series != path.target.series:
         emit(Note(NO_DRAIN_WARNING, level="warning"))
     target = replace(cluster, kubernetes=path.target, inventory=text_with_version(cluster.inventory, path.target))
-    plan_ctx = build_plan(target, changing, looks, builtin_playbook(path.playbook), Path(), emit, peers=connections)
+    playbook = builtin_playbook(path.playbook)
+    plan_ctx = build_plan(target, changing, looks, playbook, Path(), emit, extra_steps=flag_trials, peers=connections)
     if path.target != cluster.kubernetes and minors.is_next_minor(path.target, load_catalogue().releases):
         emit(Note(minors.UNTESTED.format(version=path.target), level="warning"))
     versions = {**versions, **_absent_versions(run, seen, path)}
@@ -183,7 +187,7 @@ def _plan(run: Run, options: UpgradeOptions) -> tuple[Rollout, PlanContext, Clus
     }
     stages = tuple(rollout_stages(versions, plan_batches(plan_ctx.plan), path.target))
     rollout = Rollout(path, plan_ctx.plan, stages, skipped=skipped, is_new=is_new)
-    _require_skew(rollout)
+    _require_skew(run, rollout)
     return rollout, plan_ctx, target
 
 
@@ -247,7 +251,7 @@ def _is_removed(removed: str, target: Version) -> bool:
     return (int(major), int(minor)) <= (target.major, target.minor)
 
 
-def _require_skew(rollout: Rollout) -> None:
+def _require_skew(run: Run, rollout: Rollout) -> None:
     """Raise PreflightFailed unless the version skew policy holds after every batch."""
     problems: dict[str, Problem] = {}
     for stage in rollout.stages:
@@ -257,8 +261,16 @@ def _require_skew(rollout: Rollout) -> None:
         raise PreflightFailed(
             f"moving to {rollout.route.target} would violate the version skew policy; nothing was changed",
             [*problems.values()],
-            hint=f"the run skips {rollout.left_behind}: include what the policy needs, after `kbootstrap node resume`"
-            " for a host in maintenance, or `node replace` for a lost one"
-            if rollout.left_behind
-            else None,
+            hint=f"the run skips {rollout.left_behind}: " + _inclusion(run, rollout) if rollout.left_behind else None,
+            code="version-skew",
         )
+
+
+def _inclusion(run: Run, rollout: Rollout) -> Advice:
+    """Return how to include the hosts that a rollout leaves behind."""
+    behind = [name for name, version in rollout.skipped.items() if version]
+    if lost := [name for name in behind if name in run.unreachable and name not in run.maintenance]:
+        return "fix access; if lost permanently: " + lost_host_advice(run.cluster, lost)
+    if drained := [name for name in behind if name in run.maintenance]:
+        return Advice("first run {}", ("node", "resume", drained[0]))
+    return Advice("{} includes all hosts", f"upgrade --to {rollout.route.target}")

@@ -123,7 +123,7 @@ class World:
         playbook: Playbook,
         _directory: Path,
         _emit: object,
-        peers: object,
+        **_options: object,
     ) -> PlanContext:
         self.planned.append(cluster)
         tasks = tuple(

@@ -1,0 +1,57 @@
+"""The stage of `upgrade`, `patch` and `reboot`, for which a gate stays failed until it passes or is abandoned."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from kbootstrap.engine.plan import Plan
+from kbootstrap.errors import CheckFailed, PreflightFailed, Problem
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.converge.apply import playbook_stage
+from kbootstrap.workflows.guards.context import GuardContext
+from kbootstrap.workflows.guards.drain_checks import plan_batches
+from kbootstrap.workflows.guards.pods import BASELINE, NO_NEW_FAILURES, ROLLOUT, open_gates, wait_for_open_gates
+from kbootstrap.workflows.operation.proposal import Stage
+from kbootstrap.workflows.operation.record import Unfinished
+from kbootstrap.workflows.operation.request import Kind
+from kbootstrap.workflows.operation.run import Mode, Run
+from kbootstrap.workflows.planning.planner import PlanContext
+
+
+def rollout_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext, earlier: Sequence[Unfinished]) -> Stage:
+    """Return the stage of a plan that must also pass the gates that the `earlier` operations have not.
+
+    Raises PreflightFailed if one of them still fails, and the plan does not begin with what may repair it.
+    """
+    rollouts = (one for one in earlier if one.kind in (Kind.UPGRADE, Kind.PATCH, Kind.REBOOT))
+    baselines = {key: value for one in rollouts for key, value in one.memory.items() if key.startswith(BASELINE)}
+    others = {key: value for key, value in run.memory.items() if not key.startswith(BASELINE)}
+    run.memory = {**others, **baselines, ROLLOUT: run.owner.run}
+
+    def context() -> GuardContext:  # the run's memory and sink are replaced when it begins to apply
+        host = cluster.first_control_plane
+        return GuardContext(cluster, host, run.connections, run.owner.run, run.emit, memory=run.memory)
+
+    if baselines and run.mode != Mode.PLAN and not _may_repair(plan_ctx.plan, open_gates(context())):
+        try:
+            wait_for_open_gates(context())
+        except CheckFailed as error:
+            message, problems = f"{error}; nothing was changed", [*map(Problem, (error.output or "").splitlines())]
+            raise PreflightFailed(message, problems, hint=error.hint, code=error.code) from error
+    stage = playbook_stage(run, cluster, plan_ctx)
+
+    def apply(plan: Plan) -> None:
+        stage.apply(plan)
+        wait_for_open_gates(context())
+
+    return replace(stage, apply=apply)
+
+
+def _may_repair(plan: Plan, failed: Collection[str]) -> bool:
+    """Whether the plan uncordons a node, starts a daemon or works on a failed host, before it drains another one."""
+    for task in (task for batch in plan_batches(plan) for task in batch if task.changes):
+        phase = plan.phase(task.phase)
+        if "cordons" in phase.components or (phase.rolling and not task.serving):
+            return True
+        if NO_NEW_FAILURES in phase.guards:
+            return task.host in failed
+    return False
