@@ -55,7 +55,7 @@ class World:
         monkeypatch.setattr(paths, "CA_CERTIFICATE", self.ca)
         monkeypatch.setattr(paths, "CA_KEY", directory / "ca.key")
         monkeypatch.setattr(operations, "connect_reachable", self._connect)
-        monkeypatch.setattr(runner, "connect_reachable", self._connect)
+        monkeypatch.setattr(runner, "connect_unidentified", self._connect)
 
     @property
     def connections(self) -> dict[str, "Host"]:
