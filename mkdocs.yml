@@ -82,6 +82,7 @@ nav:
   - Reference:
       - reference/commands.md
       - reference/exit-codes.md
+      - reference/findings.md
       - reference/inventory.md
       - reference/inventory-keys.md
       - reference/playbooks.md

@@ -9,6 +9,7 @@ from kbootstrap.checks import endpoints, fast_path
 from kbootstrap.checks.absent_nodes import tolerating_absent
 from kbootstrap.checks.check import Check
 from kbootstrap.checks.vip import vip_condition
+from kbootstrap.errors import Advice
 from kbootstrap.facts.curl import CURL
 from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster, Host
@@ -108,7 +109,7 @@ def _sync_check(scope: CheckContext, name: str, health: str) -> Check:
         f"{health} && {_on_members(scope.cluster, 'status')} |"
         f" awk -F', ' '{_IN_SYNC}' members={members} bound={RAFT_ENTRIES_BEHIND} -",
         deadline=60,
-        hint="`kbootstrap status` shows every etcd member; on the lagging one: journalctl -u etcd",
+        hint=Advice("{} shows every etcd member; on the lagging one: journalctl -u etcd", "status"),
         run_on=tuple(member.name for member in (scope.host, *scope.cluster.etcd_members) if member.is_etcd),
     )
 
@@ -241,7 +242,7 @@ def endpoint_ready(scope: CheckContext) -> Check:
         f"{_CURL} --max-time 3 --cacert {CA} {url}",
         deadline=60,
         interval=0.1,
-        hint="run `kbootstrap status` to see which host holds the VIP, and whether nginx and keepalived run there",
+        hint=Advice("run {} to see which host holds the VIP, and whether nginx and keepalived run there", "status"),
     )
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from pydantic import BaseModel, ValidationError, model_validator
 
-from kbootstrap.errors import LabError
+from kbootstrap.errors import Advice, LabError
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.lab import base, cgroups, keys, machine, modules, network, ssh_check
 from kbootstrap.lab.host import Host
@@ -207,7 +207,7 @@ class Lab:
                 raise LabError(
                     f"{', '.join(failed)} {'powered off' if off else f'did not answer SSH within {boot_timeout:g} s'}",
                     output=_console_tail(self._host(state, failed[0]).console),
-                    hint=f"`kbootstrap lab status --name {self.name}` shows which hosts are running"
+                    hint=Advice("{} shows which hosts are running", f"lab status --name {self.name}")
                     + ("" if off else "; on a slow machine, run `lab up` again to wait longer"),
                 )
 
@@ -239,11 +239,11 @@ class Lab:
         try:
             return _State.model_validate_json(self._state_file.read_text())
         except FileNotFoundError as error:
-            raise LabError(f"there is no lab {self.name}", hint="create one with `kbootstrap lab up`") from error
+            raise LabError(f"there is no lab {self.name}", hint=Advice("create one with {}", "lab up")) from error
         except ValidationError as error:
             raise LabError(
                 f"lab {self.name} was created by another version of kbootstrap",
-                hint=f"use that version, or run `kbootstrap lab down --name {self.name}`",
+                hint=Advice("use that version, or run {}", f"lab down --name {self.name}"),
             ) from error
 
     def _require_base(self, spec: LabSpec, name: str) -> None:
@@ -338,7 +338,7 @@ def _refuse_changes(old: LabSpec, new: LabSpec) -> None:
         raise LabError(
             f"lab {old.name} already exists with a different specification"
             + (f": {', '.join(changed)} would be changed or removed" if changed else ""),
-            hint=f"run `kbootstrap lab down --name {old.name}` first, or choose another name",
+            hint=Advice("run {} first, or choose another name", f"lab down --name {old.name}"),
         )
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import yaml
 
-from kbootstrap.errors import CheckFailed, KbootstrapError
+from kbootstrap.errors import Advice, CheckFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.probes.api import Api, ApiError, Object
@@ -178,7 +178,7 @@ def wait_until_responding(targets: Sequence[Target], path: str, scale: float) ->
             names = ", ".join(target.name or target.host for target in waiting)
             raise CheckFailed(
                 f"the probe application does not respond on {names} within {READY_SECONDS * scale:.0f} s",
-                hint="are the nodes ready, and does `kbootstrap verify` pass?",
+                hint=Advice("are the nodes ready, and does {} pass?", "verify"),
             )
         time.sleep(INTERVAL)
 

@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.components.node.kubelet import taints
 from kbootstrap.engine.journal import state_dir
-from kbootstrap.errors import ArtifactError, CheckFailed, Unreachable
+from kbootstrap.errors import Advice, ArtifactError, CheckFailed, Unreachable
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.model.cluster import Cluster, Taint
 from kbootstrap.pki.kubeconfig import kubeconfig_text
@@ -59,7 +59,7 @@ def run_conformance(cluster: Cluster, selection: Selection, emit: Sink) -> Repor
         connections, _ = stack.enter_context(connect_reachable(cluster, cluster.control_planes))
         api = open_api(cluster, connections, stack)
         if isinstance(api, str):
-            raise Unreachable(f"cannot reach the API: {api}", hint="run `kbootstrap status`")
+            raise Unreachable(f"cannot reach the API: {api}", hint=Advice("run {}", "status"))
         kubeconfig = _write_kubeconfig(cluster, api, stack.enter_context(private_dir()))
 
         def show_progress(line: str) -> None:

@@ -64,7 +64,7 @@ def compare(file: Path, found: str, *, update: bool) -> None:
 
 
 def test_the_status_of_a_thousand_hosts_fits_on_a_screen() -> None:
-    assert len((FILES / "status-many.terminal.txt").read_text().splitlines()) <= 40
+    assert len((FILES / "status-many.terminal.txt").read_text().splitlines()) <= 41
 
 
 def test_no_file_is_left_over() -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import InvalidInput, PreflightFailed
+from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 from kbootstrap.events import Event, Note, Sink
 
 if TYPE_CHECKING:
@@ -86,8 +86,10 @@ def load(
         raise PreflightFailed(
             f"{tool} manages {cluster.name} (`cluster.managed_by`), and this command is for clusters that kbootstrap"
             " manages: each tool would overwrite the other's files; nothing was changed",
-            hint=f"use {tool}, or take the cluster over: `kbootstrap adopt --plan`; docs/how-to/kubeadm.md lists the"
-            " commands that work now",
+            hint=Advice(
+                f"use {tool}, or take the cluster over: {{}}; docs/how-to/kubeadm.md lists the commands that work now",
+                "adopt --plan",
+            ),
         )
     return cluster
 

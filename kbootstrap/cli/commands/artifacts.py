@@ -22,7 +22,7 @@ from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import ArtifactError, InvalidInput, Unreachable
+from kbootstrap.errors import Advice, ArtifactError, InvalidInput, Unreachable
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.formats import to_value
 from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
@@ -205,7 +205,7 @@ def verify(wide: Wide = False, as_json: Json = False) -> None:
     if damaged:
         raise ArtifactError(
             f"cached artifacts deleted as corrupt: {', '.join(damaged)}",
-            hint="run `kbootstrap artifacts fetch` to fetch them again",
+            hint=Advice("run {} to fetch them again", "artifacts fetch"),
         )
 
 

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
@@ -19,7 +19,7 @@ def verify_before(cluster: "Cluster", emit: "Sink") -> "Report":
         raise PreflightFailed(
             "the hosts do not match the inventory, so no drill was started",
             [Problem(failure) for failure in _failures(report)],
-            hint="run `kbootstrap verify` for details, or pass --no-verify to run the drills anyway",
+            hint=Advice("run {} for details, or pass --no-verify to run the drills anyway", "verify"),
         )
     return report
 

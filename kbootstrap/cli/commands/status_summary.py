@@ -67,8 +67,12 @@ def merge_problems(problems: Iterable[Problem], hosts: Collection[str]) -> list[
             return problem.where, problem.message, problem.hint or ""
         name = re.compile(rf"(?<![\w.-]){re.escape(problem.where)}(?![\w.-])")
         hint = problem.hint or ""
-        is_shared = any(len(known.intersection(command)) > 1 for command in problem.commands)
-        return "", name.sub("HOST", problem.message), hint if is_shared else name.sub("HOST", hint)
+        shared = [word for word in next(iter(problem.commands), ()) if word in known]
+        if len(shared) > 1:  # lost hosts are repaired together
+            hint = hint.replace(", ".join(shared), "each").replace(" ".join(shared), "HOST…")
+        else:
+            hint = name.sub("HOST", hint)
+        return "", name.sub("HOST", problem.message), hint
 
     return [
         same[0]

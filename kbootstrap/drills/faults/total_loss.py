@@ -19,7 +19,7 @@ from kbootstrap.drills.model.lost_writes import loses_at_most
 from kbootstrap.drills.model.prerequisites import own_cluster
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import IDLE_RATE
@@ -72,7 +72,7 @@ def _require_recent(ctx: DrillContext, end: datetime, moment: float) -> None:
         raise CheckFailed(
             f"a restore from {_remote_target(ctx.cluster)} would lose {lag:.0f} s of writes,"
             f" and {MAX_LAG_SECONDS} s are allowed; nothing was restored, and nothing is lost",
-            hint="`kbootstrap backup list` shows what each target has",
+            hint=Advice("{} shows what each target has", "backup list"),
         )
 
 

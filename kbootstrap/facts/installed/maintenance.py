@@ -8,6 +8,7 @@ import json
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from kbootstrap.errors import Advice
 from kbootstrap.facts.fact import CommandFact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.formats import from_value
@@ -28,7 +29,7 @@ class Maintenance:
     @property
     def advice(self) -> str:
         """How to end the maintenance."""
-        return f"`kbootstrap node resume {self.host}` returns it to service"
+        return Advice("{} returns it to service", f"node resume {self.host}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cryptography import x509
 
-from kbootstrap.errors import Problem, UnusableFiles
+from kbootstrap.errors import Advice, Problem, UnusableFiles
 from kbootstrap.model.cluster import Cluster, HostKeys
 from kbootstrap.model.inventory import Inventory, SshEntry
 from kbootstrap.model.objects.manifests import (
@@ -276,7 +276,7 @@ def _check_certificate(where: Location, path: Path, server_names: Sequence[str])
         yield Problem.at(where, f"{path}: {message}", hint)
     left = days_until_expiry(certificate, now)
     if left is not None:
-        yield Problem.at(where, f"{path} expires in {left} days", "renew it, then run `kbootstrap up`", warning=True)
+        yield Problem.at(where, f"{path} expires in {left} days", Advice("renew it, then run {}", "up"), warning=True)
 
 
 def _check_key(where: Location, application: Application) -> Iterator[Problem]:

@@ -9,6 +9,7 @@ class BackupUnusable(KbootstrapError):
     """A backup cannot be used. Nothing has been changed."""
 
     exit_code = 9
+    code = "backup-unusable"
 
     def __init__(self, message: str, *, output: str | None = None, hint: str = _NEXT) -> None:
         super().__init__(message, output=output, hint=hint)

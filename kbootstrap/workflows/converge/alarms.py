@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.etcd import AlarmKind, MemberStatus, diverged_hosts
 from kbootstrap.model.cluster import Cluster
@@ -16,7 +16,9 @@ NOSPACE_THRESHOLD = 0.95
 
 NO_TRUSTED_MEMBER = Problem(
     "etcd has a CORRUPT alarm, and no quorum of its members has the same data",
-    hint=f"start stopped members with `systemctl start {etcd.UNIT}`; if all are running, `kbootstrap restore` a backup",
+    hint=Advice(
+        f"start stopped members with `systemctl start {etcd.UNIT}`; if all are running, {{}} a backup", "restore"
+    ),
 )
 
 
@@ -65,7 +67,7 @@ def divergence_problem(hosts: Collection[str]) -> Problem:
     """Return a Problem for etcd members whose data differs from the majority's, with the command that repairs them."""
     return Problem(
         f"{', '.join(hosts)}: etcd's data differs from the other members' (CORRUPT alarm)",
-        hint=f"`kbootstrap node replace {' '.join(hosts)} --force` replaces the member and disarms the alarm",
+        hint=Advice("{} replaces the member and disarms the alarm", f"node replace {' '.join(hosts)} --force"),
     )
 
 

@@ -5,7 +5,7 @@ from ipaddress import IPv4Network
 
 from kbootstrap.components.control_plane.kube_controller_manager import ALLOCATE_CIDRS_FLAG, FLAGS
 from kbootstrap.engine.plan import Plan
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import CILIUM
@@ -57,7 +57,7 @@ def require_updated_controllers(cluster: Cluster, seen: Mapping[str, Facts], pla
         raise PreflightFailed(
             f"{', '.join(moving)} cannot leave the former pod CIDR until the controller-managers on"
             f" {', '.join(outdated)} have the new one; nothing was changed",
-            hint="run `kbootstrap up` for the control-plane hosts first, or without --limit",
+            hint=Advice("run {} for the control-plane hosts first, or without --limit", "up"),
         )
 
 

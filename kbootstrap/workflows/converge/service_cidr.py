@@ -5,7 +5,7 @@ from ipaddress import IPv4Network
 
 from kbootstrap.components.cluster.service_cidrs import is_migrated
 from kbootstrap.components.control_plane import kube_apiserver
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.service_cidrs import DEFAULT, ServiceCidrState
 from kbootstrap.model.cluster import Cluster
@@ -50,5 +50,5 @@ def require_dns_moved(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
     if cluster.settings.network.former_services and not all(is_migrated(cluster, cidr) for cidr in known if cidr):
         raise PreflightFailed(
             f"the cluster's DNS has no address in {cluster.settings.network.services} yet; nothing was done",
-            hint="`kbootstrap up` assigns one; while a worker is down: `kbootstrap up --limit control-plane`",
+            hint=Advice("{} assigns one; while a worker is down: {}", "up", "up --limit control-plane"),
         )

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import Advice, InvalidInput
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import Addon, Page, known_addons, settings_of
 from kbootstrap.model.validation.schema_errors import did_you_mean
@@ -38,6 +38,6 @@ def find_page(cluster: Cluster, name: str) -> AddonPage:
     if not found.is_enabled(cluster):
         raise InvalidInput(
             f"the page {name} needs the add-on {found.addon.name}, which is not in the inventory",
-            hint=f"add `{found.addon.name}: {{}}` under `addons:`, then run `kbootstrap up`",
+            hint=Advice(f"add `{found.addon.name}: {{}}` under `addons:`, then run {{}}", "up"),
         )
     return found

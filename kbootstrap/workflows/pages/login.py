@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.errors import CheckFailed, Unreachable
+from kbootstrap.errors import Advice, CheckFailed, Unreachable
 from kbootstrap.facts.fact import scale_assignment
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
 
@@ -29,5 +29,5 @@ def create_token(control_planes: Sequence[Connection], namespace: str, account: 
     raise CheckFailed(
         f"cannot create a token for the ServiceAccount {namespace}/{account}",
         output="\n".join(errors) or "no control-plane host is reachable",
-        hint="this page needs the Kubernetes API: run `kbootstrap status`; `kbootstrap up` recreates a missing account",
+        hint=Advice("this page needs the Kubernetes API: run {}; {} recreates a missing account", "status", "up"),
     )

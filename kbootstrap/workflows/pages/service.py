@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from ipaddress import IPv4Address
 
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.network.dns import NOERROR, dns_query
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection, DialFailed, Stream
@@ -54,7 +54,7 @@ def find_service(cluster: Cluster, target: AddonPage, node: Connection) -> Servi
 def _resolve(dns: Service, name: str) -> IPv4Address:
     """Resolve a name over TCP (RFC 1035, 4.2.2), because SSH does not forward UDP."""
     query = dns_query(name)
-    hint = "run `kbootstrap status`, which checks CoreDNS and the pod network"
+    hint = Advice("run {}, which checks CoreDNS and the pod network", "status")
     with _request(dns, len(query).to_bytes(2) + query, "the cluster DNS does not respond", hint) as stream:
         response = _read(stream, int.from_bytes(_read(stream, 2)))
     # After the question, an answer has a name (compressed or not), type A, class IN, a TTL, and 4 bytes of data.
@@ -62,7 +62,7 @@ def _resolve(dns: Service, name: str) -> IPv4Address:
         return IPv4Address(answer[1])
     rcode = int.from_bytes(response[3:4]) % 16
     if rcode in (NOERROR, NXDOMAIN):
-        raise CheckFailed(f"the Service {name} does not exist", hint="run `kbootstrap up` to install the add-on")
+        raise CheckFailed(f"the Service {name} does not exist", hint=Advice("run {} to install the add-on", "up"))
     raise CheckFailed(f"the cluster DNS cannot resolve {name} (response code {rcode})", hint=hint)
 
 
@@ -70,7 +70,7 @@ def _require_page(service: Service, target: AddonPage) -> None:
     path = target.page.path.partition("#")[0]
     request = f"GET {path} HTTP/1.0\r\nHost: {LOOPBACK}\r\n\r\n".encode()
     name = f"{target.addon.namespace}/{target.page.service}"
-    hint = f"run `kbootstrap status`, or `kubectl -n {target.addon.namespace} describe pods`"
+    hint = Advice(f"run {{}}, or `kubectl -n {target.addon.namespace} describe pods`", "status")
     with _request(service, request, f"no pod of the Service {name} is ready", hint) as stream:
         line = re.fullmatch(rb"HTTP/1\.\d (\d{3})", _read(stream, len("HTTP/1.1 200")))
     if line is None:

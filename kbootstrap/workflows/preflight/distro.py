@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from kbootstrap.components.host.distro import SELINUX_ENFORCES
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.distros.catalogue import DISTROS, distro_of
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
@@ -50,7 +50,9 @@ def _support(host: Host, identity: HostIdentity) -> Iterator[Problem]:
         hint = f"use {distro.supported}"
         yield Problem.of(host.name, "system-unsupported", f"runs {os}, which is not supported", hint, warning=True)
     elif distro.experimental:
-        hint = "kbootstrap is tested only with a stand-in for it: run `kbootstrap verify` after `up` and after a reboot"
+        hint = Advice(
+            "kbootstrap is tested only with a stand-in for it: run {} after `up` and after a reboot", "verify"
+        )
         yield Problem.of(
             host.name, "system-experimental", f"runs {os}, whose support is experimental", hint, warning=True
         )

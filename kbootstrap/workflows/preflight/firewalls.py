@@ -5,7 +5,7 @@ from ipaddress import IPv4Network, collapse_addresses
 from typing import Any
 
 from kbootstrap.components.node.other_networks import BRIDGE
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network import firewalld
 from kbootstrap.facts.network.firewall import Firewall, Packet
@@ -91,7 +91,7 @@ def _check_managed(cluster: Cluster, host: Host, facts: Facts, active: dict[str,
             host.name,
             "services-no-firewall",
             f"has {_KEY}, but neither ufw nor firewalld is active: nothing is filtered",
-            "install one of them, run `kbootstrap up`, allow SSH in it, and then enable it",
+            Advice("install one of them, run {}, allow SSH in it, and then enable it", "up"),
             warning=True,
         )
     for name, rules in active.items():
