@@ -24,7 +24,7 @@ BUILD_PACKAGES := git gcc libc6-dev pkg-config libseccomp-dev
 TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream logrotate rclone keepalived shellcheck systemd openssl \
   libcap2-bin tcsh zsh fish busybox-static age jq
 
-.PHONY: help demo demo-down quick test check unit binaries contracts suites bench lock clean lab-packages test-packages installed \
+.PHONY: help demo demo-down quick test check unit simulated binaries contracts suites bench lock clean lab-packages test-packages installed \
   check-when-idle test-stages
 
 help: ## Show this list
@@ -60,7 +60,7 @@ demo-down: $(VENV)/.installed ## Delete the demo hosts
 quick: $(VENV)/.installed ## Run lint, type and layer checks, golden and fast unit tests (no root needed)
 	@$(MAKE) --jobs=2 check unit UNIT='$(UNIT) -m "not slow"'
 
-test: test-packages $(VENV)/.installed ## Run the checks, all unit and contract tests, and the cluster lifecycle suite (as root)
+test: test-packages $(VENV)/.installed ## Run the checks, all unit, simulated and contract tests, and the cluster lifecycle suite (as root)
 	@$(MAKE) --jobs=4 check-when-idle test-stages
 
 # The checks have no deadlines, so they use the CPU time that waiting tests leave.
@@ -69,6 +69,7 @@ check-when-idle:
 
 test-stages:
 	@$(MAKE) unit binaries installed
+	@$(MAKE) simulated
 	@$(MAKE) contracts
 	@$(SUITES) lifecycle
 
@@ -81,6 +82,9 @@ check: $(VENV)/.installed ## Run lint, type and layer checks, and build the manu
 
 unit: $(VENV)/.installed ## Run all unit and golden tests
 	@$(UNIT)
+
+simulated: $(VENV)/.installed ## Run and interrupt every operation on simulated hosts (no root needed)
+	@$(BIN)/pytest --numprocesses=auto --dist=worksteal tests/simulated
 
 binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH)  # what runs beside it comes first

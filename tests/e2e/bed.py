@@ -140,8 +140,9 @@ class Bed:
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
         """Start a command on the inventory, and do not wait for it."""
+        end = arguments.index("--") if "--" in arguments else len(arguments)
         return subprocess.Popen(
-            [str(self.program), *arguments, "--inventory", str(self.inventory)],
+            [str(self.program), *arguments[:end], "--inventory", str(self.inventory), *arguments[end:]],
             env=self._environment(),
             cwd=self.directory,
             stdin=subprocess.DEVNULL,

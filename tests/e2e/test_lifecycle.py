@@ -46,6 +46,13 @@ LONGEST_OUTAGE_SECONDS = 6.0
 OUTAGE_WATCHED_SECONDS = 12
 RECOVERY_SECONDS = 180
 
+STATE = (
+    "cat /proc/sys/kernel/random/boot_id /var/log/kbootstrap/journal.jsonl; ls /run/kbootstrap/reboot-due 2>&1;"
+    " systemctl show --property=Id,InvocationID 'etcd.*' 'containerd.*' 'flanneld.*' 'kube*.service' | sort;"
+    " ! [ -d /var/lib/etcd/member ] || etcdctl member list"
+)
+"""Prints what a reboot, a restart, a run or a membership change would alter."""
+
 
 @dataclass(frozen=True, slots=True)
 class Life:
@@ -131,6 +138,14 @@ def require_healthy(bed: Bed) -> None:
     applications.wait_for_answers(bed)
 
 
+def cluster_id(bed: Bed) -> str:
+    """Return the ID that all hosts have, each with its own name."""
+    found = {host: json.loads(text) for host, text in bed.on_all("cat /var/lib/kbootstrap/identity.json").items()}
+    assert [one["host"] for one in found.values()] == list(found)
+    [shared] = {one["id"] for one in found.values()}
+    return shared
+
+
 def test_an_installation_downloads_what_it_needs(staging: Bed, internet: Internet) -> None:
     with internet.reachable():
         staging.run("up").expect(0, "is ready")
@@ -152,6 +167,16 @@ def test_the_release_creates_the_cluster(taken: Bed) -> None:
     taken.write({})
 
 
+def test_inventories_that_mix_up_the_clusters_are_refused(bed: Bed, taken: Bed) -> None:
+    """The hosts of the release have no identity yet."""
+    before = bed.on_all(STATE)
+    bed.run("up").expect(5, "w2", "staging")
+    taken.write({"cluster": {"name": "staging"}})
+    taken.run("reset", "--yes").expect(5, bed.spec.name)
+    taken.write({})
+    assert bed.on_all(STATE) == before
+
+
 def test_a_host_leaves_its_cluster(life: Life, staging: Bed) -> None:
     staging.run("reset", "--yes").expect()
     assert installed_state(staging) == {"w2": life.bare["w2"]}
@@ -164,6 +189,7 @@ def test_the_saved_plan_of_the_release_is_read(taken: Bed) -> None:
 
 def test_takeover(taken: Bed) -> None:
     take_over(taken)
+    assert cluster_id(taken)
     taken.run("status").expect(0, "healthy")
     taken.run("up").expect(0, "Nothing to change")
     assert taken.ssh("cp2", f"cat {VERSION_RECORD}") == __version__
@@ -188,14 +214,6 @@ def test_a_backup_is_rehearsed(life: Life) -> None:
 def test_verify(bed: Bed) -> None:
     bed.run("verify").expect(0, "tests passed")
     assert bed.ssh("cp1", "find /etc/kubernetes/pki ! -user root -o ! -group root") == ""  # CIS 1.1.19
-
-
-STATE = (
-    "cat /proc/sys/kernel/random/boot_id /var/log/kbootstrap/journal.jsonl; ls /run/kbootstrap/reboot-due 2>&1;"
-    " systemctl show --property=Id,InvocationID 'etcd.*' 'containerd.*' 'flanneld.*' 'kube*.service' | sort;"
-    " ! [ -d /var/lib/etcd/member ] || etcdctl member list"
-)
-"""Prints what a reboot, a restart, a run or a membership change would alter."""
 
 
 def test_dry_runs_change_nothing(life: Life, internet: Internet) -> None:
@@ -295,8 +313,8 @@ def test_upgrade(bed: Bed, internet: Internet) -> None:
     """The upgrade is killed once, and resumed as `status` advises."""
     with internet.reachable():
         bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
-    require_reported(bed, "was interrupted", f"`kbootstrap upgrade --to {NEWER}` resumes it")
-    done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", "upgrade.html", timeout=1200)
+    require_reported(bed, f"upgrade --to {NEWER}", "is unfinished", "`kbootstrap resume` continues it")
+    done = bed.run("resume", "--", "--probes", *PROBES, "--report", "upgrade.html", timeout=1200)
     done.expect(0, f"runs Kubernetes {NEWER}")
     require_unnoticed(report(bed, done, "upgrade"))
     assert versions(bed) == {NEWER}
@@ -307,8 +325,10 @@ def test_backup_and_restore(life: Life) -> None:
     bed = life.bed
     [backup] = json.loads(bed.run("backup", "run", "--json").expect().out.splitlines()[0]).values()
     write_after(bed)
+    before = cluster_id(bed)
     bed.run("restore", backup, "--identity", str(life.identity), "--yes").expect(0, "restored in")
     require_as_before(bed)
+    assert cluster_id(bed) == before
     require_healthy(bed)
 
 

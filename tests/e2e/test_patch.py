@@ -87,10 +87,10 @@ def test_a_failing_or_hanging_hook_stops_the_run(bed: Bed) -> None:
     booted = bed.on_all(BOOT_ID)
     bed.write({"hooks": {"before_host": [{"run": "sleep 60", "timeout_seconds": 2}]}, "upgrades": {"max_failures": 1}})
     outcome = bed.run("reboot", "--limit", "worker")
-    bed.on_all("rm -f /run/kbootstrap/reboot-due")
     bed.note(outcome.text)
     outcome.expect(1, "hooks.before_host[0] failed")
     assert bed.on_all(f"ls {UNFINISHED} 2>/dev/null | wc -l", ["w1", "w2"]) == {"w1": "1", "w2": "0"}
+    bed.run("resume", "--abandon", "--yes").expect()
     assert bed.on_all(BOOT_ID) == booted
 
 
@@ -183,7 +183,9 @@ def test_a_killed_run_is_completed_without_a_needless_reboot(bed: Bed, tmp_path:
                 wait_until(lambda: bool(bed.ssh(host, "ls /run/e2e-slow", check=False)), seconds=150, what="dpkg runs")
             finally:
                 process.kill()
-        bed.note(bed.run("status").expect(7, "`kbootstrap patch` resumes it", "held back").text)
+        bed.note(
+            bed.run("status").expect(7, f"`patch --limit {host}`", "`kbootstrap resume` continues it", "held back").text
+        )
         bed.note(bed.run("patch", "--limit", host).expect().text)
         assert bed.ssh(host, "dpkg-query --show e2e-held e2e-slow").split() == ["e2e-held", "1", "e2e-slow", "2"]
     assert hooks(bed) == [f"before {host}", f"before {host}", f"after {host}"]

@@ -114,7 +114,8 @@ def test_a_killed_restore_is_named_and_never_stands_in_for_a_new_one(bed: Bed) -
         return ("restore", backup, "--identity", IDENTITY, "--yes", "--no-verify")
 
     bed.kill_after(restore_of_a_new_backup(), '"phase": "apiservers"')
-    bed.run("status").expect(UNHEALTHY, "kbootstrap restore", "kbootstrap resume")
+    bed.run("status").expect(UNHEALTHY, "`restore ", "`kbootstrap resume`")
+    bed.run("up").expect(REFUSED, "`kbootstrap resume`")
     bed.run("resume", "--yes").expect()
     written, restore = write(bed, "cp1"), restore_of_a_new_backup()
     bed.kubectl(f"delete {written}")

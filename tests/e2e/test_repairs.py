@@ -181,8 +181,8 @@ def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
 def test_a_run_that_was_killed(bed: Bed) -> None:
     bed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
     bed.kill_after(["up"], "ChangeMade")
-    require_reported(bed, "was interrupted")
-    require_repaired(bed, UP)
+    require_reported(bed, "is unfinished")
+    require_repaired(bed, "kbootstrap resume")
 
 
 @pytest.mark.variant("other", draw=2)
@@ -190,8 +190,8 @@ def test_a_reboot_that_was_killed(bed: Bed) -> None:
     boot_id = "cat /proc/sys/kernel/random/boot_id"
     before = bed.on_all(boot_id, bed.nodes)
     bed.kill_after(["reboot", "--limit", "w2"], "PhaseStarted")
-    require_reported(bed, "`kbootstrap reboot` resumes with w2")
-    bed.run("reboot").expect()
+    require_reported(bed, "`reboot --limit w2`", "`kbootstrap resume` continues it")
+    bed.run("resume").expect()
     require_reported(bed)
     assert [host for host, now in bed.on_all(boot_id, bed.nodes).items() if now != before[host]] == ["w2"]
 
@@ -257,6 +257,21 @@ def test_backups_that_are_missing_or_overdue(bed: Bed) -> None:
     bed.run("up").expect()
     Case(Damage(everywhere, "systemctl stop etcd-backup.timer"), ("overdue",), UP).run(bed)
     bed.write({})
+    bed.run("up").expect()
+
+
+def test_a_typo_in_a_manifest_does_not_block_a_repair(bed: Bed) -> None:
+    (bed.directory / "typo.yaml").write_text("kind: [")
+    bed.change({"manifests": {"typo": "typo.yaml"}})
+    try:
+        bed.ssh("w2", "systemctl stop kubelet")
+        bed.run("status").expect(UNHEALTHY, "kubelet")
+        bed.run("up").expect(UNHEALTHY, "partly-applied")
+        assert bed.ssh("w2", "systemctl is-active kubelet") == "active"
+        bed.run("up").expect(3, "typo.yaml")
+        bed.kubectl("get configmap/shop namespace/local-path-storage")
+    finally:
+        bed.write({})
     bed.run("up").expect()
 
 

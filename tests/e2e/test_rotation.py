@@ -84,7 +84,7 @@ def test_a_rotation_is_killed_in_each_stage(bed: Bed) -> None:
 
     with without_failed_requests(bed):
         kill(1, 3)
-        bed.run("status").expect(UNHEALTHY, "`kbootstrap rotate all`")
+        bed.run("status").expect(UNHEALTHY, "`rotate all`", "`kbootstrap resume` continues it")
         bed.run("rotate", "ca", "--yes").expect(
             REFUSED, "`rotate all` has not finished", "`kbootstrap resume` continues it"
         )
@@ -93,7 +93,7 @@ def test_a_rotation_is_killed_in_each_stage(bed: Bed) -> None:
         paused = bed.run("rotate", "all", "--pause", "--yes", timeout=SECONDS)
         paused.expect(0, "Paused", "Secret rotating/legacy", "kubeconfigs")
         assert set(stolen.responses().values()) == {200}
-        bed.run("status").expect(UNHEALTHY, "still accepted")
+        bed.run("status").expect(UNHEALTHY, "is paused")
         kill(3, 3)
         bed.run("rotate", "all", "--yes", timeout=SECONDS).expect(0, "Resumes the rotation", "no longer accepted")
     require_worthless(bed, stolen)

@@ -98,16 +98,16 @@ def test_rollback_resumes_after_being_blocked_killed_and_broken(bed: Bed, older:
 
     before = running_units(bed)
     killed_on_worker_two(bed)
-    bed.run("plan").expect(5, "kbootstrap upgrade")
+    bed.run("status").expect(7, "upgrade --rollback", "`kbootstrap resume` continues it")
     after = running_units(bed)
     assert before["cp1"] == after["cp1"]
 
-    broken = {"kube_apiserver": {"extra_args": {"no-such-flag": "x"}}}
+    broken = {"kube_apiserver": {"extra_args": {"goaway-chance": "1"}}}  # parses, so it fails only at the start
     older_inventory(bed, NEWER, broken)
     probe = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     with probing(probe):
         stopped = bed.run("upgrade", "--back", "--no-probes", "--no-verify")
-    stopped.expect(1, "cp1", "kube-apiserver", "unknown flag")
+    stopped.expect(1, "cp1", "kube-apiserver", "goaway-chance")
     assert not probe.failures(), probe.summary(0)
     assert apiservers(bed, "cp2", "cp3") == {NEWER}
 

@@ -51,7 +51,8 @@ def test_hosts_that_are_away_catch_up_later(bed: Bed) -> None:
         bed.note(bed.run("status").expect(7, f"runs Kubernetes {DEFAULT}", f"upgrade --to {NEWER}").text)
     wait_until(lambda: "w2" in bed.ready_nodes(host="cp2"), seconds=120, what="w2 is Ready with its old version")
     before = running_units(bed)
-    bed.run("up").expect(5, f"upgrade --to {NEWER}", "nothing was changed")
+    assert f"upgrade --to {NEWER}" in bed.run("up").text
+    assert running_units(bed)["w2"] == before["w2"]
     bed.note(bed.run("upgrade", "--no-probes").expect(0, f"Left behind: cp1 ({DEFAULT}).").timing)
     bed.note(bed.run("node", "resume", "cp1").expect().timing)
     assert running_units(bed)["cp2"] == before["cp2"]

@@ -26,6 +26,7 @@ def test_a_flag_that_the_new_version_rejects_stops_nothing(bed: Bed) -> None:
     refused = bed.run(*UPGRADE)
     assert (refused.code != 0, "SidecarContainers" in refused.text) == (True, True), refused.text
     assert running_units(bed) == before
+    bed.run("resume", "--rollback", "--yes").expect()
     bed.run("status").expect(0, "healthy")
 
 
