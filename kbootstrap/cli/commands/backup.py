@@ -11,14 +11,14 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.backup_changes import describe_period, describe_recorders
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
+from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import format_duration
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.cli.terminal.timing import timed_progress
-from kbootstrap.errors import CheckFailed, InvalidInput
+from kbootstrap.errors import Advice, CheckFailed, InvalidInput
 from kbootstrap.formats import to_value
-from kbootstrap.model.yaml.edit import set_schedule
 from kbootstrap.table import Cell, Column, Table
+from kbootstrap.workflows.operation.request import Kind, Request
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -30,13 +30,13 @@ if TYPE_CHECKING:
 def register(app: typer.Typer) -> None:
     group = typer.Typer(name="backup", help="Back up etcd and the cluster's keys.", no_args_is_help=True)
     add_command(group, run, exits=(4, 5, 6, 7))
-    add_command(group, list_, "list", exits=(4, 7))
-    add_command(group, verify, exits=(4, 7))
-    add_command(group, prune, exits=(CHANGES_PENDING, 4, 6))
+    add_command(group, list_, "list", exits=(4, 5, 7))
+    add_command(group, verify, exits=(4, 5, 7))
+    add_command(group, prune, exits=(CHANGES_PENDING, 4, 5, 6))
     add_command(group, schedule, exits=CHANGE_EXITS)
-    add_command(group, rehearse, exits=(4, 7, 8, 9))
-    add_command(group, kubectl, exits=(4, 8, 9))
-    add_command(group, diff, exits=(CHANGES_PENDING, 4, 8, 9))
+    add_command(group, rehearse, exits=(4, 5, 7, 8, 9))
+    add_command(group, kubectl, exits=(4, 5, 8, 9))
+    add_command(group, diff, exits=(CHANGES_PENDING, 4, 5, 8, 9))
     add_command(group, runbook)
     add_command(group, export_keys, exits=(4, 5, 9))
     app.add_typer(group)
@@ -52,17 +52,27 @@ def run(
     The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
     With `backup.volumes` in the inventory, the nodes first back up their volumes.
     """
-    from kbootstrap.workflows.backups.operations import run_backups  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.backups.install import InstallBackups  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.backups.operations import TakeBackups  # noqa: PLC0415
 
     cluster = options.load(inventory, foreign=True)
-    console = Output(stderr=json_)
-    with timed_progress(console, f"backup run {cluster.name}") as (emit, timings):
-        created = run_backups(cluster, tuple(limit or ()), emit)
-    Output(stderr=json_, aside=True).print(timings.table())
+    screen, title, operation = _screen(stderr=json_), f"backup run {cluster.name}", TakeBackups(tuple(limit or ()))
+    if cluster.settings.managed_by:
+        operation.needs(cluster)  # rejects a wrong limit before the installation
+        screen.operate(title, cluster, InstallBackups(Request(Kind.BACKUP_SETUP, "backup run")))
+    screen.operate(title, cluster, operation)
+    Output(stderr=json_, aside=True).print(screen.timings.table())
     if json_:
-        typer.echo(json.dumps(created))
-    for host, backup in created.items():
-        console.print(f"{escape(backup)} is on {escape(host)}; kbootstrap backup list shows its copies.")
+        typer.echo(json.dumps(operation.created))
+    for host, backup in operation.created.items():
+        screen.print(f"{escape(backup)} is on {escape(host)}; kbootstrap backup list shows its copies.")
+
+
+def _screen(*, stderr: bool = True, dry_run: bool = False) -> Screen:
+    """Return a screen that prints no events as JSON: the JSON of these commands is one value."""
+    screen = Screen(dry_run=dry_run, verbose=False, json_=False)
+    screen.console = Output(stderr=stderr)
+    return screen
 
 
 def list_(
@@ -183,7 +193,7 @@ def verify(
     else:
         show_copies(found, Output())
     if not found:
-        raise InvalidInput(f"no copy of {backup} was found", hint="`kbootstrap backup list` shows the backup IDs")
+        raise InvalidInput(f"no copy of {backup} was found", hint=Advice("{} shows the backup IDs", "backup list"))
     return 0 if all(verdict.ok for verdict in found) else CheckFailed.exit_code
 
 
@@ -207,11 +217,12 @@ def prune(
 
     The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
     """
-    from kbootstrap.workflows.backups.operations import prune_backups  # noqa: PLC0415
+    from kbootstrap.workflows.backups.operations import PruneBackups  # noqa: PLC0415
 
     cluster = options.load(inventory, foreign=True)
-    with show_progress(Output(stderr=True), f"backup prune {cluster.name}") as emit:
-        dropped = prune_backups(cluster, emit, dry_run=plan or dry_run)
+    operation = PruneBackups()
+    _screen(dry_run=plan or dry_run).operate(f"backup prune {cluster.name}", cluster, operation)
+    dropped = operation.dropped
     code = CHANGES_PENDING if dry_run and dropped else 0
     if json_:
         typer.echo(json.dumps([{"place": place, "id": backup} for place, backup in dropped]))
@@ -234,11 +245,8 @@ def schedule(
 
     A change is written to the inventory and applied to the hosts.
     """
-    from kbootstrap.workflows.backups import schedule as workflow  # noqa: PLC0415
-    from kbootstrap.workflows.backups.install import install_backups  # noqa: PLC0415
     from kbootstrap.workflows.backups.overview import next_backup_times  # noqa: PLC0415
-    from kbootstrap.workflows.converge.converge import PlaybookRequest, converge  # noqa: PLC0415
-    from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
+    from kbootstrap.workflows.backups.schedule import ScheduleBackups  # noqa: PLC0415
 
     if when is not None and off:
         raise InvalidInput("specify a schedule or --off, not both")
@@ -246,16 +254,13 @@ def schedule(
         options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)
     console = Output()
+    if when is not None or off:
+        operation = ScheduleBackups(inventory, when)
+        _screen().operate(f"backup schedule {cluster.name}", cluster, operation)
+        if operation.next_run:
+            console.print(f"Next: {escape(operation.next_run)}")
+        cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup schedule {cluster.name}") as emit:
-        if when is not None or off:
-            if when is not None:
-                console.print(f"Next: {escape(workflow.check_schedule(cluster, when, emit))}")
-            set_schedule(inventory, when)
-            cluster = options.load(inventory, foreign=True)
-            if cluster.settings.managed_by:
-                install_backups(cluster, "backup schedule", emit)
-            else:
-                converge(cluster, PlaybookRequest(builtin_playbook("backup")), emit, command="backup schedule")
         next_runs = next_backup_times(cluster, emit)
     console.print(f"Schedule: {escape(cluster.settings.backup.schedule or 'on demand only')}")
     table = Table("host", "next")

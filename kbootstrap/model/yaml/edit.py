@@ -55,8 +55,8 @@ def _set_version(document: Document, lines: list[str], version: Version) -> list
     return [*lines[: mark.line - 1], line, *lines[mark.line :]]
 
 
-def set_schedule(path: Path, schedule: str | None) -> bool:
-    """Atomically set the backup schedule (None: on demand only) in an inventory file; return whether it changed.
+def with_schedule(path: Path, schedule: str | None) -> str | None:
+    """Return an inventory file's text with this backup schedule (None: on demand only); None if it already has it.
 
     Raises InvalidInput if there is no `backup` section, or `backup.schedule` cannot be edited on its own line.
     """
@@ -65,7 +65,7 @@ def set_schedule(path: Path, schedule: str | None) -> bool:
     if not isinstance(section, dict) or not section:
         raise InvalidInput(f"{path} has no backup section", hint="write backup: {recipients: [age1…]}")
     if section.get("schedule") == schedule:
-        return False
+        return None
     head, lines = read_raw_lines(path)
     value = "null" if schedule is None else f"'{schedule}'"
     if "schedule" in section:
@@ -80,8 +80,7 @@ def set_schedule(path: Path, schedule: str | None) -> bool:
     if not changed:
         raise InvalidInput(f"{path} does not have backup.schedule on its own line", hint=f"write schedule: {value}")
     lines[number : number + 1] = changed
-    replace_text(path, head + "\n".join(lines))
-    return True
+    return head + "\n".join(lines)
 
 
 def read_raw_lines(path: Path) -> tuple[str, list[str]]:

@@ -1,17 +1,18 @@
 """The hosts that take backups, and the facts that list their backups."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from kbootstrap.components.control_plane import backup
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.backups import HostBackups
 from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.operation.request import Needs
 
 BACKUPS = HostBackups(backup.DIRECTORY, backup.TARGET_CACHE, backup.LAST_RESULT, backup.TIMER)
 CHANGES = HostChanges(backup.SCRIPT)
@@ -32,8 +33,23 @@ def etcd_hosts(cluster: Cluster, emit: Sink) -> Iterator[dict[str, Connection]]:
     """Connect to the reachable etcd hosts; one is enough. Raises Unreachable if there is none."""
     require_configured(cluster)
     with connect_reachable(cluster, cluster.etcd_members) as (connections, failures):
-        if not connections:
-            raise next(iter(failures.values()))
-        for failure in failures.values():
-            emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
-        yield connections
+        yield reachable_members(cluster, connections, failures, emit)
+
+
+def reachable_members(
+    cluster: Cluster, connections: Mapping[str, Connection], failures: Mapping[str, KbootstrapError], emit: Sink
+) -> dict[str, Connection]:
+    """Select the connections to etcd hosts, and warn of the others. Raises Unreachable if there is none."""
+    members = {host.name: connections[host.name] for host in cluster.etcd_members if host.name in connections}
+    for failure in (failures[host.name] for host in cluster.etcd_members if host.name in failures):
+        if not members:
+            raise failure
+        emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
+    return members
+
+
+def backup_needs(cluster: Cluster, hosts: Sequence[Host], *, lock: bool = False) -> Needs:
+    """Return the needs of an operation that works with those of the hosts that respond, even in maintenance."""
+    require_configured(cluster)
+    names, everyone = tuple(host.name for host in hosts), [host.name for host in cluster.hosts]
+    return Needs(names, optional=names, including=everyone, if_lost=None, lock=lock)

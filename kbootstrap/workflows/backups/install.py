@@ -1,6 +1,7 @@
 """Install the backup script on the etcd hosts of a cluster that another tool manages, and nothing else."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from kbootstrap.components.binaries import backup_binaries
@@ -10,10 +11,9 @@ from kbootstrap.components.control_plane.etcd_tools import FALLBACK, etcd_tools
 from kbootstrap.components.host.packages import backup_packages
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.facts import InstalledPackages
-from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.errors import CheckFailed
+from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.events import Sink, ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.system.identity import Identity
@@ -22,9 +22,12 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.create import create_pki
 from kbootstrap.steps.package import Packages
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.hosts import etcd_hosts
-from kbootstrap.workflows.converge.apply import execute_plan, locked_run
+from kbootstrap.workflows.backups.hosts import backup_needs, reachable_members
+from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.proposal import Proposal
+from kbootstrap.workflows.operation.request import Needs, Request
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning import artifacts
 from kbootstrap.workflows.planning.binaries import choose_binaries, files_of
 from kbootstrap.workflows.planning.installed import InstalledArtifacts
@@ -34,10 +37,18 @@ PHASE = "backup-tools"
 PLAYBOOK = Playbook(name="backup", phases=(Phase(phase=PHASE, hosts="etcd", components=("backup",)),))
 
 
-def install_backups(cluster: Cluster, command: str, emit: Sink) -> None:
-    """Bring the backup script and its timer up to date on the reachable etcd hosts. Raises Locked and CheckFailed."""
-    with etcd_hosts(cluster, ignore) as connections, locked_run(cluster, connections, new_owner(command), emit) as run:
-        execute_plan(cluster, connections, _plan(cluster, connections, run.emit), run)
+@dataclass(frozen=True, slots=True)
+class InstallBackups:
+    """Brings the backup script and its timer up to date on the reachable etcd hosts."""
+
+    request: Request
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return backup_needs(cluster, cluster.etcd_members, lock=True)
+
+    def propose(self, run: Run) -> Proposal:
+        members = reachable_members(run.cluster, run.connections, run.unreachable, ignore)
+        return Proposal([playbook_stage(run, run.cluster, _plan(run.cluster, members, run.emit))])
 
 
 def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> PlanContext:
@@ -71,5 +82,5 @@ def _etcd_version(cluster: Cluster, facts: Mapping[str, Facts]) -> str:
     """Return the version of a running member. Raises CheckFailed if there is none."""
     members = (seen[layout_of(cluster).etcd_status] for seen in facts.values())
     if (member := next(filter(None, members), None)) is None:
-        raise CheckFailed("no etcd member responds; nothing was changed", hint="`kbootstrap status` shows why")
+        raise CheckFailed("no etcd member responds; nothing was changed", hint=Advice("{} shows why", "status"))
     return member.version

@@ -2,11 +2,12 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import CommandFailed, InvalidInput, KbootstrapError
+from kbootstrap.errors import Advice, CommandFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import LOCAL
@@ -14,11 +15,13 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups import program
-from kbootstrap.workflows.backups.hosts import BACKUPS, etcd_hosts
-from kbootstrap.workflows.backups.install import install_backups
+from kbootstrap.workflows.backups.hosts import BACKUPS, backup_needs, etcd_hosts, reachable_members
 from kbootstrap.workflows.backups.volumes import back_up_volumes
 from kbootstrap.workflows.hosts.leaders import leads_etcd
 from kbootstrap.workflows.hosts.parallel import on_all, raise_failures
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 
 R = TypeVar("R")
 
@@ -35,59 +38,67 @@ class CopyCheck:
     reason: str = ""
 
 
-def run_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str, str]:
-    """Back up the volumes, if enabled, and then etcd, on the hosts in `limit`. Return etcd's backup IDs by host.
+@dataclass(slots=True)
+class TakeBackups:
+    """Backs up the volumes, if enabled, and then etcd, even if a volume fails. `created` gets etcd's backup IDs."""
 
-    etcd is backed up even if a volume fails. Raises the errors of `back_up_volumes` and `take_backups`.
-    """
-    hosts = apply_limit(cluster, limit) if limit else cluster.hosts
-    if cluster.settings.managed_by:
-        install_backups(cluster, "backup run", emit)
-    with_volumes = [host for host in hosts if backs_up_volumes(cluster, host)]
-    others = [host.name for host in hosts if limit and (host.is_etcd or host not in with_volumes)]
-    failures, backup_ids = [], {}
-    try:
-        if with_volumes:
-            back_up_volumes(cluster, with_volumes, emit)
-    except KbootstrapError as error:
-        failures.append(error)
-    if others or not limit:
+    limit: tuple[str, ...] = ()
+    created: dict[str, str] = field(default_factory=dict)
+    request = Request(Kind.BACKUP, "backup run")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        hosts = apply_limit(cluster, self.limit)
+        useful = [host for host in hosts if host.is_etcd or backs_up_volumes(cluster, host)]
+        if self.limit and (others := [host.name for host in hosts if host not in useful]):
+            message = f"cannot take a backup on {', '.join(others)}: not an etcd host"
+            raise InvalidInput(message, hint="backups are taken on etcd members")
+        return backup_needs(cluster, useful)
+
+    def propose(self, run: Run) -> Proposal:
+        return Proposal([action(run, "backup", "take a backup", lambda: self._take(run), reported=False)])
+
+    def _take(self, run: Run) -> None:
+        hosts, failures = apply_limit(run.cluster, self.limit), []
         try:
-            backup_ids = take_backups(cluster, others, emit)
+            back_up_volumes(run, [host.name for host in hosts if backs_up_volumes(run.cluster, host)])
         except KbootstrapError as error:
             failures.append(error)
-    for host, backup in backup_ids.items() if failures else ():
-        emit(Note(f"etcd was backed up as {backup}", host))
-    raise_failures(failures)
-    return backup_ids
+        try:
+            if requested := [host.name for host in hosts if host.is_etcd]:
+                members = reachable_members(run.cluster, run.connections, run.unreachable, run.emit)
+                self.created = _back_up_etcd(run.cluster, members, requested if self.limit else (), run.emit)
+        except KbootstrapError as error:
+            failures.append(error)
+        for host, backup in self.created.items() if failures else ():
+            run.emit(Note(f"etcd was backed up as {backup}", host))
+        raise_failures(failures)
 
 
-def take_backups(cluster: Cluster, limit: Sequence[str], emit: Sink) -> dict[str, str]:
-    """Take a backup on each etcd host in `limit` in turn (default: the etcd leader). Return the backup IDs by host.
+def take_backups(cluster: Cluster, hosts: Sequence[str], emit: Sink) -> dict[str, str]:
+    """Take a backup on each of these etcd hosts in turn (default: the etcd leader). Return the backup IDs by host.
 
     Raises CommandFailed, Locked or HostsFailed. A failure on one host does not stop the others.
     """
-    requested = [host.name for host in apply_limit(cluster, limit)] if limit else []
-    others = sorted(set(requested) - {host.name for host in cluster.etcd_members})
-    if others:
-        raise InvalidInput(
-            f"cannot take a backup on {', '.join(others)}: not an etcd host", hint="backups are taken on etcd members"
-        )
+    with etcd_hosts(cluster, emit) as connections:
+        return _back_up_etcd(cluster, connections, hosts, emit)
+
+
+def _back_up_etcd(
+    cluster: Cluster, connections: Mapping[str, Connection], requested: Sequence[str], emit: Sink
+) -> dict[str, str]:
+    if missing := [name for name in requested if name not in connections]:
+        raise CommandFailed(f"no backup was taken, as these etcd hosts cannot be reached: {', '.join(missing)}")
     backup_ids: dict[str, str] = {}
     failures: list[KbootstrapError] = []
-    with etcd_hosts(cluster, emit) as connections:
-        missing = [name for name in requested if name not in connections]
-        if missing:
-            raise CommandFailed(f"no backup was taken, as these etcd hosts cannot be reached: {', '.join(missing)}")
-        for name in requested or _leader(cluster, connections):
-            started, error = time.monotonic(), None
-            emit(PhaseStarted("backup", name))
-            try:
-                backup_ids[name] = program.take_backup(connections[name], emit)
-            except KbootstrapError as failure:
-                failures.append(failure)
-                error = failure.message
-            emit(PhaseFinished("backup", name, time.monotonic() - started, int(error is None), error))
+    for name in requested or _leader(cluster, connections):
+        started, error = time.monotonic(), None
+        emit(PhaseStarted("backup", name))
+        try:
+            backup_ids[name] = program.take_backup(connections[name], emit)
+        except KbootstrapError as failure:
+            failures.append(failure)
+            error = failure.message
+        emit(PhaseFinished("backup", name, time.monotonic() - started, int(error is None), error))
     raise_failures(failures)
     return backup_ids
 
@@ -108,7 +119,7 @@ def _newest_id(connections: Mapping[str, Connection]) -> str:
     seen = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS,))[BACKUPS])
     copies = [copy for view in seen.values() for place in view.locations.values() for copy in place]
     if not copies:
-        raise CommandFailed("the hosts report no backups", hint="kbootstrap backup run")
+        raise CommandFailed("the hosts report no backups", hint=Advice("{} takes one", "backup run"))
     return max(copies, key=lambda copy: copy.created).id
 
 
@@ -123,10 +134,25 @@ def _verify(connection: Connection, place: str, backup: str | None) -> list[Copy
     return results
 
 
-def prune_backups(cluster: Cluster, emit: Sink, *, dry_run: bool) -> list[tuple[str, str]]:
-    """Delete the backup copies outside the retention policy, unless `dry_run`. Return their locations and IDs."""
-    with etcd_hosts(cluster, emit) as connections:
-        return _for_each_location(cluster, connections, lambda host, place: _prune(host, place, dry_run=dry_run))
+@dataclass(slots=True)
+class PruneBackups:
+    """Deletes the backup copies outside the retention policy. `dropped` gets their locations and IDs."""
+
+    dropped: list[tuple[str, str]] = field(default_factory=list)
+    request = Request(Kind.BACKUP, "backup prune")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return backup_needs(cluster, cluster.etcd_members)
+
+    def propose(self, run: Run) -> Proposal:
+        members = reachable_members(run.cluster, run.connections, run.unreachable, run.emit)
+
+        def prune() -> None:
+            self.dropped = _for_each_location(run.cluster, members, partial(_prune, dry_run=run.dry_run))
+
+        if run.dry_run:  # a real run does not list first: a target that is down must not keep the hosts' disks full
+            prune()
+        return Proposal([action(run, "prune", "delete expired backups", prune, reported=False)])
 
 
 def _prune(connection: Connection, place: str, *, dry_run: bool) -> list[tuple[str, str]]:

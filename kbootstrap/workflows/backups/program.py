@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE, LIMITS, SCRIPT
-from kbootstrap.errors import CommandFailed, Locked
+from kbootstrap.errors import Advice, CommandFailed, Locked
 from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection, Result
@@ -71,7 +71,7 @@ def _run_script(
     if result.exit_code == BUSY_EXIT_CODE:
         raise Locked(result.errors.removeprefix(_ERROR_PREFIX), host=result.host, hint="wait until it has finished")
     if result.exit_code == _NOT_FOUND:
-        hint = "kbootstrap up; if another tool manages the cluster: kbootstrap backup run"
+        hint = Advice("{}; if another tool manages the cluster: {}", "up", "backup run")
         raise CommandFailed("the backup script is not installed on the host yet", host=result.host, hint=hint)
     return result
 
@@ -91,5 +91,5 @@ def _require_success(result: Result, what: str) -> Result:
         host=result.host,
         command=result.command,
         output=result.errors or None,
-        hint="earlier backups are not affected: kbootstrap backup list",
+        hint=Advice("earlier backups are not affected: {}", "backup list"),
     )

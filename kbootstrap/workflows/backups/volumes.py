@@ -4,24 +4,26 @@ from collections.abc import Mapping, Sequence
 
 from kbootstrap.components.cluster.volume_backup import RUN_SECONDS, SCRIPT
 from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE
-from kbootstrap.errors import CommandFailed, Locked
+from kbootstrap.errors import Advice, CommandFailed, Locked
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
-from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
+from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_reachable, require_all
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.operation.run import Run
 
 _NOT_FOUND = 127
 _LOG_PREFIX = "volume-backup: "
 
 
-def back_up_volumes(cluster: Cluster, hosts: Sequence[Host], emit: Sink) -> None:
+def back_up_volumes(run: Run, hosts: Sequence[str]) -> None:
     """Back up the volumes of these hosts in parallel. Raises an error afterward if a host or a volume has failed."""
-    with connect_reachable(cluster, hosts) as (connections, unreachable):
-        on_all(connections, lambda _name, connection: _back_up(connection, emit))
+    reached = {name: run.connections[name] for name in hosts if name in run.connections}
+    on_all(reached, lambda _name, connection: _back_up(connection, run.emit))
+    unreachable = {name: run.unreachable[name] for name in hosts if name not in reached}
     require_all(unreachable, "their volumes were not backed up: fix access to them")
 
 
@@ -33,9 +35,11 @@ def _back_up(connection: Connection, emit: Sink) -> None:
         if result.exit_code == BUSY_EXIT_CODE:
             raise Locked(lines[-1], host=host, hint="wait until it has finished")
         if result.exit_code == _NOT_FOUND:
-            raise CommandFailed("the volume backup script is not installed yet", host=host, hint="kbootstrap up")
+            raise CommandFailed(
+                "the volume backup script is not installed yet", host=host, hint=Advice("{} installs it", "up")
+            )
         if not result.ok:
-            hint = "earlier backups are not affected: kbootstrap backup list"
+            hint = Advice("earlier backups are not affected: {}", "backup list")
             raise CommandFailed("not all volumes were backed up", host=host, output="\n".join(lines), hint=hint)
         for line in lines:
             emit(Note(line, host))

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.yaml.edit import set_schedule
+from kbootstrap.model.yaml.edit import with_schedule
 
 NEW = "*-*-* 00/6:00:00"
 
@@ -31,15 +31,14 @@ def file(tmp_path: Path) -> Path:
 )
 def test_rest_of_the_file_is_unchanged(was: str, now: str, file: Path) -> None:
     file.write_bytes(was.encode())
-    assert set_schedule(file, NEW)
-    assert file.read_bytes().decode() == now
-    assert not set_schedule(file, NEW)
+    assert with_schedule(file, NEW) == now
+    file.write_bytes(now.encode())
+    assert with_schedule(file, NEW) is None
 
 
 def test_schedule_can_be_removed(file: Path) -> None:
     file.write_text("backup:\n  schedule: hourly\n  keep: {last: 3}\n")
-    assert set_schedule(file, None)
-    assert file.read_text() == "backup:\n  schedule: null\n  keep: {last: 3}\n"
+    assert with_schedule(file, None) == "backup:\n  schedule: null\n  keep: {last: 3}\n"
 
 
 @pytest.mark.parametrize(
@@ -48,5 +47,5 @@ def test_schedule_can_be_removed(file: Path) -> None:
 def test_schedule_without_its_own_line_is_rejected(text: str, file: Path) -> None:
     file.write_text(text)
     with pytest.raises(InvalidInput):
-        set_schedule(file, NEW)
+        with_schedule(file, NEW)
     assert file.read_text() == text
