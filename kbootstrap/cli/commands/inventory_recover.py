@@ -96,7 +96,7 @@ def recover(
 
     Also lists the files and environment variables that it refers to, and where copies of the missing ones may be.
     """
-    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.yaml.document import encoding_of, parse_document  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.inventory.recover import from_backup, from_host  # noqa: PLC0415
     from kbootstrap.workflows.inventory.references import list_references  # noqa: PLC0415
 
@@ -110,12 +110,17 @@ def recover(
         copy = from_host(source, ssh.resolve())
     text = copy.content.decode(errors="replace")
     written = existing != text.encode()
+    kept = inventory.with_name(f"{inventory.name}.replaced") if written and existing and force else None
+    if kept and existing:  # it may have edits that were never applied
+        write_inventory(kept, existing.decode(encoding_of(existing), "replace"), force=True, mode=0o600)
     if written:
         write_inventory(inventory, text, force=force, mode=0o600)  # it may contain passwords
     console = Output(stderr=to_stdout or json_)
     if not json_:
         outcome = "Read" if to_stdout else f"Wrote {inventory} from" if written else f"{inventory} is the same as"
         console.print(f"{outcome} {copy.source}, saved {copy.saved:%Y-%m-%d %H:%M} UTC", markup=False)
+        if kept:
+            console.print(f"The file that it replaced is now {kept}", markup=False)
     try:
         references = list_references(parse_document(text, inventory), os.environ)
     except InvalidInput as error:

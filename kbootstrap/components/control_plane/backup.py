@@ -20,6 +20,7 @@ from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, un
 from kbootstrap.errors import ArtifactError, UnusableFiles
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
+from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.kubeadm import FUNCTIONS
@@ -113,6 +114,7 @@ class BackupScript:
     etcdutl: PurePosixPath = LOCAL_BIN / "etcdutl"
     recipients: PurePosixPath = RECIPIENTS
     inventory: PurePosixPath = INVENTORY
+    identity: PurePosixPath = IDENTITY
     rclone: PurePosixPath = RCLONE
     retention: PurePosixPath = RETENTION
     key_digests: PurePosixPath = KEY_DIGESTS

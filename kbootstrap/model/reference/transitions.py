@@ -144,7 +144,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "Cilium restarts; open connections to Services may break": "addons.cilium.replace_kube_proxy",
             "`kbootstrap upgrade` changes it": "cluster.kubernetes",
             "etcd, containerd … restart, host by host": "artifacts.versions",
-            "kubeconfigs get another context; backups continue under the new name": "cluster.name",
+            "needs `up --rename-from OLD`; backups continue under the new name": "cluster.name",
             "a new host joins; `kbootstrap node remove` removes one": "hosts",
             "`kbootstrap node replace` changes a host's address": "hosts.address",
             "the host gets what the new role needs; nodes leave by `node remove`": "hosts.roles groups.roles",

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 from kbootstrap.artifacts.store.cache import sha256_of
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import Advice, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS, Segment, parse_segment
 from kbootstrap.workflows.archives.archive import check_archive, read_listing
@@ -154,7 +154,7 @@ class ChainSearch:
             output="\n".join((f"looked in: {searched}", *faults, *disabled)),
             hint=f"the last good moment is {describe_time(good)}: {option}"
             if good
-            else "`kbootstrap backup list` shows what can be restored",
+            else Advice("{} shows what can be restored", "backup list"),
         )
 
 
@@ -169,5 +169,7 @@ def _ambiguous(segments: Sequence[Segment], snapshots: Collection[Listing]) -> B
     return BackupUnusable(
         "several etcd clusters were running under this name: abandoned hosts, or a restored copy",
         output="\n".join(lines),
-        hint="pass the backup and --to of the right one; `kbootstrap etcd status` shows the running cluster's revision",
+        hint=Advice(
+            "pass the backup and --to of the right one; {} shows the running cluster's revision", "etcd status"
+        ),
     )

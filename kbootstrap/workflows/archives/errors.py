@@ -1,8 +1,8 @@
 """Errors for unusable backups: one type per kind of fault, so that the user can tell which copy to try next."""
 
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import Advice, KbootstrapError
 
-_NEXT = "try another backup: see `kbootstrap backup list`"
+_NEXT = Advice("try another backup: see {}", "backup list")
 
 
 class BackupUnusable(KbootstrapError):

@@ -17,7 +17,7 @@ from pathlib import Path, PurePosixPath
 import pyrage  # type: ignore[import-untyped]
 
 from kbootstrap.artifacts.store.cache import sha256_of
-from kbootstrap.errors import InvalidInput, PreflightFailed
+from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki
@@ -93,7 +93,9 @@ def _keys(cluster: Cluster, connections: Mapping[str, Connection], now: datetime
         cluster, {name: one.facts for name, one in gather_initial_facts(cluster, connections).items()}, now
     )
     if pki is None:
-        raise PreflightFailed("the control-plane hosts have no keys: there is no cluster yet", hint="kbootstrap up")
+        raise PreflightFailed(
+            "the control-plane hosts have no keys: there is no cluster yet", hint=Advice("{} creates it", "up")
+        )
     return {file.path: file.content for file in pki_files(pki)}
 
 
@@ -130,7 +132,7 @@ def _write_private(path: Path, content: bytes) -> None:
         raise InvalidInput(f"the key export {path} cannot be written: {error.strerror}") from error
 
 
-def read_exported_keys(file: Path, identity: Path, cluster: str) -> dict[PurePosixPath, bytes]:
+def read_exported_keys(file: Path, identity: Path, cluster: str, *former_names: str) -> dict[PurePosixPath, bytes]:
     """Read the cluster's keys from an export, by path on a host. Raises InvalidInput and BackupUnusable."""
     if not (file.is_file() and os.access(file, os.R_OK)):
         raise InvalidInput(f"{file} is not a readable file", hint="name the file that `backup export-keys` wrote")
@@ -146,6 +148,6 @@ def read_exported_keys(file: Path, identity: Path, cluster: str) -> dict[PurePos
             raise BackupDamaged(
                 f"{file} is not a key export: {error}", hint="`backup export-keys` creates one"
             ) from None
-    if metadata["cluster"] != cluster:
+    if metadata["cluster"] not in (cluster, *former_names):
         raise WrongCluster(f"{file} has the keys of the cluster {metadata['cluster']!r}, not of {cluster!r}")
     return select_keys(members)

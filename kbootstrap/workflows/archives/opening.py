@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.archives.archive import Archive, open_archive
@@ -19,10 +19,13 @@ from kbootstrap.workflows.archives.sources import (
     LATEST,
     FetchedBackup,
     Source,
+    backup_time,
     choose_backup,
     fetch_backup,
+    list_complete,
     open_sources,
 )
+from kbootstrap.workflows.backups.targets import TargetDirectory
 from kbootstrap.workflows.hosts.phases import reported_phase
 
 
@@ -84,15 +87,33 @@ def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Ite
     moment = None if selection.to is None else parse_moment(selection.to, datetime.now(UTC))
     with open_sources(cluster, selection.origin, selection.targets, emit) as sources, private_dir() as directory:
         with reported_phase(emit, "fetch"):
-            found = None
+            name = _name_in_backup(cluster, selection.backup_id, sources)
+            places, found = sources if name == cluster.name else _under_name(sources, name), None
             if moment is not None or selection.backup_id == LATEST:
-                found = ChainSearch(cluster.name, sources, directory, emit).fetch(selection.backup_id, moment)
+                found = ChainSearch(name, places, directory, emit).fetch(selection.backup_id, moment)
             if found is None:
-                source, backup_id = choose_backup(cluster.name, selection.backup_id, sources, emit)
+                source, backup_id = choose_backup(name, selection.backup_id, places, emit)
                 backup = FoundBackup(fetch_backup(source, backup_id, directory, emit))
             else:
                 backup = FoundBackup(*found, moment)
         yield backup
+
+
+def _name_in_backup(cluster: Cluster, wanted: str, sources: Sequence[Source]) -> str:
+    """Return the name that the cluster had in the wanted backup; for `latest`, the last name that has any."""
+    for name in (cluster.name, *cluster.former_names) if cluster.former_names else ():
+        listed = (one for source in _under_name(sources, name) for one in list_complete(source, ignore))
+        if any(backup_time(name, one) for one in (listed if wanted == LATEST else [wanted])):
+            return name
+    return cluster.name
+
+
+def _under_name(sources: Sequence[Source], name: str) -> list[Source]:
+    """Point the targets at the directory of a cluster name."""
+    return [
+        replace(one, path=f"{one.path.rpartition('/')[0]}/{name}") if isinstance(one, TargetDirectory) else one
+        for one in sources
+    ]
 
 
 @contextmanager
@@ -101,12 +122,15 @@ def decrypt_backup(
 ) -> Iterator[OpenBackup]:
     """Decrypt and verify a fetched backup for the duration of the context. Raises BackupUnusable."""
     fetched, identity = found.fetched, selection.identity
+    name = fetched.listing.cluster if fetched.listing.cluster in cluster.former_names else cluster.name
     with ExitStack() as stack:
         with reported_phase(emit, "decrypt"):
-            keys = read_exported_keys(selection.keys, identity, cluster.name) if selection.keys else {}
-            archive = stack.enter_context(
-                open_archive(fetched.directory, fetched.listing.id, identity, cluster.name, keys)
+            keys = (
+                read_exported_keys(selection.keys, identity, cluster.name, *cluster.former_names)
+                if selection.keys
+                else {}
             )
+            archive = stack.enter_context(open_archive(fetched.directory, fetched.listing.id, identity, name, keys))
             changes = read_changes(found.chain, fetched.directory, identity, found.moment) if found.chain else None
         yield OpenBackup(archive, fetched.where, changes, found.moment)
 

@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 from typing import Protocol
 
 from kbootstrap.components.control_plane.backup import DIRECTORY, SCRIPT
-from kbootstrap.errors import CommandFailed, KbootstrapError
+from kbootstrap.errors import Advice, CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.changes import CHANGES
 from kbootstrap.model.cluster import Cluster
@@ -203,7 +203,7 @@ def choose_backup(cluster: str, wanted: str, sources: Sequence[Source], emit: Si
     raise BackupMissing(
         f"there is no backup {'of this cluster' if wanted == LATEST else wanted}",
         output=f"looked in: {searched}\nfound: {available}",
-        hint="--from takes a directory, a host or a target; `kbootstrap backup list` shows the available backups",
+        hint=Advice("--from takes a directory, a host or a target; {} shows the available backups", "backup list"),
     )
 
 
