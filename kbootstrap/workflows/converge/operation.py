@@ -11,6 +11,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import apply_late_plan, playbook_stage
 from kbootstrap.workflows.converge.converge import PlaybookRequest, SavedPlan, check_and_plan, require_same_plan
 from kbootstrap.workflows.converge.firewall_peers import firewall_peers, warn_of_absent_peers, with_admissions
+from kbootstrap.workflows.converge.playbooks import warn_of_unapplied_settings
 from kbootstrap.workflows.operation.proposal import Proposal
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
@@ -36,6 +37,7 @@ class Converge:
     def propose(self, run: Run) -> Proposal:
         cluster = run.cluster
         warn_of_absent_peers(run, self.goal.playbook)
+        warn_of_unapplied_settings(cluster, self.goal.playbook, run.emit)
         plan_ctx = check_and_plan(cluster, run.connections, replace(self.goal, limit=run.limit), run.emit)
         if plan_ctx.skipped and self.request.kind == Kind.UP and (run.dry_run or self.approved):
             raise plan_ctx.skipped  # a plan that is reviewed must cover the whole inventory

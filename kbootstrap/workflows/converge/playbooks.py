@@ -1,5 +1,6 @@
 """Load built-in and user playbooks."""
 
+from operator import attrgetter
 from pathlib import Path
 
 from pydantic import AliasChoices, ValidationError
@@ -9,11 +10,35 @@ from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import SELECTORS, unknown_selectors
 from kbootstrap.errors import InvalidInput, Problem
+from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.yaml.document import Document, Location, read_document
 from kbootstrap.resources import directory
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.hosts.leaders import LEADERS
+
+COMPONENTS_OF_SETTINGS = {
+    "addons": ("inventory-objects", "charts", "custom-objects", "monitoring-agents", "network-policies"),
+    "applications": ("edge",),
+    "backup.recipients": ("backup",),
+    "backup.volumes": ("volume-backup",),
+    "charts": ("charts",),
+    "etcd.defrag": ("etcd-defrag",),
+    "host.disks": ("disks", "etcd-disk", "node-disks"),
+    "host.firewall": ("firewall", "firewall-cleanup"),
+    "manifests": ("inventory-objects", "custom-objects"),
+    "network.cni": ("pod-network",),
+    "network.former_cni": ("cni-migration",),
+    "network.former_domains": ("token-issuer",),
+    "network.former_pods": ("node-cidrs", "pod-cidr-migration"),
+    "network.former_services": ("service-cidrs",),
+    "registry": ("registry", "registry-images"),
+    "tenants": ("inventory-objects",),
+}
+"""The components that `up` has for each optional setting."""
+_CORE = frozenset({"pki", "host", "etcd", "kube-apiserver", "kubelet"})
+"""A playbook with these components stands in for `up`."""
 
 
 def builtin_playbook(name: str) -> Playbook:
@@ -33,6 +58,16 @@ def load_playbook(path: Path, cluster: Cluster | None = None) -> Playbook:
     if problems:
         raise InvalidInput(f"{path} is not a valid playbook", problems)
     return playbook
+
+
+def warn_of_unapplied_settings(cluster: Cluster, playbook: Playbook, emit: Sink) -> None:
+    """Name each setting of the inventory for which a copy of `up`, as from an earlier release, lacks a component."""
+    present, defaults = {name for phase in playbook.phases for name in phase.components}, Settings()
+    for key, needed in COMPONENTS_OF_SETTINGS.items() if present >= _CORE else ():
+        value, missing = attrgetter(key), ", ".join(name for name in needed if name not in present)
+        if missing and any(value(settings) != value(defaults) for settings in cluster.all_settings):
+            hint = f"copy their phases from {directory('playbooks') / 'up.yml'}, or run `kbootstrap up`"
+            emit(Note(f"the playbook cannot apply `{key}` without the components {missing}; {hint}", level="warning"))
 
 
 def _unknown_names(playbook: Playbook, document: Document, cluster: Cluster | None) -> list[Problem]:

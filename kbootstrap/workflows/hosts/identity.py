@@ -10,6 +10,7 @@ from kbootstrap.facts.installed.inventory import holder_lines
 from kbootstrap.facts.installed.membership import Membership
 from kbootstrap.grouping import NAMED, grouped, named
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.hosts.lost import is_removable, lost_host_advice
 
 WRONG_HOST = "wrong-host"
 _DERIVED = "5"
@@ -55,7 +56,7 @@ def identify(cluster: Cluster, seen: Mapping[str, Facts], renamed_from: str = ""
             mismatches[name] = _other_name(cluster, name, one, [hosts[other] for other in references])
         elif others:
             message = f"belongs to another cluster than {others[0]}: their cluster IDs or CAs differ"
-            mismatches[name] = Problem.of(name, "wrong-cluster", message, _MOVE + _if_lost(name))
+            mismatches[name] = Problem.of(name, "wrong-cluster", message, _MOVE + _if_lost(cluster, name))
         elif name not in (one.host_names or [name]):
             mismatches[name] = _other_host(cluster, name, one.host_names[0])
     own = [hosts[name] for name in (*references, *candidates) if name not in mismatches]
@@ -134,16 +135,20 @@ def _other_name(cluster: Cluster, name: str, host: Membership, references: list[
     elif any(agreement(host, one) > 0 for one in references):
         hint = Advice("if it has missed the cluster's renaming: {}", ("up", "--rename-from", actual)) + f"; or {_MOVE}"
     elif references:
-        hint = _MOVE + _if_lost(name)
+        hint = _MOVE + _if_lost(cluster, name)
     else:  # no advised command: a program that follows it would rename the wrong cluster
         hint = "correct `cluster.name` or the addresses"
         hint += "" if cluster.settings.managed_by else f"; to rename that cluster, run `up` with --rename-from {actual}"
     return Problem.of(name, "wrong-cluster", f"belongs to the cluster {actual}, not to {cluster.name}", hint)
 
 
-def _if_lost(name: str) -> Advice:
-    text = "; if this cluster has lost the host, {} does not touch the machine that has its address now"
-    return Advice(text, ("node", "remove", name, "--gone"))
+def _if_lost(cluster: Cluster, name: str) -> str:
+    if cluster.settings.managed_by:
+        return ""
+    if is_removable(cluster, [name]):
+        text = "; if this cluster has lost the host, {} does not touch the machine that has its address now"
+        return Advice(text, ("node", "remove", name, "--gone"))
+    return "; if this cluster has lost the host: " + lost_host_advice(cluster, [name])
 
 
 def _other_host(cluster: Cluster, name: str, actual: str) -> Problem:
