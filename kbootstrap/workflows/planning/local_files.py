@@ -1,6 +1,6 @@
 """Planning without the local files that cannot be used: what depends on them stays as it is on the cluster."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
@@ -21,6 +21,15 @@ _AFTER_POD_NETWORK = frozenset({"cleanup", "firewall-cleanup", "cni-migration", 
 def require_files(cluster: Cluster, *section: str) -> None:
     """Raise UnusableFiles if a file or variable below these keys of the inventory cannot be used."""
     if problems := cluster.unusable_in(*section):
+        raise UnusableFiles(problems)
+
+
+def require_kubelet_files(cluster: Cluster, wiped: Collection[str]) -> None:
+    """Raise UnusableFiles if hosts that will be reset need a broken file of which no control-plane host has a copy."""
+    staying = [cluster.settings_for(host).kubelet for host in cluster.control_planes if host.name not in wiped]
+    own = (cluster.settings_for(host).kubelet for host in cluster.nodes if host.name in wiped)
+    needed = {path for kubelet in own if kubelet not in staying for path in kubelet.all_files.values()}
+    if problems := [problem for path, problem in cluster.unusable if path in needed]:
         raise UnusableFiles(problems)
 
 

@@ -139,3 +139,12 @@ def test_the_files_of_ssh_are_always_needed(tmp_path):
     with pytest.raises(InvalidInput) as raised:
         options.load(tmp_path / "inventory.yml")
     assert ("ssh", "identity_file") in [one.location for one in raised.value.problems]
+
+
+def test_a_host_is_not_reset_if_no_peer_can_supply_its_kubelets_files(tmp_path):
+    groups = "kubelet: {files: {a: lost}}\ngroups: {gpu: {hosts: [w1], kubelet: {secret_files: {b: gone}}}}\n"
+    (tmp_path / "inventory.yml").write_text(INVENTORY + groups)
+    cluster = options.load(tmp_path / "inventory.yml")
+    local_files.require_kubelet_files(cluster, ["w2"])
+    with pytest.raises(InvalidInput):
+        local_files.require_kubelet_files(cluster, ["w1"])
