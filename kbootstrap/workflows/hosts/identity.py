@@ -59,7 +59,7 @@ def identify(cluster: Cluster, seen: Mapping[str, Facts], renamed_from: str = ""
             mismatches[name] = Problem.of(name, "wrong-cluster", message, _MOVE + _if_lost(cluster, name))
         elif name not in (one.host_names or [name]):
             mismatches[name] = _other_host(cluster, name, one.host_names[0])
-    own = [hosts[name] for name in (*references, *candidates) if name not in mismatches]
+    own = [hosts[name] for name in dict.fromkeys((*references, *candidates)) if name not in mismatches]
     deciding = installed.keys() & holders.keys()
     is_other = bool(deciding) and deciding <= mismatches.keys()
     return Identification(_identity(cluster.name, own, renamed_from), mismatches, is_other)

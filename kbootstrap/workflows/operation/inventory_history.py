@@ -139,15 +139,16 @@ def _was_removed(history: History, name: str, listed: Member) -> bool:
 def _lacking(
     cluster: Cluster, history: History, hosts: Mapping[str, Member], kind: Kind, recover: str
 ) -> Iterator[Problem]:
-    """Yield the lacking hosts. `up` harms them only by closing firewalls, or by dropping a newer peer."""
+    """Yield the lacking hosts. One that every known inventory had was deleted on purpose, as for a dead host."""
     has_firewall = any(settings.host.firewall == "manage" for settings in cluster.all_settings)
     origins: dict[str, str] = {}
     for change in history.generations:
         origins |= {name: f"added {change.origin}" for name, former in change.hosts.items() if former is None}
     listed = "".join(f" in the inventory applied {one.origin}" for one in history.generations[:1])
     for origin, names in grouped(hosts, lambda name: origins.get(name, f"listed{listed}")).items():
-        is_peer = any(name in origins and hosts[name].roles != (Role.WORKER,) for name in names)
-        harms = kind in _NEED_ALL_HOSTS or (kind in _CONFIGURING and (has_firewall or is_peer))
+        is_newer = names[0] in origins or not history.serial
+        is_needed = kind == Kind.UP or any(hosts[name].roles != (Role.WORKER,) and name in origins for name in names)
+        harms = kind in _NEED_ALL_HOSTS or (kind in _CONFIGURING and (has_firewall or (is_newer and is_needed)))
         entries = named(f"`{_entry(name, hosts[name])}`" for name in names)
         gone = Advice("if lost permanently: {}; ", ("node", "remove", *names, "--gone"))
         hint = recover + f"add {entries} to `hosts`; " + gone + _REVERT
@@ -169,11 +170,11 @@ def _recover_advice(cluster: Cluster, seen: Mapping[str, Facts], found: Comparis
     for name in newest_first(seen):
         copy = summarize_copy(seen[name])
         if copy and copy.hosts.keys() >= found.lacking.keys() and copy.hosts.keys().isdisjoint(found.removed):
-            return Advice("{} replaces it with the hosts' copy; or ", _recover_command(cluster.host(name)))
+            return Advice("{} replaces it with the hosts' copy; or ", recover_command(cluster.host(name)))
     return ""
 
 
-def _recover_command(host: Host) -> Command:
+def recover_command(host: Host) -> Command:
     """Return the `inventory recover` command for a host, with the inventory's way to log in."""
     ssh, password = host.ssh, host.ssh.sudo_password
     options = {
