@@ -24,6 +24,7 @@ from kbootstrap.events import PhaseFinished
 from kbootstrap.facts import fact
 from kbootstrap.probes import process
 from kbootstrap.workflows.hosts import access
+from kbootstrap.workflows.inventory import login
 from kbootstrap.workflows.rehearsal import apiserver, on_host, placement
 from tests.simulated.connection import FactBatch, SimulatedConnection
 from tests.simulated.world import network
@@ -93,6 +94,12 @@ def simulated_boundaries(world, scheduler, after_phase):
             for host in hosts
         }
 
+    def log_in(host, **_):
+        outcome = connect_all([SimpleNamespace(name=host.name, address=host.ssh_address)])[host.name]
+        if isinstance(outcome, Unreachable):
+            raise outcome
+        return outcome
+
     def local_scratch(directory):
         here = world.hosts.get(CONTROL_MACHINE) or world.add_host(CONTROL_MACHINE, "198.18.0.1")
         here.disk.make_directories(str(directory))
@@ -109,6 +116,7 @@ def simulated_boundaries(world, scheduler, after_phase):
         patches.setenv("XDG_CACHE_HOME", str(workspace() / "cache"))
         for replacement in (
             (access, "connect_all", connect_all),
+            (login, "connect", log_in),
             (fact, "batch_script", FactBatch),
             *((socket.socket, name, _refuse) for name in ("connect", "connect_ex", "sendto", "bind")),
             (socket, "getaddrinfo", _refuse),

@@ -58,6 +58,8 @@ def _back_up(shell, settings):
     manifest |= {"cluster_id": f"{database.cluster:x}", "made": made, "revision": database.revision}
     manifest |= {"keys": len(database.data), "hash": database.hash, "db_bytes": len(str(database))}
     manifest |= {"etcd": process.version, "kubernetes": settings["KUBERNETES"]}
+    identity = shell.read(settings["IDENTITY"]) if disk.find(settings["IDENTITY"]) else ""
+    manifest["cluster_uid"] = "".join(re.findall(r'"id":"(.*?)"', identity))
     manifest["files"] = {file: _measure(text) for file, text in files.items()}
     plain = archive((file, Entry("f", text)) for file, text in {"manifest.json": json.dumps(manifest), **files}.items())
     recipients = map(pyrage.x25519.Recipient.from_str, re.findall(r"age1\w+", shell.read(settings["RECIPIENTS"])))

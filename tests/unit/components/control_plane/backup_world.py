@@ -218,6 +218,7 @@ def make_world(tmp_path: Path) -> World:
         etcdutl=at / "bin/etcdutl",
         recipients=at / "recipients",
         inventory=at / "inventory.yml",
+        identity=at / "identity.json",
         rclone=at / "rclone.conf",
         retention=at / "retention.awk",
         key_digests=at / "keys.sha256",

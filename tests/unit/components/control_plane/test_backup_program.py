@@ -24,6 +24,15 @@ def world(tmp_path: Path) -> World:
     return make_world(tmp_path)
 
 
+UID = "02e2cad7-be3b-42c2-ae44-0e16c65e0d90"
+
+
+@pytest.mark.parametrize(("identity", "uid"), [(json.dumps({"id": UID}), UID), ('{"id": "?"}', ""), ("{", "")])
+def test_a_backup_has_the_cluster_id_unless_that_is_damaged(world: World, identity: str, uid: str) -> None:
+    (world.root / "identity.json").write_text(identity)
+    assert json.loads((world.directory / f"{world.made()}.json").read_text())["cluster_uid"] == uid
+
+
 def test_a_backup_has_metadata(world: World) -> None:
     backup = world.made()
     assert world.backups() == world.backups(world.remote("offsite")) == world.backups(world.remote("vault")) == [backup]
