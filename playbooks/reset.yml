@@ -14,5 +14,5 @@ phases:
     after: [network, state]
   - phase: system               # kernel parameters, name resolution, packages if requested
     after: [programs]
-  - phase: marks                # kbootstrap's own directory
-    after: [system]
+  - phase: marks                # kbootstrap's own directory, with the record of this reset and the host's identity
+    after_all: [system]

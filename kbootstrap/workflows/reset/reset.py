@@ -1,15 +1,12 @@
 """`reset`: remove kbootstrap from the hosts, and report what remains."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
-from kbootstrap.engine.journal import log_events, state_dir
-from kbootstrap.engine.lock import hold_lock
 from kbootstrap.engine.plan import HostSteps, Plan, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Playbook
-from kbootstrap.engine.runner import Runner
-from kbootstrap.errors import PreflightFailed
+from kbootstrap.engine.selectors import apply_limit
+from kbootstrap.errors import Advice, PreflightFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
@@ -18,11 +15,22 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import Run, journaled_run
-from kbootstrap.workflows.converge.dry_run import require_unlocked
-from kbootstrap.workflows.hosts.access import connect_hosts
+from kbootstrap.workflows.converge.apply import script_stage
+from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.reset.steps import KEEP_DATA_PATH, PHASES, ResetOptions, managed_host_guard, volumes_dir
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.reset.steps import (
+    IS_RELEASED,
+    KEEP_DATA_PATH,
+    PHASES,
+    RELEASE_HOST,
+    ResetOptions,
+    managed_host_guard,
+    volumes_dir,
+)
 
 _LEFTOVERS = {
     "/var/log/kbootstrap (the journal)": "[ -d /var/log/kbootstrap ]",
@@ -36,88 +44,83 @@ _LEFTOVERS = {
 _UNTIL_REBOOT = "kernel parameters and modules (until the next boot)"
 
 
-@dataclass(frozen=True, slots=True)
-class PreparedReset:
-    """A reset that is ready to start: the hosts are connected and locked, and the changes are planned."""
+@dataclass(slots=True)
+class Reset:
+    """Removes kbootstrap from the hosts of `limit`, even from those in maintenance."""
 
     cluster: Cluster
-    connections: Mapping[str, Connection]
-    plan: Plan
-    untouched: tuple[str, ...]
-    """Hosts on which kbootstrap has installed nothing."""
-    run: Run
+    limit: tuple[str, ...] = ()
+    keep_data: bool = False
+    packages: bool = False
+    untouched: tuple[str, ...] = field(default=(), init=False)
+    """The hosts on which kbootstrap has installed nothing."""
+    leftovers: Mapping[str, tuple[str, ...]] = field(default_factory=dict, init=False)
+    """What remains afterward, by host."""
+
+    @property
+    def names(self) -> list[str]:
+        return [host.name for host in apply_limit(self.cluster, self.limit)]
+
+    @property
+    def is_whole(self) -> bool:
+        return len(self.names) == len(self.cluster.hosts)
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.RESET if self.is_whole else Kind.RESET_HOSTS, "reset")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(self.limit, including=self.names, if_lost=self._if_lost)
+
+    def propose(self, run: Run) -> Proposal:
+        removal = ResetOptions(KEEP_DATA_PATH / run.owner.run if self.keep_data else None, self.packages)
+        stage = script_stage(run, plan_reset(run.cluster, run.targets, removal))
+        self.untouched = tuple(name for name in run.targets if not stage.plan.tasks_on(name))
+
+        def apply(plan: Plan) -> None:
+            stage.apply(plan)
+            self.leftovers = on_all(
+                run.targets, lambda name, host: () if name in self.untouched else _leftovers(host, run.cluster)
+            )
+
+        return Proposal([replace(stage, apply=apply)], Prompt.CLUSTER_NAME if stage.plan.changes else Prompt.NONE)
+
+    def _if_lost(self, cluster: Cluster, lost: Sequence[str]) -> Advice:
+        if {*self.names} <= {*lost}:
+            return lost_host_advice(cluster, lost)
+        limit = (word for one in (*self.limit, *(f"!{name}" for name in lost)) for word in ("--limit", one))
+        flags = (flag for flag, is_set in (("--keep-data", self.keep_data), ("--packages", self.packages)) if is_set)
+        return Advice("{} resets the others", ("reset", *limit, *flags))
 
 
-@dataclass(frozen=True, slots=True)
-class ResetResult:
-    """The number of changes that a reset made, and what it left on each host."""
-
-    changes: int
-    leftovers: Mapping[str, tuple[str, ...]]
-    """What remains, by host."""
-
-
-@contextmanager
-def prepare_reset(
-    cluster: Cluster,
-    hosts: Sequence[Host],
-    playbook: Playbook,
-    removal: ResetOptions,
-    run: Run,
-    *,
-    dry_run: bool = False,
-) -> Iterator[PreparedReset]:
-    """Connect to the hosts, lock them unless `dry_run`, and plan the reset. Raises if one is unreachable or locked."""
-    with connect_hosts(cluster, hosts) as connections, nullcontext() if dry_run else hold_lock(connections, run.owner):
-        if dry_run:
-            require_unlocked(connections)
-        yield plan_reset(cluster, connections, playbook, removal, run)
-
-
-def plan_reset(
-    cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook, removal: ResetOptions, run: Run
-) -> PreparedReset:
-    """Plan a reset of hosts that are already connected and locked."""
+def plan_reset(cluster: Cluster, connections: Mapping[str, Connection], removal: ResetOptions) -> Plan:
+    """Plan a reset of those hosts that kbootstrap has changed. Raises PreflightFailed for another tool's hosts."""
+    playbook = builtin_playbook("reset")
     steps = {name: _steps(playbook, cluster, cluster.host(name), removal) for name in connections}
     is_managed = managed_host_guard(removal)
     seen = on_all(
-        connections, lambda name, host: read_facts(host, (is_managed, IS_FOREIGN, *needed_facts(steps[name])))
+        connections,
+        lambda name, host: read_facts(host, (is_managed, IS_FOREIGN, IS_RELEASED, *needed_facts(steps[name]))),
     )
     managed = {name: wanted for name, wanted in steps.items() if seen[name][is_managed]}
     if foreign := [name for name in managed if seen[name][IS_FOREIGN]]:  # backups and drills leave files on them
         raise PreflightFailed(
             f"kubeadm or kubespray has installed {named(foreign)}; nothing was changed",
-            hint="reset these hosts with that tool; if an adoption has begun, first run `kbootstrap adopt --undo`",
+            hint=Advice("reset these hosts with that tool; if an adoption has begun, first run {}", "adopt --undo"),
+            code="reset-foreign-host",
         )
     plan = make_plan(playbook, managed, seen)
-    return PreparedReset(cluster, connections, plan, tuple(name for name in steps if name not in managed), run)
+    # The run itself stores records on each host that it changes.
+    changed = {task.host for task in plan.tasks if task.changes or not seen[task.host][IS_RELEASED]}
+    tasks = (
+        replace(task, changes=(*task.changes, RELEASE_HOST)) if task.phase == "marks" and task.host in changed else task
+        for task in plan.tasks
+    )
+    return replace(plan, tasks=tuple(tasks))
 
 
 def _steps(playbook: Playbook, cluster: Cluster, host: Host, removal: ResetOptions) -> HostSteps:
     return host_steps(playbook, lambda phase: PHASES[phase.phase](cluster, host, removal))
-
-
-def run_reset(ready: PreparedReset) -> ResetResult:
-    """Remove kbootstrap from the hosts as planned. After an interruption, running it again completes the reset."""
-    run = ready.run
-    with (
-        log_events(state_dir(ready.cluster.name), run.owner.run, run.emit) as sink,
-        journaled_run(ready.connections, ready.plan, run),
-    ):
-        Runner(
-            plan=ready.plan,
-            connections=ready.connections,
-            deliver=lambda _connection, _digests: "",
-            checks=lambda _task: (),
-            emit=sink,
-            scale=ready.cluster.settings.timeouts.scale,
-            stop=run.stop,
-        ).run()
-    touched = {task.host for task in ready.plan.tasks}
-    left = on_all(
-        ready.connections, lambda name, connection: _leftovers(connection, ready.cluster) if name in touched else ()
-    )
-    return ResetResult(ready.plan.changes, left)
 
 
 def _leftovers(connection: Connection, cluster: Cluster) -> tuple[str, ...]:

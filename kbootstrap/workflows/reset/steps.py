@@ -40,6 +40,7 @@ from kbootstrap.components.node.reservations import RESET_CPU_WEIGHT
 from kbootstrap.components.registry import replication
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.distros.catalogue import for_own_distro
+from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
@@ -48,9 +49,11 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.effects import Wipes
 from kbootstrap.steps.firewall import REMOVE_RULES
 from kbootstrap.steps.package import INSTALLED
-from kbootstrap.steps.step import REPLACED, Step, quote
+from kbootstrap.steps.step import REPLACED, Change, Step, fingerprint, quote
+from kbootstrap.workflows.operation.record import RECORD
 
 KEEP_DATA_PATH = PurePosixPath("/var/backups/kbootstrap")
 """Where --keep-data moves etcd's data, the registry's images, the keys and the host's backups."""
@@ -359,8 +362,8 @@ def _remove_user(name: str, home: PurePosixPath) -> Step:
 
 
 def marks(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
-    """Remove kbootstrap's own directories. The journal is kept: it records the reset and who ran it."""
-    return [delete_directories("remove the marker files", (PurePosixPath("/var/cache/kbootstrap"), STATE_DIR))]
+    """Remove kbootstrap's cache; RELEASE_HOST follows. The journal is kept: it records the reset and who ran it."""
+    return [delete_directories("remove the cache", (PurePosixPath("/var/cache/kbootstrap"),))]
 
 
 PHASES: Mapping[str, Callable[[Cluster, Host, ResetOptions], list[Step]]] = {
@@ -399,3 +402,16 @@ def delete_directories(title: str, directories: tuple[PurePosixPath, ...]) -> Co
         '  { [ -L "$dir" ] || mountpoint -q "$dir"; } && [ -z "$(ls -A "$dir")" ] || exit 1\n'
         "done",
     )
+
+
+_DELETE_STATE = delete_directories("remove the marker files", (STATE_DIR,))
+IS_RELEASED = Succeeds(_DELETE_STATE.unless)
+RELEASE_HOST = Change(
+    _DELETE_STATE.title,
+    f"[ ! -d {STATE_DIR} ] || find -H {STATE_DIR} -xdev -mindepth 1 ! -path {IDENTITY}"
+    f" ! -path {RECORD.path} -delete\nrm -f {RECORD.path}\n{_DELETE_STATE.script}",
+    fingerprint(_DELETE_STATE.script),
+    diff=_DELETE_STATE.script,
+    effects=frozenset({Wipes()}),
+)
+"""The last change of a reset. The host's identity goes last: it protects all else from another cluster's commands."""
