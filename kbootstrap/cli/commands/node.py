@@ -1,7 +1,6 @@
 """`node`: take hosts out of service and back, replace them, or remove them permanently."""
 
 import os
-from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -14,16 +13,13 @@ from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.commands.verify import run_verification
-from kbootstrap.cli.terminal.console import show_progress
-from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import CheckFailed, InvalidInput
-from kbootstrap.events import ignore
+from kbootstrap.errors import Advice, CheckFailed, InvalidInput
+from kbootstrap.events import Note, Sink, ignore
 
 if TYPE_CHECKING:
-    from kbootstrap.engine.plan import Plan
-    from kbootstrap.events import Sink
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.nodes.assessment import NodeAssessment, NodeRequest
+    from kbootstrap.workflows.nodes.assessment import NodeAssessment
+    from kbootstrap.workflows.nodes.departure import Departure
 
 Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.")]
 Name = Annotated[str, typer.Argument(metavar="NAME", help="A host name, as in the inventory.")]
@@ -55,11 +51,11 @@ def drain(
     Its pods, VIPs and API clients move to other hosts. It stays out, also after a reboot, until `node resume`.
     """
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.nodes.drain import drain as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.nodes.drain import Drain  # noqa: PLC0415
 
     cluster, allowed = options.load(inventory), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    code = screen.run(f"node drain {name}", lambda emit: workflow(cluster, name, allowed, emit, dry_run=dry_run))
+    code = screen.report(screen.operate(f"node drain {name}", cluster, Drain(name), allowed=allowed))
     if not dry_run:
         screen.print(f"[bold]{name}[/] may be shut down. `kbootstrap node resume {name}` returns it to service.")
     return code
@@ -78,11 +74,11 @@ def resume(
 
     The host first catches up with the inventory, including the Kubernetes version, and must pass its health checks.
     """
-    from kbootstrap.workflows.nodes.resume import resume as workflow  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.nodes.resume import Resume  # noqa: PLC0415 - heavy; not for --help
 
     cluster = source.apply_to(options.load(inventory))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    code = screen.run(f"node resume {name}", lambda emit: workflow(cluster, name, emit, dry_run=dry_run))
+    code = screen.report(screen.operate(f"node resume {name}", cluster, Resume(name), yes=True))
     if not dry_run:
         screen.print(f"[bold]{name}[/] is in service.")
     return code
@@ -108,13 +104,11 @@ def replace(
     """
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.nodes.assessment import NodeRequest  # noqa: PLC0415
-    from kbootstrap.workflows.nodes.replace import replace as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.nodes.departure import Departure  # noqa: PLC0415
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     order = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
-    if pending := _confirm_and_run(
-        cluster, order, workflow, Screen(dry_run=dry_run, verbose=verbose, json_=json_), ask=not yes
-    ):
+    if pending := _operate(cluster, Departure(order), Screen(dry_run=dry_run, verbose=verbose, json_=json_), yes=yes):
         return pending
     return 0 if not verify or run_verification(cluster, json_=json_) else CheckFailed.exit_code
 
@@ -140,7 +134,7 @@ def remove(
     """
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.nodes.assessment import NodeRequest  # noqa: PLC0415
-    from kbootstrap.workflows.nodes.remove import remove as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.nodes.departure import Departure  # noqa: PLC0415
 
     if not keep_inventory:
         options.require_file(inventory, options.KEEP_HINT)
@@ -150,35 +144,31 @@ def remove(
     )
     rest = order.remaining_cluster(cluster)
     written = tuple(host.name for host in order.hosts(cluster))
-    text = None if inventory == options.STDIO else _inventory_without(inventory, written)
-    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    if pending := _confirm_and_run(cluster, order, workflow, screen, ask=not yes):
-        return pending
+    if inventory != options.STDIO:
+        _require_valid_without(inventory, written)
+    screen, edited = Screen(dry_run=dry_run, verbose=verbose, json_=json_), list[bool]()
+    operation = Departure(order)
     if written and not keep_inventory:
-        _write_inventory(inventory, text, written, screen)
+        operation.edit_inventory = lambda emit: edited.append(_edit_inventory(inventory, written, emit))
+    if pending := _operate(cluster, operation, screen, yes=yes):
+        return pending
+    if any(edited):
+        screen.print(escape(f"Removed {', '.join(written)} from {inventory}."))
     return 0 if not verify or run_verification(rest, json_=json_) else CheckFailed.exit_code
 
 
-def _confirm_and_run(
-    cluster: "Cluster",
-    order: "NodeRequest",
-    workflow: "Callable[[Cluster, NodeAssessment, Sink], Plan]",
-    screen: Screen,
-    *,
-    ask: bool,
-) -> int:
-    """Assess, confirm and run a node removal or replacement. Return 0, or the exit code of a dry run."""
-    from kbootstrap.workflows.nodes.assessment import connect_and_assess  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.nodes.preview import preview_request  # noqa: PLC0415
-
-    with show_progress(Output(stderr=True), f"looking at {cluster.name}"):
-        case = connect_and_assess(cluster, order).require()
-    _show_steps(cluster, case, screen)
-    if ask and not screen.dry_run:
-        typer.confirm("Continue?", abort=True, err=screen.json_)
-    apply = preview_request if screen.dry_run else workflow
-    title = f"node {'remove' if order.removes else 'replace'} {', '.join(order.names)}"
-    return screen.run(title, lambda emit: apply(cluster, case, emit))
+def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes: bool) -> int:
+    """Run a removal or replacement. Return 0, or the exit code of a dry run."""
+    order = operation.order
+    outcome = screen.operate(
+        f"{order.kind} {', '.join(order.names)}",
+        cluster,
+        operation,
+        yes=yes,
+        show=lambda *_: _show_steps(cluster, operation.assessment, screen),
+        allowed=order.allowed,
+    )
+    return screen.report(outcome)
 
 
 def _show_steps(cluster: "Cluster", case: "NodeAssessment", screen: Screen) -> None:
@@ -191,8 +181,6 @@ def _show_steps(cluster: "Cluster", case: "NodeAssessment", screen: Screen) -> N
     screen.print("Then the inventory is applied to the hosts, as with `up`.")
     for lost in case.lost_claims:
         screen.print(f"[yellow]Warning: {escape(str(lost))}.[/]")
-    for name, reason in case.skipped_workers.items():
-        screen.print(f"[yellow]{escape(name)} is skipped: {escape(reason)}[/]")
 
 
 def _steps(cluster: "Cluster", case: "NodeAssessment", name: str) -> list[str]:
@@ -212,11 +200,8 @@ def _steps(cluster: "Cluster", case: "NodeAssessment", name: str) -> list[str]:
     return [*steps, f"the machine at its address replaces it{joins}"]
 
 
-def _inventory_without(inventory: Path, names: tuple[str, ...]) -> str | None:
-    """Return the inventory text without these hosts, or None if the user has to edit it manually.
-
-    Raises InvalidInput if the remaining inventory is invalid.
-    """
+def _require_valid_without(inventory: Path, names: tuple[str, ...]) -> None:
+    """Raise InvalidInput if the inventory would be invalid without these hosts."""
     from kbootstrap.model.load import load_document  # noqa: PLC0415
     from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.model.yaml.edit_hosts import without_hosts  # noqa: PLC0415
@@ -224,30 +209,29 @@ def _inventory_without(inventory: Path, names: tuple[str, ...]) -> str | None:
     try:
         text = without_hosts(inventory, names)
     except InvalidInput:
-        return None
+        return  # the user has to edit it
     try:
         load_document(parse_document(text, inventory), environ=os.environ, known=None, local=False, emit=ignore)
     except InvalidInput as error:
         raise InvalidInput(
             f"without {', '.join(names)} the inventory would not be valid; nothing was changed",
             error.problems,
-            hint="remove more hosts in the same command, or replace a lost host: `kbootstrap node replace`",
+            hint=Advice(
+                "remove more hosts in the same command; for a lost host, provide a new machine and run {}",
+                ("node", "replace", *names),
+            ),
+            code="node-needed",
         ) from error
-    return text
 
 
-def _write_inventory(inventory: Path, text: str | None, names: tuple[str, ...], screen: Screen) -> None:
-    """Save the inventory `text`, which omits the removed hosts. A failure only warns: they have left the cluster."""
+def _edit_inventory(inventory: Path, names: tuple[str, ...], emit: Sink) -> bool:
+    """Delete hosts from the inventory. A failure only warns and returns False: they have left the cluster."""
     from kbootstrap.model.yaml.edit import replace_text  # noqa: PLC0415
+    from kbootstrap.model.yaml.edit_hosts import without_hosts  # noqa: PLC0415
 
-    gone = ", ".join(names)
     try:
-        if text is None:
-            raise InvalidInput(
-                f"{inventory} does not list {gone} on separate lines, so it cannot be edited automatically"
-            )
-        replace_text(inventory, text)
+        replace_text(inventory, without_hosts(inventory, names))
     except InvalidInput as error:
-        Output(stderr=True).print(f"warning: {error}; remove {gone} from it manually", markup=False)
-        return
-    screen.print(f"Removed {escape(gone)} from {escape(str(inventory))}.")
+        emit(Note(f"{error}; remove {', '.join(names)} from the inventory manually", level="warning"))
+        return False
+    return True

@@ -14,6 +14,7 @@ from kbootstrap.checks.check import Check
 from kbootstrap.components.cluster.core_addons import managed_nodes
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import with_retries
+from kbootstrap.components.cluster.removed_nodes import admit_script
 from kbootstrap.components.cluster.runtime_classes import runtime_labels
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT, taints
@@ -161,10 +162,12 @@ class NodeLabels:
         if not is_known:
             labeled = patch({"labels": labels}, f" --output=jsonpath={quote(_RECORDED_LABELS)}")
             marked = f'{{ recorded=$({labeled}) && {{ [ -n "$recorded" ] || {patch(record)}; }}; }}'
+        # A run that was planned without the API, such as a restore, could not see that the node is refused.
+        admit = "" if is_known else f"{admit_script(self.node)}\n"
         # Patch first: most nodes exist by now, and each kubectl call costs 0.1 s, one node after another.
         lines.append(
             f"if ! {marked} >/dev/null 2>&1; then\n"
-            f"{wait_for_registration(self.node, self.seconds)}\n{with_retries(marked)}\nfi"
+            f"{admit}{wait_for_registration(self.node, self.seconds)}\n{with_retries(marked)}\nfi"
         )
         if taints:
             lines.append(with_retries(kubectl(f"taint node {node} --overwrite {' '.join(map(quote, taints))}")))

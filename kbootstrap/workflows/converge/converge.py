@@ -43,6 +43,7 @@ from kbootstrap.workflows.converge.losses import Confirm, decline
 from kbootstrap.workflows.converge.mixed_versions import keep_versions
 from kbootstrap.workflows.converge.node_ports import warn_of_node_ports
 from kbootstrap.workflows.converge.pod_cidrs import require_updated_controllers
+from kbootstrap.workflows.converge.readmission import with_readmissions
 from kbootstrap.workflows.converge.service_cidr import require_dns_moved
 from kbootstrap.workflows.converge.unknown_hosts import NODES, require_known_members, require_quorum_on_restart
 from kbootstrap.workflows.converge.versions import (
@@ -307,7 +308,7 @@ def check_and_plan(
     warn_of_ingresses(cluster, seen, emit)
     warn_of_failed_lists(plan_ctx.seen, emit)
     require_updated_controllers(cluster, seen, plan_ctx.plan)
-    return plan_ctx
+    return replace(plan_ctx, plan=with_readmissions(cluster, connections, seen, plan_ctx.plan))
 
 
 def require_same_plan(approved: SavedPlan, cluster: Cluster, plan: Plan) -> None:

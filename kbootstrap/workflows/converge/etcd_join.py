@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from kbootstrap.components.control_plane import etcd, joining, kube_apiserver
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.pki import ClusterRemnants
 from kbootstrap.facts.system.command import Succeeds
@@ -39,7 +39,7 @@ JOIN_FACTS: tuple[Fact[Any], ...] = (*MEMBER_FACTS, WAS_MEMBER, IS_JOINING, IN_U
 
 MAX_LISTED_HOSTS = 5
 """The most hosts that a refusal lists as evidence of a cluster."""
-_MEMBER_HINT = "`kbootstrap status` shows what is wrong with it; if it is permanently down: `kbootstrap node replace`"
+_MEMBER_HINT = Advice("{} shows what is wrong with it, and how to replace it", "status")
 
 
 def joining_hosts(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[str]) -> frozenset[str]:
@@ -68,7 +68,8 @@ def joining_hosts(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collectio
         raise PreflightFailed(
             "etcd members have lost their data; nothing was changed",
             [Problem(f"{name}: is an etcd member but has no data: {cause}") for name in lost],
-            hint=f"`kbootstrap node replace {' '.join(lost)}` removes the lost member and adds the host again",
+            hint=Advice("{} removes the lost member and adds the host again", ("node", "replace", *lost)),
+            code="etcd-data-lost",
         )
     # A founding member that has never started can only bootstrap with the list of members that the others had.
     is_founding = {member.host for member in members_now} == {host.name for host in cluster.etcd_members}
@@ -107,7 +108,7 @@ def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], empty: Coll
             problems[:MAX_LISTED_HOSTS],
             hint="if etcd's data is on other hosts, keep them in the inventory under their old addresses and run"
             f" without --limit (to give up such hosts: {readd_hint('HOSTS')}); if a disk is not mounted at {etcd.DATA},"
-            " mount it; if the data is lost, `kbootstrap restore`; to give up the cluster, `kbootstrap reset`",
+            " mount it; " + Advice("if the data is lost, {}; to give up the cluster, {}", "restore", "reset"),
         )
 
 
@@ -118,5 +119,9 @@ def _require_listed(current: Collection[Member], with_data: set[str]) -> None:
         raise PreflightFailed(
             "etcd hosts have data but are not members of the cluster; nothing was changed",
             [Problem(f"{name}: {etcd.DATA}/member is from a removed member or another cluster") for name in unlisted],
-            hint=f"on each: {SET_DATA_ASIDE}; then `kbootstrap up` adds them as new members",
+            hint=Advice(
+                f"{{}} resets them; or on each: {SET_DATA_ASIDE}; then {{}} adds them as new members",
+                ("node", "replace", *unlisted, "--force"),
+                "up",
+            ),
         )

@@ -7,11 +7,11 @@ from collections.abc import Collection, Mapping
 from urllib.parse import urlsplit
 
 from kbootstrap.components.control_plane import etcd, kube_apiserver
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.policy.membership import Leaving
+from kbootstrap.model.policy.membership import Leaving, MemberState
 from kbootstrap.workflows.converge.etcd_join import IN_USE
 from kbootstrap.workflows.hosts.etcd import (
     HAS_DATA,
@@ -51,13 +51,14 @@ def require_no_move(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
     old = [host.name for host in former_hosts(cluster, seen) if seen[host.name][HAS_DATA]]
     new = [host.name for host in cluster.etcd_members if host.name in seen and not seen[host.name][HAS_DATA]]
     if (old or new) and any(facts[IN_USE] for facts in seen.values()):
+        lost = [member.host for member in members(cluster, seen) if member.condition is MemberState.LOST]
         raise PreflightFailed(
             "etcd is not on the hosts that the inventory names; nothing was changed",
             [
                 *(Problem(f"{name}: has etcd's data, but not the etcd role") for name in old),
                 *(Problem(f"{name}: has the etcd role, but no data") for name in new),
             ],
-            hint="run `kbootstrap up` first",
+            hint=Advice("run {} first", ("node", "replace", *lost) if lost else "up"),
         )
 
 

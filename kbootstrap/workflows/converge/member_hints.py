@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Member
 
@@ -13,7 +13,7 @@ SET_DATA_ASIDE = f"systemctl stop {etcd.UNIT} && mv {etcd.DATA}/member $(mktemp 
 
 def recover_command(without: Collection[str]) -> str:
     """Return the command that recovers from a lost quorum without these hosts, quoted for a message."""
-    return f"`{' --without '.join(('kbootstrap recover', *without))}`"
+    return Advice("{}", " --without ".join(("recover", *without)))
 
 
 def unknown_members(cluster: Cluster, members: Collection[Member]) -> list[Problem]:
@@ -28,17 +28,15 @@ def unknown_members(cluster: Cluster, members: Collection[Member]) -> list[Probl
 
 def removal_hint(names: str) -> str:
     """Return a hint for removing hosts that are no longer in the inventory from the cluster."""
-    return f"`kbootstrap node remove {names} --gone` removes it; if its host is still running: {readd_hint(names)}"
+    return Advice("{} removes it; if its host is still running: ", f"node remove {names} --gone") + readd_hint(names)
 
 
 def readd_hint(names: str) -> str:
     """Return a hint for removing and resetting running hosts that are no longer in the inventory."""
-    return f"add {names} back to the inventory, then run `kbootstrap node remove {names}`"
+    return Advice(f"add {names} back to the inventory, then run {{}}", f"node remove {names}")
 
 
 def role_change_hint(name: str) -> str:
     """Return a hint for a host that stops being a node but stays in the inventory."""
-    return (
-        f"restore the previous roles of {name}; to change them, drain and reset it with `kbootstrap node remove {name}`"
-        " first"
-    )
+    text = f"restore the previous roles of {name}; to change them, drain and reset it with {{}} first"
+    return Advice(text, ("node", "remove", name))

@@ -5,7 +5,7 @@ from itertools import islice
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.engine.plan import Plan
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import ListedMember
@@ -64,7 +64,7 @@ def require_quorum_on_restart(cluster: Cluster, seen: Mapping[str, Facts], plan:
         raise PreflightFailed(
             f"etcd restarts on {', '.join(restarting)}, and its quorum would depend on members outside the inventory:"
             f" {names}; nothing was changed",
-            hint="; ".join(removal_hint(member.host) for member in unknown),
+            hint=removal_hint(names),
         )
 
 
@@ -85,8 +85,10 @@ def address_problem(host: Host, member: ListedMember) -> Problem:
     """Return a Problem for an etcd member whose peer address differs from the inventory's, with the fix."""
     return Problem(
         f"{host.name}: its etcd member is at {', '.join(member.peer_urls)}, the inventory has {etcd.peer_url(host)}",
-        hint=f"`kbootstrap node replace {host.name} --force` removes it and adds it at the new address; change the"
-        " address of one host at a time",
+        hint=Advice(
+            "{} removes it and adds it at the new address; change the address of one host at a time",
+            ("node", "replace", host.name, "--force"),
+        ),
     )
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.errors import CheckFailed, PreflightFailed
+from kbootstrap.errors import Advice, CheckFailed, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, ListedMember, MemberStatus
@@ -122,8 +122,9 @@ def require_members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Member
     if not found:
         raise CheckFailed(
             "no etcd member returned the member list: there is no quorum",
-            hint=f"start stopped members with `systemctl start {etcd.UNIT}`; `kbootstrap status` shows what else is"
-            " wrong with them; if they are permanently lost: `kbootstrap recover`",
+            hint=f"start stopped members with `systemctl start {etcd.UNIT}`; "
+            + Advice("{} shows what else is wrong with them; if they are permanently lost: {}", "status", "recover"),
+            code="etcd-no-quorum",
         )
     return found
 
@@ -156,8 +157,8 @@ def remove_members(
         raise PreflightFailed(f"no etcd member can be removed while {change.host} is joining", hint=_FINISH_JOIN_HINT)
 
 
-RETRY_HINT = "`kbootstrap status` shows etcd's health; run the same command again once it is healthy"
-_FINISH_JOIN_HINT = "`kbootstrap up` completes the join; then run the same command again"
+RETRY_HINT = Advice("{} shows etcd's health; run the same command again once it is healthy", "status")
+_FINISH_JOIN_HINT = Advice("{} completes the join; then run the same command again", "up")
 
 _COMMANDS: Mapping[MemberAction, tuple[str, str]] = {
     MemberAction.REMOVE: ("member remove", "its etcd member is removed"),

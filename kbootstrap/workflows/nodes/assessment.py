@@ -1,14 +1,12 @@
 """Find everything that blocks replacing or removing hosts, before anything is changed."""
 
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
-from kbootstrap.engine.journal import parse_entries
-from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.errors import Advice, InvalidInput, PreflightFailed, Problem, Unreachable
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.pki import ClusterRemnants
-from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, MemberState, UnsafeChange, removal_order
@@ -19,23 +17,23 @@ from kbootstrap.workflows.converge.alarms import (
     divergence_problem,
     has_corrupt_alarm,
 )
-from kbootstrap.workflows.converge.member_hints import unknown_members
+from kbootstrap.workflows.converge.member_hints import removal_hint, unknown_members
 from kbootstrap.workflows.converge.unknown_hosts import address_problem, moved_members
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import Drains, drain_blockers
-from kbootstrap.workflows.history import merge_runs
-from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, members, read_members
+from kbootstrap.workflows.hosts.lost import is_removable, lost_host_advice
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.nodes.remaining import cluster_without, with_stacked_etcd
 from kbootstrap.workflows.nodes.volumes import LostClaim, lost_claims
+from kbootstrap.workflows.operation.request import Kind
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.reset.steps import ResetOptions, managed_host_guard
 from kbootstrap.workflows.status.diagnosis import degraded
 from kbootstrap.workflows.status.status import Status, read_basic_status
 
-REPLACE, REMOVE = "node replace", "node remove"
-
 _REMAINS = ClusterRemnants()
-_JOURNAL = LastLines(HOST_JOURNAL, 100)
+_IS_MANAGED = managed_host_guard(ResetOptions())
 _VOLUMES = LocalVolumes()
 
 
@@ -54,6 +52,10 @@ class NodeRequest:
     """The data that their drains may delete permanently."""
 
     @property
+    def kind(self) -> Kind:
+        return Kind.NODE_REMOVE if self.removes else Kind.NODE_REPLACE
+
+    @property
     def command(self) -> str:
         """The `node remove` or `node replace` command for this request, for the run journal and for retry hints."""
         options = {
@@ -62,15 +64,15 @@ class NodeRequest:
             "--delete-emptydir-data": self.allowed.delete_emptydir_data,
         }
         given = (option for option, is_given in options.items() if is_given)
-        return " ".join((REMOVE if self.removes else REPLACE, *self.names, *given))
+        return " ".join((self.kind, *self.names, *given))
 
     def hosts(self, cluster: Cluster) -> tuple[Host, ...]:
-        """Return the target hosts that are in the inventory. A host that is gone may already have been deleted."""
+        """Return the target hosts that are in the inventory. A host to remove may already have been deleted."""
         return tuple(host for host in cluster.hosts if host.name in self.names)
 
     def remaining_cluster(self, cluster: Cluster) -> Cluster:
         """Return the cluster without the target hosts. Raises InvalidInput."""
-        names = [host.name for host in self.hosts(cluster)] if self.gone else self.names
+        names = [host.name for host in self.hosts(cluster)] if self.removes else self.names
         return cluster_without(self.after_etcd_move(cluster), names)
 
     def after_etcd_move(self, cluster: Cluster) -> Cluster:
@@ -89,8 +91,8 @@ class NodeAssessment:
     stale: tuple[str, ...]
     """The target hosts whose Node was registered by a previous machine."""
     problems: tuple[Problem, ...]
-    skipped_workers: Mapping[str, str] = field(default_factory=dict)
-    """The workers that cannot be read, with the reason. They do not block the run."""
+    impaired: Collection[str] = ()
+    """The other hosts that are away or unhealthy, and must not be relied on."""
     corrupt: tuple[str, ...] | None = None
     """The hosts whose members must go before etcd's CORRUPT alarm is disarmed; None without such an alarm."""
     lost_claims: tuple[LostClaim, ...] = ()
@@ -110,7 +112,7 @@ class NodeAssessment:
 
     def serving(self, connections: Mapping[str, Connection]) -> dict[str, Connection]:
         """Return the connections to the hosts that are part of the cluster."""
-        return _serving(connections, self.request, self.alive)
+        return _serving(connections, self.request, self.alive, self.impaired)
 
     def nodes_to_delete(self, cluster: Cluster) -> tuple[str, ...]:
         """Return the names of the Node objects that the request deletes from the API."""
@@ -118,64 +120,57 @@ class NodeAssessment:
         no_nodes = {host.name for host in cluster.hosts if not host.is_node}
         return tuple(name for name in names if name not in no_nodes)
 
-    def limit(self, cluster: Cluster) -> tuple[str, ...]:
-        """Return the `--limit` for `up` after the hosts are removed: all but unreachable workers; empty means all."""
-        return (
-            tuple(host.name for host in cluster.hosts if host.name not in self.skipped_workers)
-            if self.skipped_workers
-            else ()
-        )
-
-    def require(self, changed: str = "nothing was changed") -> "NodeAssessment":
+    def require(self) -> "NodeAssessment":
         """Raise PreflightFailed with all blocking problems, if any."""
         if self.problems:
             raise PreflightFailed(
-                f"`kbootstrap {self.request.command}` is not safe now; {changed}",
+                f"`kbootstrap {self.request.command}` is not safe now; nothing was changed",
                 self.problems,
                 hint="fix the problems above, then run the same command again",
+                code="node-change-unsafe",
             )
         return self
 
 
-def connect_and_assess(cluster: Cluster, order: NodeRequest) -> NodeAssessment:
-    """Connect to all hosts and assess a request to replace or remove some. Changes nothing. Raises InvalidInput."""
-    order.remaining_cluster(cluster)  # reject invalid input before waiting for connections
-    with connect_reachable(cluster) as (connections, failures):
-        return assess_request(cluster, connections, failures, order)
+def wipe_key(name: str) -> str:
+    """Return the key that is in a run's memory until the host is reset."""
+    return f"wipe {name}"
 
 
-def assess_request(
-    cluster: Cluster,
-    connections: Mapping[str, Connection],
-    failures: Mapping[str, KbootstrapError],
-    order: NodeRequest,
-    *,
-    recovering: bool = False,
-) -> NodeAssessment:
-    """Assess a request to replace or remove hosts. `failures` holds the errors of the hosts without a connection.
+def assess_request(run: Run, order: NodeRequest, *, recovering: bool = False) -> NodeAssessment:
+    """Assess a request to replace or remove hosts. Raises InvalidInput for an unknown name.
 
     `recovering`: an etcd alarm has just been disarmed, so daemons that it brought down may still be restarting.
     """
-    moves_etcd = (stacked := order.after_etcd_move(cluster)) is not cluster
-    cluster = stacked
+    cluster, connections, failures = order.after_etcd_move(run.cluster), run.connections, run.unreachable
+    moves_etcd = cluster is not run.cluster
     etcd_seen = read_members(cluster, connections)
     current = members(cluster, etcd_seen)
     has_alarm = not recovering and has_corrupt_alarm(cluster, etcd_seen)
     corrupt = corrupt_members(cluster, connections, etcd_seen) if has_alarm else ()
     own = {name: connections[name] for name in order.names if name in connections}
-    seen = on_all(own, lambda _name, host: read_facts(host, (_REMAINS, _JOURNAL, HAS_DATA)))
-    status = read_basic_status(cluster, connections, failures)
-    _require_known(cluster, order, current, status)
+    seen = on_all(own, lambda _name, host: read_facts(host, (_REMAINS, _IS_MANAGED, HAS_DATA)))
+    skipped = {name: Unreachable("is skipped", host=name) for name in cluster.away - {*connections}}
+    status = read_basic_status(cluster, connections, {**skipped, **failures})
+    _require_known(run, order, current, status)
     sequence = [name for name in member_sequence(current, order) if name in seen]
-    alive = tuple(name for name in sequence if _is_alive(cluster.host(name), seen[name], current))
+    alive = tuple(name for name in sequence if _is_alive(run, order, cluster.host(name), seen[name], current))
     # The pods and data of a host that is gone are not waited for.
     leaving = alive if order.force or (order.removes and not order.gone) else ()
     # Drain blockers cannot be resolved while etcd rejects writes, so they are checked after the alarm is cleared.
     drained = [name for name in leaving if cluster.host(name).is_node and not has_alarm]
     healthy = {member.host for member in current if member.is_healthy_voter} - {*(corrupt or ())}
     broken = {host.name for host in cluster.etcd_members} - healthy
+    unhealthy = [] if has_alarm or recovering else _health_problems(cluster, status, order, current)
+    # Giving up a worker or a lost host costs no redundancy, and `up` then repairs the other hosts.
+    needs_health = not status.api or any(not cluster.host(name).is_only_worker for name in alive)
+    impaired = cluster.away | {problem.where for problem in unhealthy}
+    if all(host.name in {*impaired, *order.names} for host in cluster.control_planes):
+        impaired = cluster.away
+    serving = _serving(connections, order, alive, impaired)
     problems = [
-        *_target_problems(order, failures, alive, broken),
+        *_target_problems(run, order, alive, broken),
+        *_redundancy_problems(cluster, order, alive),
         *(() if order.removes else unknown_members(cluster, current)),
         *(
             address_problem(host, member)
@@ -184,17 +179,15 @@ def assess_request(
         ),
         *(() if moves_etcd else _etcd_problems(cluster, current, order)),  # a move checks the quorum at each step
         *_corruption_problems(corrupt, order),
-        *(() if has_alarm or recovering else _health_problems(cluster, status, failures, order, current)),
+        *(problem for problem in unhealthy if needs_health or problem.where == "etcd"),
         *drain_blockers(cluster, connections, Drains([{name} for name in drained], order.allowed), ignore),
-        *_volume_problems(cluster, _serving(connections, order, alive), drained),
+        *_volume_problems(cluster, serving, drained),
     ]
     # A host without kubelet files cannot have registered the existing Node.
     registered = {name for name, facts in seen.items() if any("kubelet" in path for path in facts[_REMAINS])}
     stale = tuple(name for name in seen if cluster.host(name).is_node and name not in registered)
-    workers = {host.name for host in cluster.hosts if host.is_only_worker} - {*order.names}
-    left_out = {name: str(failure) for name, failure in failures.items() if name in workers}
-    lost = _lost_claims(cluster, connections, order, stale)
-    return NodeAssessment(order, current, alive, stale, tuple(problems), left_out, corrupt if has_alarm else None, lost)
+    lost = _lost_claims(cluster, {**serving, **own}, order, stale)
+    return NodeAssessment(order, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost)
 
 
 def member_sequence(current: Collection[Member], order: NodeRequest) -> tuple[str, ...]:
@@ -207,15 +200,19 @@ def member_sequence(current: Collection[Member], order: NodeRequest) -> tuple[st
 
 
 def _serving(
-    connections: Mapping[str, Connection], order: NodeRequest, alive: Collection[str]
+    connections: Mapping[str, Connection], order: NodeRequest, alive: Collection[str], impaired: Collection[str] = ()
 ) -> dict[str, Connection]:
-    """Return the connections, except those to target hosts that are freshly installed machines."""
-    return {name: item for name, item in connections.items() if name in alive or name not in order.names}
+    """Return the connections, except those to `impaired` hosts and to targets that are freshly installed machines."""
+    return {name: one for name, one in connections.items() if name in alive or name not in (*order.names, *impaired)}
 
 
-def _require_known(cluster: Cluster, order: NodeRequest, current: Collection[Member], status: Status) -> None:
-    """Raise InvalidInput for a name that is in neither the inventory nor the cluster."""
-    known = {host.name for host in cluster.hosts} | {member.host for member in current} | _node_names(status)
+def _require_known(run: Run, order: NodeRequest, current: Collection[Member], status: Status) -> None:
+    """Raise InvalidInput for a name that is in neither the inventory, an unfinished operation nor the cluster."""
+    listed = {host.name for host in run.cluster.hosts} | {name for one in run.taken_over for name in one.hosts}
+    known = listed | {member.host for member in current} | _node_names(status)
+    if not order.gone and (unlisted := [name for name in order.names if name not in listed]):
+        hint = removal_hint(" ".join(unlisted)) if known >= {*unlisted} else f"hosts: {', '.join(sorted(listed))}"
+        raise InvalidInput(f"no host is named {', '.join(unlisted)}", hint=hint)
     unknown = [name for name in order.names if name not in known]
     if unknown and status.api:
         names, others = ", ".join(unknown), ", ".join(sorted(known))
@@ -226,37 +223,53 @@ def _node_names(status: Status) -> set[str]:
     return {node.name for node in status.api.nodes} if status.api else set()
 
 
-def _is_alive(host: Host, facts: Facts, current: Collection[Member]) -> bool:
-    """Whether the host has cluster data that did not come from an interrupted replacement."""
+def _is_alive(run: Run, order: NodeRequest, host: Host, facts: Facts, current: Collection[Member]) -> bool:
+    """Whether the host has cluster data that an unfinished replacement has not installed, or is half reset."""
+    if wipe_key(host.name) in run.memory:
+        return facts[_IS_MANAGED]
     if not (facts[HAS_DATA] if host.is_etcd else facts[_REMAINS]):
         return False
-    last = next(iter(merge_runs(parse_entries(facts[_JOURNAL]))[-1:]), None)
-    if last is None or last.outcome == "ok" or not last.command.startswith(REPLACE):
-        return True
-    belongs = not host.is_etcd or any(member.host == host.name for member in current)
-    return not (belongs and host.name in last.command.split())
+    is_new = any(one.kind == order.kind == Kind.NODE_REPLACE and host.name in one.hosts for one in run.taken_over)
+    return not is_new or (host.is_etcd and all(member.host != host.name for member in current))
 
 
 def _target_problems(
-    order: NodeRequest, failures: Mapping[str, KbootstrapError], alive: Collection[str], broken: Collection[str]
+    run: Run, order: NodeRequest, alive: Collection[str], broken: Collection[str]
 ) -> Iterator[Problem]:
-    for name in order.names:
-        failure = failures.get(name)
-        if failure is not None and not order.gone:
-            other = (
-                "if it never comes back: `--gone`"
-                if order.removes
-                else f"a new machine must be reachable there; if there is none: `kbootstrap {REMOVE} {name} --gone`"
-            )
-            yield Problem(str(failure), hint="; ".join(filter(None, (failure.hint, other))))
-        if name in alive and not (order.removes or order.force):
-            forced = f"`kbootstrap {order.command} --force` removes and resets it first"
-            yield Problem(
-                f"{name}: it is still part of the cluster and has its data",
-                hint=f"its etcd member is unhealthy: {forced}"
-                if name in broken
-                else f"`kbootstrap up` repairs what is wrong with it; {forced}",
-            )
+    lost = [name for name in order.names if name in run.unreachable and not order.gone]
+    for name in lost:
+        failure = run.unreachable[name]
+        hint = (f"{failure.hint}; " if failure.hint else "") + _unreachable_advice(run.cluster, order, lost)
+        yield Problem.of(name, "host-unreachable", failure.message, hint)
+    for name in () if order.removes or order.force else alive:
+        forced = Advice("{} removes and resets it first", replace(order, force=True).command)
+        cause = (
+            "its etcd member is unhealthy: " if name in broken else Advice("{} repairs what is wrong with it; ", "up")
+        )
+        yield Problem.of(name, "node-has-data", "it is still part of the cluster and has its data", cause + forced)
+
+
+def _unreachable_advice(cluster: Cluster, order: NodeRequest, lost: Sequence[str]) -> Advice:
+    if order.removes and is_removable(cluster, order.names):
+        return Advice("if it never comes back: {}", replace(order, gone=True).command)
+    if not order.removes and is_removable(cluster, lost):
+        return Advice(
+            "a new machine must be reachable there; if there is none: {}", ("node", "remove", *lost, "--gone")
+        )
+    limit = (word for name in lost for word in ("--limit", f"!{name}"))
+    return lost_host_advice(cluster, lost) + Advice("; until then, {} maintains the other hosts", ("up", *limit))
+
+
+def _redundancy_problems(cluster: Cluster, order: NodeRequest, alive: Collection[str]) -> Iterator[Problem]:
+    """Report a role that would be left to hosts that are away."""
+    for role, hosts, leaving in (
+        ("control-plane", cluster.control_planes, order.names),
+        ("load-balancer", cluster.load_balancers, alive),
+    ):
+        others = [host.name for host in hosts if host.name not in leaving]
+        if others and cluster.away >= {*others} and (role == "control-plane" or len(others) < len(hosts)):
+            hint = Advice(f"first bring back {', '.join(others)}: {{}} shows how", "status")
+            yield Problem(f"no other {role} host is in service", hint=hint, code="node-needed")
 
 
 def _corruption_problems(corrupt: Collection[str] | None, order: NodeRequest) -> Iterator[Problem]:
@@ -272,12 +285,15 @@ def _etcd_problems(cluster: Cluster, current: tuple[Member, ...], order: NodeReq
     outcome = removal_order(current, order.names if order.removes or order.force else ())
     if current and isinstance(outcome, UnsafeChange):
         staying = [member for member in current if member.host not in order.names]
-        no_others = "keep one of its members; if their data is damaged, `kbootstrap restore` a backup"
-        yield Problem(f"etcd: {outcome.reason}", hint="bring its other members back first" if staying else no_others)
+        no_others = Advice("keep one of its members; if their data is damaged, {} a backup", "restore")
+        hint = Advice("bring its other members back first: {} shows how", "status") if staying else no_others
+        yield Problem.of("etcd", "node-needed", outcome.reason, hint)
     others = {host.name for host in cluster.etcd_members} - {*order.names}
     lost = {member.host for member in current if member.condition is MemberState.LOST} & others
     if lost:
-        yield Problem(f"etcd: {', '.join(sorted(lost))} has also lost its data", hint="add it to the same command")
+        names = sorted(member.host for member in current if member.condition is MemberState.LOST)
+        hint = Advice("first run {}", ("node", "replace", *names))
+        yield Problem.of("etcd", "etcd-data-lost", f"{', '.join(sorted(lost))} has also lost its data", hint)
 
 
 def _local_volumes(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[LocalVolume, ...] | None:
@@ -307,7 +323,7 @@ def _volume_problems(
     if volumes is None:
         yield Problem(
             "cannot list the affected volumes from the API, so it is unknown whether local data would be lost",
-            hint="`kbootstrap status` shows what is wrong with the API",
+            hint=Advice("{} shows what is wrong with the API", "status"),
         )
     for volume in volumes or ():
         if volume.nodes <= {*drained}:
@@ -319,20 +335,17 @@ def _volume_problems(
 
 
 def _health_problems(
-    cluster: Cluster,
-    status: Status,
-    failures: Mapping[str, KbootstrapError],
-    order: NodeRequest,
-    current: Collection[Member],
-) -> Iterator[Problem]:
-    """Report other unhealthy parts of the cluster, ignoring workers and nodes that are not in the inventory."""
+    cluster: Cluster, status: Status, order: NodeRequest, current: Collection[Member]
+) -> list[Problem]:
+    """Return the cluster's other problems, except those of workers, and of hosts that are away or not listed."""
     workers = {host.name for host in cluster.hosts if host.is_only_worker}
-    ignored = workers | {*order.names} | _node_names(status) - {host.name for host in cluster.hosts}
+    ignored = workers | cluster.away | {*order.names} | _node_names(status) - {host.name for host in cluster.hosts}
     has_role = {host.name for host in cluster.etcd_members}
     if any(member.host not in has_role for member in current if member.is_healthy_voter):
         # etcd is moving: `status` counts the hosts that have not joined yet as failed members.
-        ignored |= {"etcd", *(has_role - {member.host for member in current if not member.learner} - {*failures})}
-    for problem in degraded(status, cluster.settings):
-        if problem.where not in ignored:
-            dead = "bring it back; if it is also dead, add it to the same command"
-            yield Problem(problem.text, hint=dead if problem.where in failures else problem.hint)
+        ignored |= {"etcd", *(has_role - {member.host for member in current if not member.learner})}
+    problems = [problem for problem in degraded(status, cluster.settings) if problem.where not in ignored]
+    if not (problems or current):
+        hint = Advice("{} shows how to get a quorum back", "status")
+        return [Problem.of("etcd", "etcd-no-quorum", "no member returned the member list", hint)]
+    return problems

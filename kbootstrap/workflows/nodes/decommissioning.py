@@ -4,21 +4,20 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.engine.lock import new_owner
-from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.pki.rotation import exclusive_keys, parse_valid
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import Run
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.converge.apply import script_stage
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, remove_members
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.reset.reset import plan_reset, run_reset
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.reset.reset import plan_reset
 from kbootstrap.workflows.reset.steps import ResetOptions
 
 
@@ -26,14 +25,13 @@ class _SkipCleanup(Exception):
     """Raised to skip undoing a host's maintenance steps (e.g. not to uncordon it), because it leaves the cluster."""
 
 
-def decommission(ctx: GuardContext, connections: Mapping[str, Connection], *, graceful: bool = True) -> None:
+def decommission(run: Run, ctx: GuardContext, *, graceful: bool) -> None:
     """Drain the host, remove it from proxies, virtual IPs and etcd, and uninstall everything that kbootstrap installed.
 
-    `ctx` has connections to the hosts that are part of the cluster; `connections` also to those that lost their data,
+    `ctx` has connections to the hosts that are part of the cluster; `run` also to those that lost their data,
     as etcd counts their members. Without `graceful`, the host is not drained: its pods and clients are not waited for.
     If a disruption budget blocks an eviction, the host is left unchanged. Safe to interrupt and run again.
     """
-    require_keys_elsewhere(ctx.cluster, ctx.host, connections)
     with suppress(_SkipCleanup), ExitStack() as stack:
         if graceful:
             # The drain comes first, so that nothing else has changed if it fails.
@@ -41,14 +39,10 @@ def decommission(ctx: GuardContext, connections: Mapping[str, Connection], *, gr
             apiserver = "apiserver-stopped" if ctx.host.is_etcd else "out-of-balancers"
             for guard in (*drain, "out-of-lvs", "vips-moved", apiserver):
                 stack.enter_context(GUARDS[guard](ctx))
-        if (
-            ctx.host.is_etcd or read_facts(ctx.connection, (HAS_DATA,))[HAS_DATA]
-        ):  # it may have lost the role, not its member
-            remove_members(ctx.cluster, connections, {ctx.host.name}, ctx.emit)
-        own = {ctx.host.name: ctx.connection}
-        run_reset(
-            plan_reset(ctx.cluster, own, builtin_playbook("reset"), ResetOptions(), Run(new_owner("reset"), ctx.emit))
-        )
+        if ctx.host.is_etcd or read_facts(ctx.connection, (HAS_DATA,))[HAS_DATA]:  # it may have lost only the role
+            remove_members(ctx.cluster, run.connections, {ctx.host.name}, ctx.emit)
+        reset = script_stage(run, plan_reset(ctx.cluster, {ctx.host.name: ctx.connection}, ResetOptions()))
+        reset.apply(reset.plan)
         raise _SkipCleanup
 
 
@@ -64,7 +58,8 @@ def require_keys_elsewhere(cluster: Cluster, leaving: Host, connections: Mapping
         raise PreflightFailed(
             f"{leaving.name} was left unchanged: no other control-plane host has all its encryption keys",
             [Problem(f"only {leaving.name} has {key}", file=str(file.path)) for key in keys],
-            hint="`kbootstrap up` copies them to the other hosts in its first phase; then run this command again",
+            hint=Advice("{} copies them to the other hosts in its first phase; then run this command again", "up"),
+            code="node-has-last-key",
         )
 
 

@@ -4,7 +4,9 @@ import shlex
 from collections.abc import Collection, Mapping
 
 from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.removed_nodes import refuse_script
 from kbootstrap.events import Sink
+from kbootstrap.facts.fact import scale_assignment
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.phases import reported_phase
@@ -29,3 +31,10 @@ def delete_nodes(cluster: Cluster, connections: Mapping[str, Connection], names:
     with reported_phase(emit, "given-up", api_host):
         result = connections[api_host].run(f"for try in 1 2 3 4 5; do {{ {delete}; }} && exit; sleep 1; done; exit 1")
         result.require("the nodes of the abandoned hosts cannot be deleted", hint="run the same command again")
+
+
+def refuse_nodes(cluster: Cluster, connections: Mapping[str, Connection], names: Collection[str]) -> None:
+    """Keep hosts that still have their keys from registering again. Raises CommandFailed."""
+    api = next(connections[host.name] for host in cluster.control_planes if host.name in connections.keys() - {*names})
+    result = api.run_script(f"set -eu\n{scale_assignment(api.scale)}{refuse_script(names)}")
+    result.require("the API did not accept the policy that refuses the removed hosts")

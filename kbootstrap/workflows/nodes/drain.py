@@ -4,42 +4,41 @@ The guards of a reboot move its clients away. Its daemons are then disabled, so 
 after a reboot of this host or of a proxy. Its etcd member keeps running: it can still help the quorum.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from kbootstrap.checks.catalogue import CheckContext, leaders_elected
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import kube_apiserver, kube_controller_manager, kube_scheduler
 from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import wait_for_check
-from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed, Problem
-from kbootstrap.events import ChangeMade, Note, Sink
+from kbootstrap.errors import Advice, InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.events import ChangeMade, Note
+from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge.apply import journaled_run
-from kbootstrap.workflows.converge.away import connect_in_service
-from kbootstrap.workflows.converge.dry_run import Preview, start_run
 from kbootstrap.workflows.guards.balancers import is_apiserver_ready, out_of_balancers, return_to_proxies
-from kbootstrap.workflows.guards.blockers import AllowedLosses
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.guards.drain import drained
-from kbootstrap.workflows.guards.drain_checks import Drains, list_evictions, require_drains
 from kbootstrap.workflows.guards.lvs import out_of_lvs
 from kbootstrap.workflows.guards.vips import any_can_take_vip, vips_moved
 from kbootstrap.workflows.hosts.etcd import members, query_members, read_members
-from kbootstrap.workflows.hosts.maintenance import read_record, record_maintenance
+from kbootstrap.workflows.hosts.maintenance import record_maintenance
 from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.operation.proposal import Proposal, Stage
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.preflight.software import IS_MANAGED
 
 PHASE = "drain"
 
-_OTHERS_HINT = "`kbootstrap status` shows which other hosts are down or in maintenance; bring them back first"
+_OTHERS_HINT = Advice("{} shows which other hosts are down or in maintenance; bring them back first", "status")
 
 
 def named_host(cluster: Cluster, name: str) -> Host:
@@ -51,39 +50,53 @@ def named_host(cluster: Cluster, name: str) -> Host:
         raise InvalidInput(f"the inventory has no host {name}", hint=f"hosts: {hosts}") from None
 
 
-def drain(cluster: Cluster, name: str, allowed: AllowedLosses, emit: Sink, *, dry_run: bool) -> Plan | Preview:
-    """Take a host out of service. Raises PreflightFailed, before any change, if the cluster cannot do without it.
+@dataclass(frozen=True, slots=True)
+class Drain:
+    """Takes a host out of service, unless the cluster cannot do without it.
 
-    The host is recorded last: until then, `up` undoes an interrupted drain, and running it again finishes it.
+    The host is recorded as in maintenance last: until then, `up` undoes an interrupted drain.
     """
-    host, owner = named_host(cluster, name), new_owner(f"node drain {name}")
-    with (
-        connect_in_service(cluster, (name,), emit, including=(name,)) as targets,
-        start_run(cluster, targets.connections, owner, emit, dry_run=dry_run) as run,
-        ExitStack() as guards,
-    ):
-        # Read again under the lock: another drain may have ended while this one waited for it.
-        others = {entry.host for entry in read_record(cluster, targets.connections).hosts} - {name}
-        serving = {other: connection for other, connection in targets.connections.items() if other not in others}
-        ctx = GuardContext(targets.cluster, host, serving, owner.run, run.emit, allowed)
+
+    name: str
+
+    @property
+    def request(self) -> Request:
+        rollback = ("node", "resume", self.name)
+        return Request(Kind.NODE_DRAIN, f"node drain {self.name}", (self.name,), rollback=rollback)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs((named_host(cluster, self.name).name,), including=(self.name,))
+
+    def propose(self, run: Run) -> Proposal:
+        cluster, name, guards = run.cluster, self.name, ExitStack()
+        ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit, run.allowed)
+        if not read_facts(ctx.connection, (IS_MANAGED,))[IS_MANAGED]:
+            hint = Advice("{} installs it", "up")
+            raise PreflightFailed(f"{name} is not installed; nothing was changed", hint=hint, code="node-not-installed")
         if problems := [*_redundancy_problems(ctx)]:
-            raise PreflightFailed(f"the cluster cannot do without {name}; nothing was changed", problems)
-        drains = Drains([{name}] if host.is_node else [], allowed)
-        require_drains(cluster, ctx.connections, drains, run.emit)
+            message = f"the cluster cannot do without {name}; nothing was changed"
+            raise PreflightFailed(message, problems, code="node-needed")
         _warn(ctx)
-        entry = Maintenance(name, owner.who, owner.since)
-        steps = dict(_steps(ctx, guards))
-        steps["record it as in maintenance"] = partial(record_maintenance, cluster, ctx.connections, entry)
-        task = Task(PHASE, name, tuple(Change(title, "", title) for title in steps))
-        plan = Plan(Playbook(name=PHASE, phases=(Phase(phase=PHASE),)), (task,))
-        if dry_run:
-            return Preview(plan, list_evictions(cluster, ctx.connections, drains))
-        with journaled_run(ctx.connections, plan, run), reported_phase(run.emit, PHASE, name):
+
+        def record() -> None:
+            record_maintenance(cluster, run.connections, Maintenance(name, run.owner.who, run.owner.since))
+            guards.pop_all()  # without their cleanup, which would return the host to service
+
+        stage = steps_stage(ctx, PHASE, {**dict(_steps(ctx, guards)), "record it as in maintenance": record})
+        return Proposal([stage], drains=[{name}] if ctx.host.is_node else [], around=lambda: guards)
+
+
+def steps_stage(ctx: GuardContext, phase: str, steps: Mapping[str, Callable[[], object]]) -> Stage:
+    """Return a stage that calls the functions in `steps`, each as a change of the host with its key as the title."""
+
+    def apply(_plan: Plan) -> None:
+        with reported_phase(ctx.emit, phase, ctx.host.name):
             for title, step in steps.items():
                 step()
-                run.emit(ChangeMade(PHASE, name, title))
-        guards.pop_all()  # without their cleanup, which would return the host to service
-        return plan
+                ctx.emit(ChangeMade(phase, ctx.host.name, title))
+
+    task = Task(phase, ctx.host.name, tuple(Change(title, "", title) for title in steps))
+    return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (task,)), apply)
 
 
 def _redundancy_problems(ctx: GuardContext) -> Iterator[Problem]:

@@ -5,60 +5,66 @@ outdated configuration or version.
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
-from kbootstrap.engine.lock import new_owner
-from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.events import ChangeMade, Note, Sink
+from kbootstrap.errors import PreflightFailed
+from kbootstrap.events import Note
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge.apply import execute_plan, journaled_run
-from kbootstrap.workflows.converge.away import connect_in_service
+from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
-from kbootstrap.workflows.converge.dry_run import Preview, start_run
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.guards.balancers import return_to_proxies
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.guards.drain import uncordon_drained
 from kbootstrap.workflows.guards.lvs import return_to_lvs
 from kbootstrap.workflows.hosts.maintenance import end_maintenance, record_maintenance
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.nodes.drain import named_host
+from kbootstrap.workflows.nodes.drain import named_host, steps_stage
+from kbootstrap.workflows.operation.admission import way_on
+from kbootstrap.workflows.operation.proposal import Proposal
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
 
 PHASE = "resume"
 
 
-def resume(cluster: Cluster, name: str, emit: Sink, *, dry_run: bool) -> Plan | Preview:
-    """Apply the inventory to the host, wait for its gates, and let clients and pods return.
+@dataclass(frozen=True, slots=True)
+class Resume:
+    """Applies the inventory to the host, waits for its gates, and lets clients and pods return.
 
     After a failure the host is still in maintenance. On a host that is not, this undoes an interrupted drain.
     """
-    host, owner = named_host(cluster, name), new_owner(f"node resume {name}")
-    with (
-        connect_in_service(cluster, (name,), emit, including=(name,)) as targets,
-        start_run(cluster, targets.connections, owner, emit, dry_run=dry_run) as run,
-    ):
-        cluster, connections, entry = targets.cluster, targets.connections, targets.maintenance.get(name)
+
+    name: str
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.NODE_RESUME, f"node resume {self.name}", (self.name,))
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs((named_host(cluster, self.name).name,), including=(self.name,))
+
+    def propose(self, run: Run) -> Proposal:
+        cluster, name, entry = run.cluster, self.name, run.maintenance.get(self.name)
+        for one in run.unfinished:
+            if one.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) and name in one.hosts:
+                message = f"{one.description}; nothing was changed"
+                raise PreflightFailed(message, hint=way_on(run.unfinished), code="operation-unfinished")
+        goal = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())
+        catch_up = playbook_stage(run, cluster, check_and_plan(cluster, run.connections, goal, run.emit))
+        ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit)
+        last = steps_stage(ctx, PHASE, dict(_steps(ctx)))
         if entry is None:
             run.emit(Note("is not in maintenance", name))
-        goal = PlaybookRequest(resume_playbook(), limit=targets.limit, including=(name,) if entry else ())
-        plan_ctx = check_and_plan(cluster, connections, goal, run.emit)
-        steps = dict(_steps(GuardContext(cluster, host, connections, owner.run, run.emit)))
-        task = Task(PHASE, name, tuple(Change(title, "", title) for title in steps if entry))
-        plan = replace(plan_ctx.plan, tasks=(*plan_ctx.plan.tasks, task))
-        if dry_run:
-            return Preview(plan)
-        with journaled_run(connections, plan, run):
-            if entry is not None:
-                record_maintenance(cluster, connections, replace(entry, resuming=True))
-            execute_plan(cluster, connections, plan_ctx, run)
-            with reported_phase(run.emit, PHASE, name):
-                for title, step in steps.items():
-                    step()
-                    run.emit(ChangeMade(PHASE, name, title))
-        return plan
+            return Proposal([catch_up, last if run.taken_over else replace(last, plan=replace(last.plan, tasks=()))])
+
+        def apply(plan: Plan) -> None:
+            record_maintenance(cluster, run.connections, replace(entry, resuming=True))
+            catch_up.apply(plan)
+
+        return Proposal([replace(catch_up, apply=apply), last])
 
 
 def resume_playbook() -> Playbook:

@@ -7,11 +7,12 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import InvalidInput, PreflightFailed, Problem, Unreachable
+from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.etcd import EtcdHash, KeySpaceHash
 from kbootstrap.facts.installed.pki import ClusterRemnants
-from kbootstrap.facts.installed.runs import LastLines
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.workflows.converge import alarms
@@ -20,17 +21,17 @@ from kbootstrap.workflows.guards.drain_checks import Drains
 from kbootstrap.workflows.hosts import etcd as etcd_hosts
 from kbootstrap.workflows.hosts.etcd import STATUS
 from kbootstrap.workflows.nodes import assessment
-from kbootstrap.workflows.nodes.assessment import NodeAssessment, NodeRequest, assess_request, connect_and_assess
+from kbootstrap.workflows.nodes.assessment import NodeAssessment, NodeRequest, assess_request
+from kbootstrap.workflows.operation.record import Unfinished
+from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.run import Run
 from tests.fakes import FakeConnection
 from tests.unit.workflows.etcd import World, listed, world
 from tests.unit.workflows.rollouts import ctx
 
 CLUSTER = ctx(3, 2)
 KUBELET = ("/var/lib/kubelet/pki/kubelet.crt",)
-REPLACING = (
-    '{"run": "r1", "at": "2026-11-21T03:46:41+00:00", "who": "root@vm", "command": "node replace cp3",'
-    ' "outcome": "%s"}\n'
-)
+REPLACING = (Unfinished(kind=Kind.NODE_REPLACE, hosts=("cp3",)),)
 
 
 class Hosts:
@@ -39,7 +40,7 @@ class Hosts:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, etcd: World, *off: str, cluster: Cluster = CLUSTER) -> None:
         self.etcd, self.off, self.cluster = etcd, off, cluster
         self.remains: dict[str, tuple[str, ...]] = {host.name: KUBELET for host in cluster.hosts}
-        self.journals: dict[str, str] = {}
+        self.unfinished: tuple[Unfinished, ...] = ()
         self.problems: list[Problem] = []
         for module in (assessment, etcd_hosts, alarms):
             monkeypatch.setattr(module, "read_facts", self.read)
@@ -62,11 +63,10 @@ class Hosts:
         values = {
             EtcdHash: KeySpaceHash(9, 4, self.hashes.get(name, 7)),
             ClusterRemnants: self.remains[name],
-            LastLines: self.journals.get(name, ""),
             # A freshly installed machine cannot query the API.
             LocalVolumes: None if self.volumes is None or not self.remains[name] else tuple(self.volumes),
         }
-        return Facts({fact: values[type(fact)] if type(fact) in values else known[fact] for fact in facts})
+        return Facts({fact: values[type(fact)] if type(fact) in values else known.get(fact, True) for fact in facts})
 
     def drain_blockers(self, _cluster: Cluster, _hosts: object, wanted: Drains, _emit: object) -> list[Problem]:
         self.drained = wanted.names
@@ -74,16 +74,16 @@ class Hosts:
 
     def assess(self, order: NodeRequest) -> NodeAssessment:
         on = {host.name: FakeConnection(host.name) for host in self.cluster.hosts if host.name not in self.off}
-        return assess_request(
-            self.cluster, on, {name: Unreachable("no route to host", host=name) for name in self.off}, order
-        )
+        run = Run(self.cluster, on, Request(order.kind), new_owner(order.command), ignore, taken_over=self.unfinished)
+        run.unreachable = {name: Unreachable("no route to host", host=name) for name in self.off}
+        return assess_request(run, order)
 
 
 REPLACE, REMOVE = NodeRequest(("cp3",)), NodeRequest(("cp3",), removes=True)
 
 
 def messages_of(case: NodeAssessment) -> str:
-    return "\n".join(f"{problem.message} -> {problem.hint}" for problem in case.problems)
+    return "\n".join(f"{problem.text} -> {problem.hint}" for problem in case.problems)
 
 
 def test_a_reinstalled_host_can_be_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -104,14 +104,11 @@ def test_a_live_member_is_not_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     assert hosts.assess(NodeRequest(("cp3",), force=True)).require().alive == ("cp3",)
 
 
-@pytest.mark.parametrize(("outcome", "alive"), [("started", ()), ("failed", ()), ("ok", ("cp3",))])
-def test_an_interrupted_replacement_is_resumed(
-    outcome: str, alive: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_interrupted_replacement_is_resumed(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world())
-    hosts.journals["cp3"] = REPLACING % outcome
-    assert hosts.assess(REPLACE).alive == alive
-    assert hosts.assess(NodeRequest(("cp3",), force=True)).alive == alive
+    hosts.unfinished = REPLACING
+    assert hosts.assess(REPLACE).alive == hosts.assess(NodeRequest(("cp3",), force=True)).alive == ()
+    assert hosts.assess(REMOVE).alive == ("cp3",)
 
 
 @pytest.mark.parametrize(
@@ -165,7 +162,7 @@ def test_volumes_that_cannot_be_listed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_data_of_a_removed_member_is_not_a_resumed_replacement(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world())
-    hosts.journals["cp3"] = REPLACING % "started"
+    hosts.unfinished = REPLACING
     del hosts.etcd.members[2]
     assert hosts.assess(REPLACE).alive == ("cp3",)
 
@@ -177,21 +174,17 @@ def test_all_problems_are_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> N
         Problem.of("cp3", "unhealthy", "the node is not Ready", "look"),
         Problem.of("w1", "unhealthy", "cannot be read", "look"),
     ]
-    case = hosts.assess(REPLACE)
-    assert [problem.message for problem in case.problems] == [
-        "cp3: no route to host",
-        "cp2: its etcd database is large",
-    ]
-    assert "--gone" in str(case.problems[0].hint)
-    assert list(case.skipped_workers) == ["w1"]
+    assert [problem.text for problem in hosts.assess(REPLACE).problems] == ["cp3: no route to host"]
+    case = hosts.assess(NodeRequest(("cp1",)))  # only the loss of a live host needs the others to be healthy
+    assert [problem.where for problem in case.problems] == ["cp1", "cp2", "cp3"]
     with pytest.raises(PreflightFailed, match="nothing was changed") as caught:
         case.require()
-    assert len(caught.value.problems) == 2
+    assert len(caught.value.problems) == 3
 
 
 def test_a_dead_host_can_be_removed_with_gone(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world(), "cp3")
-    assert "if it never comes back: `--gone`" in messages_of(hosts.assess(REMOVE))
+    assert "node remove cp2 cp3 --gone" in messages_of(hosts.assess(NodeRequest(("cp2", "cp3"), removes=True)))
     assert hosts.assess(NodeRequest(("cp3",), removes=True, gone=True)).require().alive == ()
 
 
@@ -229,7 +222,7 @@ def test_a_member_and_a_node_that_have_left_the_inventory(monkeypatch: pytest.Mo
     with pytest.raises(InvalidInput, match="no host, node or etcd member is named w8"):
         hosts.assess(NodeRequest(("w8",), removes=True, gone=True))
     with pytest.raises(InvalidInput, match="no host is named cp4"):
-        NodeRequest(("cp4",), removes=True).remaining_cluster(CLUSTER)
+        hosts.assess(NodeRequest(("cp4",), removes=True))
 
 
 def test_a_host_with_another_address_goes_first(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -242,7 +235,7 @@ def test_a_host_with_another_address_goes_first(monkeypatch: pytest.MonkeyPatch)
 
 def test_the_last_control_plane_stays() -> None:
     with pytest.raises(InvalidInput, match="no control-plane host or no etcd host is left"):
-        connect_and_assess(CLUSTER, NodeRequest(("cp1", "cp2", "cp3"), removes=True))
+        NodeRequest(("cp1", "cp2", "cp3"), removes=True).remaining_cluster(CLUSTER)
 
 
 def test_the_command_to_resume_is_the_same() -> None:

@@ -2,10 +2,13 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from types import SimpleNamespace
 
 import pytest
 
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import CheckFailed, PreflightFailed
+from kbootstrap.events import ignore
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.pki.encryption import ensure_key
 from kbootstrap.pki.rotation import add_readers
@@ -13,7 +16,9 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.nodes import decommissioning
-from kbootstrap.workflows.nodes.decommissioning import decommission
+from kbootstrap.workflows.nodes.decommissioning import decommission, require_keys_elsewhere
+from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.run import Run
 from tests.unit.workflows.guards.stage import Stage
 from tests.unit.workflows.rollouts import ctx
 
@@ -35,8 +40,10 @@ class World:
             decommissioning, "remove_members", lambda _cluster, _hosts, leaving, _emit: self.done.append("etcd")
         )
         monkeypatch.setattr(decommissioning, "read_facts", self.read)
-        monkeypatch.setattr(decommissioning, "plan_reset", lambda _cluster, own, *_rest: own)
-        monkeypatch.setattr(decommissioning, "run_reset", lambda own: self.done.append(f"reset {' '.join(own)}"))
+        monkeypatch.setattr(decommissioning, "plan_reset", lambda _cluster, own, *_rest: f"reset {' '.join(own)}")
+        monkeypatch.setattr(
+            decommissioning, "script_stage", lambda _run, plan: SimpleNamespace(plan=plan, apply=self.done.append)
+        )
 
     def read(self, host: Connection, facts: Sequence[object]) -> dict[object, object]:
         file = PathStat("file", content=self.keys.get(host.name, KEYS).content)
@@ -44,7 +51,8 @@ class World:
 
     def depart(self, host: str, *, graceful: bool = True) -> None:
         ctx = self.stage.ctx(host)
-        decommission(ctx, ctx.connections, graceful=graceful)
+        run = Run(CLUSTER, ctx.connections, Request(Kind.NODE_REMOVE), new_owner("node remove"), ignore)
+        decommission(run, ctx, graceful=graceful)
 
     def guard(self, name: str) -> Callable[[GuardContext], AbstractContextManager[None]]:
         @contextmanager
@@ -88,7 +96,6 @@ def test_a_host_with_the_last_copy_of_an_encryption_key_stays(monkeypatch: pytes
     world = World(monkeypatch)
     world.keys["cp3"] = add_readers(ensure_key(), KEYS)
     with pytest.raises(PreflightFailed, match="no other control-plane host has all its encryption keys"):
-        world.depart("cp3")
-    assert world.done == []
+        require_keys_elsewhere(CLUSTER, CLUSTER.host("cp3"), world.stage.hosts)
     world.keys["cp1"] = world.keys["cp3"]
-    world.depart("cp3")
+    require_keys_elsewhere(CLUSTER, CLUSTER.host("cp3"), world.stage.hosts)

@@ -1,26 +1,22 @@
 """What `node drain` refuses and does for each role, and the order of `node resume`."""
 
-from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import Collection
 
 import pytest
 
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
-from kbootstrap.facts.installed.maintenance import Maintenance, MaintenanceRecord
 from kbootstrap.model.policy.membership import Member, MemberState
-from kbootstrap.workflows.converge import dry_run
-from kbootstrap.workflows.converge.away import Targets
-from kbootstrap.workflows.converge.dry_run import Preview
-from kbootstrap.workflows.guards.blockers import NO_LOSSES
 from kbootstrap.workflows.nodes import drain
 from kbootstrap.workflows.nodes.resume import resume_playbook
+from kbootstrap.workflows.operation.run import Run
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.workflows.guards.stage import Stage
 
 
 def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:
-    """Return the steps of a drain in a healthy cluster, in which `lost` was drained just before the lock was free."""
+    """Return the steps of a drain in a healthy cluster, in which `lost` is in maintenance."""
     cluster = TOPOLOGIES[topology]
     stage = Stage(cluster)
     stage.expect(".*(readyz|is-active).*")
@@ -29,22 +25,14 @@ def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:
     def members(_cluster: object, seen: Collection[str]) -> list[Member]:
         return [Member(host.name, states[host.name not in seen]) for host in cluster.etcd_members]
 
-    @contextmanager
-    def connect(*_arguments: object, **_named: object) -> Iterator[Targets]:
-        yield Targets(cluster, (), dict(stage.hosts), {})
-
+    operation, hosts = drain.Drain(name), {other: host for other, host in stage.hosts.items() if other != lost}
+    operation.needs(cluster)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(drain, "connect_in_service", connect)
         patch.setattr(drain, "members", members)
         patch.setattr(drain, "read_members", lambda _cluster, connections: connections)
-        patch.setattr(drain, "read_record", lambda *_: MaintenanceRecord(1, (Maintenance(lost, "me", "today"),)))
-        patch.setattr(dry_run, "require_unlocked", lambda _: None)
-        for unused in ("require_drains", "list_evictions"):
-            patch.setattr(drain, unused, lambda *_: {})
-        found = drain.drain(cluster, name, NO_LOSSES, ignore, dry_run=True)
-    assert isinstance(found, Preview)
-    assert found.plan is not None
-    return [change.title for change in found.plan.tasks[0].changes]
+        patch.setattr(drain, "read_facts", lambda _host, facts: dict.fromkeys(facts, True))
+        proposal = operation.propose(Run(cluster, hosts, operation.request, new_owner("node drain"), ignore))
+    return [change.title for change in proposal.plan.tasks[0].changes]
 
 
 @pytest.mark.parametrize(
