@@ -211,7 +211,9 @@ def _require_valid_without(inventory: Path, names: tuple[str, ...]) -> None:
     except InvalidInput:
         return  # the user has to edit it
     try:
-        load_document(parse_document(text, inventory), environ=os.environ, known=None, local=False, emit=ignore)
+        load_document(
+            parse_document(text, inventory), environ=os.environ, known=None, local=False, files=False, emit=ignore
+        )
     except InvalidInput as error:
         raise InvalidInput(
             f"without {', '.join(names)} the inventory would not be valid; nothing was changed",

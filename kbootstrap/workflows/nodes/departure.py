@@ -31,6 +31,7 @@ from kbootstrap.workflows.nodes.volumes import recreate_claims
 from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.planning.local_files import require_kubelet_files
 from kbootstrap.workflows.planning.planner import PlanContext
 from kbootstrap.workflows.reset.reset import plan_reset
 from kbootstrap.workflows.reset.steps import ResetOptions
@@ -67,7 +68,8 @@ class Departure:
         wiped = self._hosts_to_wipe(run, moves_etcd=moves_etcd)
         # The final plan can be made only later. This one makes its checks and fetches its artifacts beforehand.
         trial = self._plan(run, cluster) if moves_etcd else self._plan(run, after, ahead=True)
-        if wiped and not order.removes:  # the reset may delete the only copy of an artifact
+        if wiped and not order.removes:  # the reset may delete the only copy of a file or an artifact
+            require_kubelet_files(after, wiped)
             check_ahead(after, run.connections, self._goal(run, after), partial(self._emit_once, run), wiped)
         self._remember(run, wiped)
         drained = (name for name in assessment.alive if cluster.host(name).is_node and not order.gone)

@@ -82,7 +82,8 @@ def _conditions(status):
 def _report_node(api, host, kubelet):
     """A kubelet registers its node only once after it has started."""
     name, runtime = kubelet.flags.get("hostname-override", host.name), host.running("containerd")
-    if api.find("nodes", "", name) or not kubelet.is_registered:
+    is_refused = api.find("validatingadmissionpolicybindings", "", f"kbootstrap-removed-{name}")
+    if api.find("nodes", "", name) or not (kubelet.is_registered or is_refused):
         host.processes[kubelet.pid] = kubelet._replace(is_registered=True)
         info = {"kubeletVersion": f"v{kubelet.version}", "bootID": host.disk.text(BOOT_ID).strip()}
         info |= {"containerRuntimeVersion": f"containerd://{runtime and runtime.version}", "operatingSystem": "linux"}
