@@ -47,13 +47,11 @@ def state_dir(cluster: str) -> Path:
     return Path(base) / "kbootstrap" / cluster
 
 
-def append_to_journals(
-    connections: Mapping[str, Connection], entry: JournalEntry, also: str = ":", journal: str = HOST_JOURNAL
-) -> None:
-    """Append an entry to every host's journal, and run the command `also` there. A failure does not stop the run."""
+def append_to_journals(connections: Mapping[str, Connection], entry: JournalEntry, journal: str = HOST_JOURNAL) -> None:
+    """Append an entry to every host's journal. A failure does not stop the run."""
     line = json.dumps(to_value(entry))
     directory = journal.rpartition("/")[0]
-    command = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(line)} >>{journal}; {also}"
+    command = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(line)} >>{journal}"
 
     def append_entry(connection: Connection) -> None:
         with suppress(KbootstrapError):
@@ -61,15 +59,6 @@ def append_to_journals(
 
     with ThreadPoolExecutor(max(1, len(connections))) as pool:  # one thread per host, so a slow host delays no other
         list(pool.map(append_entry, connections.values()))
-
-
-def record_recovery(connection: Connection, entry: JournalEntry) -> None:
-    """Append `entry` to the host's journal only if the last run there did not succeed, to record the recovery."""
-    last = f"tail -n 1 {HOST_JOURNAL} 2>/dev/null"
-    unsuccessful = """grep -Eq '"outcome": "(started|failed|interrupted)"'"""
-    line = shlex.quote(json.dumps(to_value(entry)))
-    with suppress(KbootstrapError):
-        connection.run(f"! {last} | {unsuccessful} || printf '%s\\n' {line} >>{HOST_JOURNAL}", timeout=10)
 
 
 @contextmanager

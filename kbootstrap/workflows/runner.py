@@ -5,7 +5,7 @@
 A dry run is the first part, without the lock.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from typing import Any
@@ -28,15 +28,16 @@ from kbootstrap.errors import (
     Unreachable,
     advised_commands,
 )
-from kbootstrap.events import Event, Note, Sink
+from kbootstrap.events import Event, Note, PhaseFinished, Sink
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.installed.maintenance import MAINTENANCE, newest_record
+from kbootstrap.facts.installed.maintenance import MAINTENANCE
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.facts.installed.runs import OWNER_FILE, LockOwnerFile
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.converge.apply import require_initial_checks
-from kbootstrap.workflows.converge.away import maintenance_error, require_quorum_without_away
+from kbootstrap.workflows.converge.away import require_quorum_without_away
 from kbootstrap.workflows.converge.losses import Confirm, confirm_losses, decline
+from kbootstrap.workflows.converge.targets import select_targets, skip_drained
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import (
     Drains,
@@ -45,11 +46,10 @@ from kbootstrap.workflows.guards.drain_checks import (
     require_drains,
     warn_of_drain_blockers,
 )
-from kbootstrap.workflows.hosts.access import connect_unidentified, require_all
+from kbootstrap.workflows.hosts.access import connect_unidentified
 from kbootstrap.workflows.hosts.gather import FactsOfHost, gather_facts_over
 from kbootstrap.workflows.hosts.local_state import claim_local_state
-from kbootstrap.workflows.hosts.maintenance import readable_record
-from kbootstrap.workflows.operation.admission import admit, way_on
+from kbootstrap.workflows.operation.admission import admit
 from kbootstrap.workflows.operation.identity import identify_hosts
 from kbootstrap.workflows.operation.inventory_history import history_facts, require_current_inventory
 from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
@@ -61,6 +61,7 @@ from kbootstrap.workflows.operation.unfinished import operation_facts, unfinishe
 from kbootstrap.workflows.status.ready import require_working
 
 LOCK_PAUSE_SECONDS = 15
+_UNCHANGED = "; nothing was changed"
 _LOCK = LockOwnerFile(OWNER_FILE)
 
 
@@ -99,14 +100,13 @@ def run_operation(cluster: Cluster, operation: Operation, operator: Operator) ->
         with run.locks, run.resources:
             _read(run, lambda _host: (RECORDED_VERSION, _LOCK, MAINTENANCE, *MEMBERSHIP_FACTS))
             identify_hosts(run, {*wanted} - {*needs.optional})
-            _skip_drained(run, needs)
+            skip_drained(run, needs)
             _lock(run, needs, recorder)
             _read(run, _cluster_facts)
-            _skip_drained(run, needs)  # again: a drain may have ended while this run waited for the lock
+            skip_drained(run, needs)  # again: a drain may have ended while this run waited for the lock
             _admit(run, operator)
             require_current_inventory(run)
-            _skip_leaving(run, needs, wanted)
-            _select_targets(run, needs, wanted)
+            select_targets(run, needs, wanted)
             proposal = operation.propose(run)
             drains = _check(run, proposal)
             operator.review(run, proposal)
@@ -130,15 +130,6 @@ def _read(run: Run, facts_of: FactsOfHost) -> None:
     run.records = {name: run.records.get(name, Facts()).merged(facts) for name, facts in found.seen.items()}
 
 
-def _skip_drained(run: Run, needs: Needs) -> None:
-    names = {host.name for host in run.cluster.hosts}
-    seen = {name: facts for name, facts in run.records.items() if not run.cluster.host(name).is_only_worker}
-    record = newest_record(seen.values()) if names <= {*needs.including} else readable_record(seen)
-    run.maintenance = {**run.maintenance, **{entry.host: entry for entry in record.hosts if entry.host in names}}
-    run.cluster = replace(run.cluster, away=frozenset(run.maintenance.keys() - {*needs.including}))
-    run.connections = {name: one for name, one in run.connections.items() if name not in run.cluster.away}
-
-
 def _lock(run: Run, needs: Needs, recorder: Recorder) -> None:
     """Lock the hosts and start the local event log. A dry run only fails where the real one would."""
     if not needs.lock:
@@ -159,6 +150,8 @@ def _lock(run: Run, needs: Needs, recorder: Recorder) -> None:
     log = run.resources.enter_context(log_events(state_dir(run.cluster.name), run.owner.run, run.emit))
 
     def emit(event: Event) -> None:
+        if isinstance(event, PhaseFinished) and event.error:
+            event = replace(event, error=event.error.replace(_UNCHANGED, ""))
         recorder.watch(event)
         log(event)
 
@@ -175,49 +168,6 @@ def _admit(run: Run, operator: Operator) -> None:
         run.emit(Note(f"would block the run: {refusal}; {refusal.hint}", level="warning"))
     run.resumed = next((one for one in run.taken_over if operator.resumed and one.run == operator.resumed), None)
     run.memory = {key: value for one in run.taken_over for key, value in one.memory.items()}
-
-
-def _skip_leaving(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
-    """Count the hosts of an unfinished `node remove` as away, so that no other command installs them again."""
-    removals = [one for one in run.unfinished if one.kind == Kind.NODE_REMOVE and one not in run.taken_over]
-    names = {host.name for host in run.cluster.hosts} - {*needs.including}
-    leaving = {name: one for one in removals for name in one.hosts if name in names}
-    run.cluster = replace(run.cluster, away=run.cluster.away | {*leaving})
-    run.connections = {name: one for name, one in run.connections.items() if name not in leaving}
-    for name in sorted(leaving.keys() & wanted):
-        reason, hint = leaving[name].description, way_on(run.unfinished)
-        if run.cluster.away >= {*wanted}:
-            raise PreflightFailed(f"{reason}; nothing was changed", hint=hint, code="operation-unfinished")
-        run.emit(Note(f"is skipped, because {reason}; {hint}", name, "warning"))
-
-
-def _select_targets(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
-    """Raise unless all required hosts are connected, and take the others out of the run's limit."""
-    cluster, targets = run.cluster, {*wanted}
-    if targets <= cluster.away:
-        raise maintenance_error([run.maintenance[name] for name in wanted])
-    missing = {name: error for name, error in run.unreachable.items() if name in targets - cluster.away}
-    required = {name: error for name, error in missing.items() if name not in needs.optional or not run.connections}
-    with _advising_on_loss(run, needs, required):
-        require_all(required, "fix access to them; `plan`, `up` and `upgrade` can skip a host with --limit '!HOST'")
-    for name in sorted(targets & cluster.away & {*run.maintenance}):
-        run.emit(Note(f"is in maintenance and is skipped; {run.maintenance[name].advice}", name, "warning"))
-    run.limit = (*needs.limit, *(f"!{name}" for name in (*sorted(cluster.away), *missing)))
-    run.peers = {name: run.connections[name] for name in needs.peers if name in run.connections}
-    run.connections = {
-        name: one for name, one in run.connections.items() if name in targets or not cluster.host(name).is_only_worker
-    }
-
-
-@contextmanager
-def _advising_on_loss(run: Run, needs: Needs, lost: Mapping[str, KbootstrapError]) -> Iterator[None]:
-    try:
-        yield
-    except KbootstrapError as error:
-        is_installed = any(facts[RECORDED_VERSION] for facts in run.records.values())
-        if needs.if_lost and is_installed and not run.cluster.settings.managed_by:
-            error.hint = f"{error.hint or 'fix access'}; if lost permanently: " + needs.if_lost(run.cluster, [*lost])
-        raise
 
 
 def _check(run: Run, proposal: Proposal) -> Drains:
@@ -263,9 +213,11 @@ def _without_refusals(run: Run, proposal: Proposal) -> Iterator[None]:
         yield
     except KbootstrapError as error:
         if proposal.plan.changes and run.request.kind.is_recorded:
-            error.message = error.message.replace("; nothing was changed", "")
+            error.message = error.message.replace(_UNCHANGED, "")
             if error.exit_code in (InvalidInput.exit_code, PreflightFailed.exit_code, Locked.exit_code):
                 error.exit_code = CheckFailed.exit_code
+            if error.code == PreflightFailed.code:
+                error.code = CheckFailed.code
             if not advised_commands(error.hint):
                 error.hint = f"{error.hint or 'fix the cause'}; " + Advice("{} continues the operation", "resume")
         raise

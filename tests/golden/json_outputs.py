@@ -25,7 +25,7 @@ from kbootstrap.workflows import history as run_history
 from kbootstrap.workflows.access import operations as access_operations
 from kbootstrap.workflows.backups import operations, overview
 from kbootstrap.workflows.certificates import check
-from kbootstrap.workflows.converge import converge
+from kbootstrap.workflows.converge import saved_plan
 from kbootstrap.workflows.preflight import report
 from kbootstrap.workflows.rehearsal.rehearse import Rehearsal
 from kbootstrap.workflows.status import status as cluster_status
@@ -99,7 +99,7 @@ def _history() -> str:
 
 def _saved_plan() -> str:
     plan = _fixture("plan", up, up.show_plan)
-    saved = json.loads(converge.to_saved_plan(CLUSTER, plan).to_json())
+    saved = json.loads(saved_plan.to_saved_plan(CLUSTER, plan).to_json())
     return "\n".join(map(json.dumps, ({**saved, "made": TIME}, up.plan_value(plan))))
 
 

@@ -3,7 +3,7 @@
 import json
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
@@ -43,7 +43,6 @@ def loss_prompt(console: Output, *, allowed: bool, interactive: bool) -> Callabl
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.converge.dry_run import Preview
     from kbootstrap.workflows.converge.losses import Confirm
     from kbootstrap.workflows.guards.blockers import AllowedLosses
     from kbootstrap.workflows.guards.drain_checks import Evictions
@@ -149,24 +148,6 @@ class Screen:
     def _show_summary(self) -> None:
         for line in self._summary:  # with --json, nobody has seen the plan yet
             typer.echo(line, err=True)
-
-    def run(
-        self,
-        title: str,
-        workflow: "Callable[[Sink], Plan | Preview]",
-        details: Callable[[], Mapping[str, object]] = dict,
-    ) -> int:
-        """Run a workflow, print its progress and result, and return the exit code.
-
-        `details` returns more keys for the JSON of a dry run.
-        """
-        started = time.monotonic()
-        with self.progress(title) as emit:
-            result = workflow(emit)
-        if not isinstance(result, Plan):
-            return self.show_preview(result.plan, result.evictions, **details())
-        show_outcome(result, self.timings, time.monotonic() - started, self.console, json_=self.json_)
-        return 0
 
     def show_preview(self, plan: Plan | None, evictions: "Evictions", **details: object) -> int:
         """Print a dry run's result and return its exit code. `plan` is None if the caller has printed the steps."""

@@ -43,11 +43,12 @@ def plan(
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
+    from kbootstrap.workflows.converge.saved_plan import to_saved_plan  # noqa: PLC0415
 
     cluster = source.apply_to(options.load(inventory))
     goal = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
     found = plan_operation(cluster, Converge(Request(Kind.UP, renamed_from=rename_from, reverts=revert), goal)).plan
-    saved = workflow.to_saved_plan(cluster, found)
+    saved = to_saved_plan(cluster, found)
     if out is not None:
         options.write(out, saved.to_json() + "\n")
     if json_:
@@ -81,11 +82,12 @@ def up(
     from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
     from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
+    from kbootstrap.workflows.converge.saved_plan import load_saved_plan  # noqa: PLC0415
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415
     from kbootstrap.workflows.status.ready import require_healthy_after  # noqa: PLC0415
 
     cluster = source.apply_to(options.load(inventory))
-    approved = workflow.load_saved_plan(saved_plan) if saved_plan else None
+    approved = load_saved_plan(saved_plan) if saved_plan else None
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     goal = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
     allowed = AllowedLosses(force, delete_emptydir_data)

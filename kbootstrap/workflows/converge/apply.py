@@ -1,103 +1,47 @@
-"""Execute a plan on connected, locked hosts and record the run."""
+"""The stages that apply a plan, with its artifacts, guards and checks."""
 
-import threading
-import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass, field, replace
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import replace
 from itertools import takewhile
-from typing import Protocol
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.checks.check import Check
 from kbootstrap.engine.delivery import serve_artifacts
-from kbootstrap.engine.journal import (
-    JournalEntry,
-    append_to_journals,
-    current_time,
-    log_events,
-    record_recovery,
-    state_dir,
-)
-from kbootstrap.engine.lock import LockOwner, hold_lock
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.runner import Checks, Guards, Runner, wait_for_check
-from kbootstrap.engine.version_record import RECORD_VERSION
-from kbootstrap.errors import KbootstrapError
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.converge.baseline import updating_baseline
 from kbootstrap.workflows.converge.inventory_copy import storing_inventory
-from kbootstrap.workflows.converge.losses import ALLOW_DATA_LOSS, Confirm, confirm_losses, decline
-from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
+from kbootstrap.workflows.converge.losses import ALLOW_DATA_LOSS, confirm_losses, decline
 from kbootstrap.workflows.guards.catalogue import GUARDS
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.guards.turns import is_turn, takes_turns, turn, with_unfinished_turns
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation import run as runs
 from kbootstrap.workflows.operation.admission import RESTORES
 from kbootstrap.workflows.operation.proposal import Stage
 from kbootstrap.workflows.operation.recorder import claim_hosts
-from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.planner import PlanContext
 
 
-@dataclass(slots=True)
-class Run:
-    """A run that changes hosts: its owner, its options, and the event that stops it between tasks."""
-
-    owner: LockOwner
-    emit: Sink
-    stop: threading.Event = field(default_factory=threading.Event)
-    skipped_guards: frozenset[str] = frozenset()
-    """Guards that the user has turned off."""
-    allowed: AllowedLosses = NO_LOSSES
-    """The data that drains may delete permanently."""
-    confirm: Confirm = decline
-    """The callback that confirms changes that lose data."""
-    is_journaled: bool = False
-    """Whether the journal already has this run's start, so that its further plans are part of that entry."""
-
-
-@contextmanager
-def locked_run(cluster: Cluster, connections: Mapping[str, Connection], owner: LockOwner, emit: Sink) -> Iterator[Run]:
-    """Lock the hosts for a run and record its events on this machine. Raises Locked."""
-    with hold_lock(connections, owner), log_events(state_dir(cluster.name), owner.run, emit) as sink:
-        yield Run(owner, sink)
-
-
-def execute_plan(cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext, run: Run) -> Plan:
-    """Apply the plan and wait for its checks. Return the plan as executed.
-
-    Changes that lose data are skipped unless confirmed. Raises PreflightFailed if other changes depend on them.
-    """
-    plan_ctx = replace(plan_ctx, plan=confirm_losses(plan_ctx.plan, run.confirm))
-    command = run.owner.command.partition(" ")[0]
-    if takes_turns(cluster, command):
-        plan_ctx = replace(plan_ctx, plan=with_unfinished_turns(plan_ctx.plan, connections))
-    new = runs.Run(cluster, connections, Request(Kind.UP), run.owner, run.emit, allowed=run.allowed, stop=run.stop)
-    new.skipped_guards = run.skipped_guards
-    with journaled_run(connections, plan_ctx.plan, run):
-        return _apply(new, cluster, connections, plan_ctx, command)
-
-
-def playbook_stage(run: runs.Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
+def playbook_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
     """Return the stage that applies a playbook's plan for `cluster`, with its guards and checks."""
     plan, command = plan_ctx.plan, run.request.kind.command
     reached = {**run.connections, **{name: peer for name, peer in run.peers.items() if plan.tasks_on(name)}}
     connections = {host.name: reached[host.name] for host in cluster.hosts if host.name in reached}
 
     def apply(confirmed: Plan) -> None:
-        _apply(run, cluster, connections, replace(plan_ctx, plan=confirmed), command)
+        _apply(run, cluster, connections, replace(plan_ctx, plan=confirmed))
         if any("rbac" in phase.components for phase in plan.playbook.phases):
             sync_records(cluster, connections, run.emit, restored=run.request.kind in RESTORES)
 
     return Stage(with_unfinished_turns(plan, connections) if takes_turns(cluster, command) else plan, apply)
 
 
-def apply_late_plan(run: runs.Run, cluster: Cluster, plan_ctx: PlanContext) -> Plan:
+def apply_late_plan(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Plan:
     """Apply a plan that was made during the run. Nobody has confirmed it, so its changes that lose data are skipped."""
     stage = playbook_stage(run, cluster, plan_ctx)
     plan = confirm_losses(stage.plan, decline)
@@ -106,7 +50,7 @@ def apply_late_plan(run: runs.Run, cluster: Cluster, plan_ctx: PlanContext) -> P
     return plan
 
 
-def script_stage(run: runs.Run, plan: Plan, checks: Checks = lambda _: (), guards: Guards = lambda _: ()) -> Stage:
+def script_stage(run: Run, plan: Plan, checks: Checks = lambda _: (), guards: Guards = lambda _: ()) -> Stage:
     """Return the stage that applies a plan whose scripts need no artifacts."""
 
     def apply(confirmed: Plan) -> None:
@@ -116,9 +60,8 @@ def script_stage(run: runs.Run, plan: Plan, checks: Checks = lambda _: (), guard
     return Stage(plan, apply)
 
 
-def _apply(
-    run: runs.Run, cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext, command: str
-) -> Plan:
+def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext) -> None:
+    command = run.request.kind.command
     has_turns = takes_turns(cluster, command)
     addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
     settings = cluster.settings.artifacts
@@ -155,7 +98,6 @@ def _apply(
         ).run()
     for loss in plan_ctx.plan.skipped_losses:
         run.emit(Note(f"skipped, requires `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
-    return plan_ctx.plan
 
 
 def require_initial_checks(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan) -> None:
@@ -182,44 +124,3 @@ def gates(plan: Plan, task: Task) -> list[str]:
     stopped = (other for other in plan.tasks_on(task.host) if not other.serving)
     skipped = {gate for other in stopped for gate in plan.phase(other.phase).gates}
     return [gate for gate in plan.phase(task.phase).gates if gate not in skipped]
-
-
-class Planned(Protocol):
-    """Any plan that counts its changes."""
-
-    @property
-    def changes(self) -> int: ...
-
-
-@contextmanager
-def journaled_run(connections: Mapping[str, Connection], plan: Planned, run: Run) -> Iterator[None]:
-    """Record the run's start and outcome in every host's journal, and the kbootstrap version on every host.
-
-    A run without changes is recorded only after an unsuccessful run, to mark the recovery.
-    """
-    if run.is_journaled:
-        yield
-        return
-    began = time.monotonic()
-    entry = JournalEntry(run.owner.run, current_time(), run.owner.who, run.owner.command, "started", plan.changes)
-    if not plan.changes:
-        yield
-        on_all(connections, lambda _name, host: record_recovery(host, replace(entry, outcome="ok")))
-        return
-    append_to_journals(connections, entry, also=RECORD_VERSION)
-    outcome, error, run.is_journaled = "interrupted", "", True
-    try:
-        yield
-        outcome = "ok"
-    except KbootstrapError as failure:
-        outcome, error = "failed", str(failure)
-        raise
-    except Exception as fault:  # record only the type: the message may contain a secret
-        outcome, error = "failed", f"kbootstrap ended with {type(fault).__name__}"
-        raise
-    finally:
-        run.is_journaled = False
-        seconds = round(time.monotonic() - began, 1)
-        append_to_journals(
-            connections, replace(entry, at=current_time(), outcome=outcome, seconds=seconds, error=error)
-        )

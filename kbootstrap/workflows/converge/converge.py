@@ -1,21 +1,14 @@
-"""Compare the hosts with the desired state from a playbook and the inventory, and apply the differences."""
+"""Compare the hosts with the desired state from a playbook and the inventory: checks, then a plan."""
 
-import json
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import asdict, dataclass, field, replace
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
-from kbootstrap.engine.journal import current_time
-from kbootstrap.engine.lock import LockOwner, new_owner
-from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.engine.version_record import RECORDED_VERSION, require_not_newer
-from kbootstrap.errors import InvalidInput, KbootstrapError, PreflightFailed
-from kbootstrap.events import Sink, ignore
+from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE
 from kbootstrap.facts.system.identity import Identity
@@ -23,23 +16,17 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import NOBODY_LEAVING
 from kbootstrap.pki.ca import Pki
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.converge.alarms import require_clearable_alarms
-from kbootstrap.workflows.converge.apply import execute_plan, locked_run
 from kbootstrap.workflows.converge.away import (
-    connect_in_service,
-    maintenance_error,
     require_in_service,
     require_quorum_without_away,
 )
 from kbootstrap.workflows.converge.etcd_join import JOIN_FACTS, joining_hosts
 from kbootstrap.workflows.converge.etcd_move import leaving_members, require_no_move, require_same_cluster
 from kbootstrap.workflows.converge.failed_lists import warn_of_failed_lists
-from kbootstrap.workflows.converge.firewall_peers import connect_firewall_peers, with_admissions
 from kbootstrap.workflows.converge.former_settings import report_former_settings
 from kbootstrap.workflows.converge.immutable import immutable_facts, require_immutable_unchanged
 from kbootstrap.workflows.converge.ingresses import ingress_facts, warn_of_ingresses
-from kbootstrap.workflows.converge.losses import Confirm, decline
 from kbootstrap.workflows.converge.mixed_versions import keep_versions
 from kbootstrap.workflows.converge.node_ports import warn_of_node_ports
 from kbootstrap.workflows.converge.pod_cidrs import require_updated_controllers
@@ -50,8 +37,6 @@ from kbootstrap.workflows.converge.versions import (
     ETCD_VERSION,
     VERSIONS,
 )
-from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
-from kbootstrap.workflows.guards.drain_checks import Drains, drained_nodes, require_drains, warn_of_drain_blockers
 from kbootstrap.workflows.operation.unfinished import operation_facts
 from kbootstrap.workflows.planning.artifacts import architecture_of
 from kbootstrap.workflows.planning.installed import InstalledArtifacts
@@ -65,42 +50,6 @@ from kbootstrap.workflows.planning.planner import (
 )
 from kbootstrap.workflows.planning.supply import fetch_for_bare_hosts
 from kbootstrap.workflows.preflight.checks import preflight_facts, require_preflight
-
-PLAN_KIND = "kbootstrap-plan/v1"
-
-
-class PlanOutdated(KbootstrapError):
-    """The hosts, or the inventory, have changed since a plan was saved."""
-
-
-@dataclass(frozen=True, slots=True)
-class SavedPlan:
-    """The file that `plan --out` writes: the changes and a fingerprint of the resulting state. Contains no secrets."""
-
-    cluster: str
-    made: str
-    fingerprint: str
-    changes: tuple[str, ...]
-
-    def to_json(self) -> str:
-        return json.dumps({"kind": PLAN_KIND, **asdict(self)}, indent=2)
-
-
-def to_saved_plan(cluster: Cluster, plan: Plan) -> SavedPlan:
-    """Convert a plan to its saved form."""
-    changes = tuple(f"{task.host}: {task.phase}: {change.title}" for task in plan.tasks for change in task.changes)
-    return SavedPlan(cluster.name, current_time(), plan.fingerprint, changes)
-
-
-def load_saved_plan(path: Path) -> SavedPlan:
-    """Read a saved plan. Raises InvalidInput if the file is not one."""
-    try:
-        value = json.loads(path.read_text(encoding="utf-8"))
-        if value["kind"] != PLAN_KIND:
-            raise ValueError(f"its kind is {value['kind']!r}")
-        return SavedPlan(value["cluster"], value["made"], value["fingerprint"], tuple(value["changes"]))
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        raise InvalidInput(f"{path} is not a saved plan: {error}", hint="create one with `plan --out`") from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,86 +70,6 @@ class PlaybookRequest:
     """Overrides the keys on the hosts."""
 
 
-def plan(cluster: Cluster, goal: PlaybookRequest, emit: Sink) -> Plan:
-    """Return the changes that the playbook would make now. Only reads from the hosts."""
-    with (
-        connect_in_service(cluster, goal.limit, emit, goal.including) as hosts,
-        connect_firewall_peers(hosts, goal.playbook, emit) as peers,
-    ):
-        found = check_and_plan(hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit), emit).plan
-        found = with_admissions(cluster, found, peers)
-        warn_of_drain_blockers(cluster, hosts.connections, Drains(drained_nodes(found)), emit)
-        return found
-
-
-BeforeHook = Callable[[Cluster, Mapping[str, Connection], LockOwner], Cluster]
-"""A hook that runs on the target hosts after locking and before any facts are read. Returns the cluster to apply."""
-
-AroundHook = Callable[[Cluster, Mapping[str, Connection], PlanContext, Sink], AbstractContextManager[None]]
-"""A context manager around the execution of the plan, while the hosts are locked."""
-
-RefusalHook = Callable[[Mapping[str, Connection], LockOwner], None]
-"""A hook that runs on the target hosts if the run is refused before its first change."""
-
-
-def converge(
-    cluster: Cluster,
-    goal: PlaybookRequest,
-    emit: Sink,
-    *,
-    command: str,
-    approved: SavedPlan | None = None,
-    before: BeforeHook = lambda cluster, _connections, _owner: cluster,
-    around: AroundHook = lambda _cluster, _connections, _plan_ctx, _emit: nullcontext(),
-    refused: RefusalHook = lambda _connections, _owner: None,
-    allowed: AllowedLosses = NO_LOSSES,
-    confirm: Confirm = decline,
-) -> Plan:
-    """Apply the playbook and the inventory to the hosts, and wait for the playbook's checks.
-
-    `command` is recorded in the journal and the lock. With `approved`, execute exactly that plan or refuse. Drains
-    delete only the data in `allowed`, and changes that lose data are made only if `confirm` agrees. Raises Locked if
-    another run is changing the cluster, and PreflightFailed before anything is changed.
-    """
-    owner = new_owner(command)
-    with (
-        connect_in_service(cluster, goal.limit, emit, goal.including) as hosts,
-        connect_firewall_peers(hosts, goal.playbook, emit) as peers,
-        locked_run(cluster, {**hosts.connections, **peers}, owner, emit) as run,
-    ):
-        cluster, connections, goal = hosts.cluster, hosts.connections, replace(goal, limit=hosts.limit)
-        wanted = {host.name for host in apply_limit(cluster, goal.limit)}
-        targets = {name: host for name, host in connections.items() if name in wanted}
-        cluster = before(cluster, targets, owner)
-        try:
-            plan_ctx = check_and_plan(cluster, connections, goal, run.emit)
-            if peers:
-                plan_ctx = replace(plan_ctx, plan=with_admissions(cluster, plan_ctx.plan, peers))
-            if approved is not None:
-                require_same_plan(approved, cluster, plan_ctx.plan)
-            require_drains(cluster, connections, Drains(drained_nodes(plan_ctx.plan), allowed), run.emit)
-        except PreflightFailed:
-            refused(targets, owner)
-            raise
-        run.allowed, run.confirm = allowed, confirm
-        with around(cluster, connections, plan_ctx, run.emit):
-            changed = {name: peer for name, peer in peers.items() if plan_ctx.plan.tasks_on(name)}
-            executed = execute_plan(cluster, {**connections, **changed}, plan_ctx, run)
-        if any("rbac" in phase.components for phase in goal.playbook.phases):
-            sync_records(cluster, connections, run.emit)
-        return executed
-
-
-@contextmanager
-def connect_targets(cluster: Cluster, limit: Sequence[str] = ()) -> Iterator[dict[str, Connection]]:
-    """Connect as `connect_in_service` does, for a run that cannot skip a host: raises PreflightFailed instead."""
-    wanted = [host.name for host in apply_limit(cluster, limit)]
-    with connect_in_service(cluster, limit, ignore) as hosts:
-        if found := [entry for name, entry in hosts.maintenance.items() if name in wanted]:
-            raise maintenance_error(found)
-        yield hosts.connections
-
-
 def gather_and_preflight(
     cluster: Cluster,
     connections: Mapping[str, Connection],
@@ -214,7 +83,7 @@ def gather_and_preflight(
     Raises PreflightFailed if a host in `wanted` fails preflight.
     """
     hosts = {name: cluster.host(name) for name in connections}
-    common: tuple[Fact[Any], ...] = (RECORDED_VERSION, VERSIONS, ETCD_VERSION, MAINTENANCE, *JOIN_FACTS)
+    common: tuple[Fact[Any], ...] = (VERSIONS, ETCD_VERSION, MAINTENANCE, *JOIN_FACTS)
     facts = {
         name: (
             *preflight_facts(cluster, host),
@@ -227,8 +96,6 @@ def gather_and_preflight(
     }
     looks = gather_initial_facts(cluster, connections, facts)
     looks = {name: replace(look, facts=assume(name, look.facts)) for name, look in looks.items()}
-    for name, look in looks.items():  # plans and dry runs take no lock, which checks this too
-        require_not_newer(name, look.facts[RECORDED_VERSION])
     require_preflight(cluster, {name: look for name, look in looks.items() if name in wanted}, emit)
     return looks
 
@@ -309,20 +176,3 @@ def check_and_plan(
     warn_of_failed_lists(plan_ctx.seen, emit)
     require_updated_controllers(cluster, seen, plan_ctx.plan)
     return replace(plan_ctx, plan=with_readmissions(cluster, connections, seen, plan_ctx.plan))
-
-
-def require_same_plan(approved: SavedPlan, cluster: Cluster, plan: Plan) -> None:
-    """Raise PlanOutdated unless `plan` does what the approved plan does."""
-    current = to_saved_plan(cluster, plan)
-    if approved.cluster != current.cluster:
-        raise InvalidInput(f"the plan is for the cluster {approved.cluster!r}, not for {current.cluster!r}")
-    if plan.has_fingerprint(approved.fingerprint):
-        return
-    removed = [f"- {line}" for line in approved.changes if line not in current.changes]
-    new = [f"+ {line}" for line in current.changes if line not in approved.changes]
-    raise PlanOutdated(
-        f"the hosts or the inventory have changed since the plan was created ({approved.made}); nothing was done",
-        # Only the end of a long output is shown, and what the user has approved matters most.
-        output="\n".join(new + removed) or "the same changes, with different content",
-        hint="create a new plan and review it",
-    )

@@ -9,9 +9,10 @@ from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import apply_late_plan, playbook_stage
-from kbootstrap.workflows.converge.converge import PlaybookRequest, SavedPlan, check_and_plan, require_same_plan
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.converge.firewall_peers import firewall_peers, warn_of_absent_peers, with_admissions
 from kbootstrap.workflows.converge.playbooks import warn_of_unapplied_settings
+from kbootstrap.workflows.converge.saved_plan import SavedPlan, require_same_plan
 from kbootstrap.workflows.operation.proposal import Proposal
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run

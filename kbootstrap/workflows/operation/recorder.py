@@ -10,7 +10,7 @@ from dataclasses import replace
 from kbootstrap.engine.journal import JournalEntry, append_to_journals, current_time
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.version_record import RECORD_VERSION
-from kbootstrap.errors import Command, CommandFailed, KbootstrapError
+from kbootstrap.errors import Advice, Command, CommandFailed, KbootstrapError
 from kbootstrap.events import ChangeMade, Event, Note, PhaseStarted
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -78,6 +78,8 @@ class Recorder:
             except BaseException as error:
                 self._entry = entry.model_copy(update={"error": _reason(error)})
                 self._store(self._holders)
+                if isinstance(error, KeyboardInterrupt):
+                    run.emit(Note(Advice("{} continues the operation, from any machine", "resume")))
                 raise
             self._entry = entry.model_copy(update={"arguments": then, "paused": True}) if then else None
             self._warn(self._store(self._holders))

@@ -1,6 +1,5 @@
 """Checks and guards of a task: gates and guards apply to serving hosts, and `--no-drain` skips some."""
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
@@ -15,12 +14,13 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.errors import CheckFailed
 from kbootstrap.events import ignore
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge import apply
-from kbootstrap.workflows.converge.apply import Run, execute_plan
+from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.guards.context import GuardContext
+from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.artifacts import ClusterArtifacts
 from kbootstrap.workflows.planning.planner import PlanContext
 from kbootstrap.workflows.upgrade.upgrade import DRAIN_GUARDS
@@ -42,10 +42,10 @@ RESTART = Change("restart", "true", "fingerprint", disrupts=True)
 class Log(list[str]):
     """The recorded events, in order."""
 
-    def check(self, name: str, *, passes: bool = True) -> object:
+    def check(self, name: str) -> object:
         def make(scope: CheckContext) -> Check:
             self.append(f"{name} {scope.host.name}")
-            return Check(name, "true" if passes else "false", deadline=1)
+            return Check(name, "true", deadline=1)
 
         return make
 
@@ -66,17 +66,16 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     return found
 
 
-def run(task: Task, *, without: frozenset[str] = frozenset()) -> LocalConnection:
+def run(task: Task, *, without: frozenset[str] = frozenset()) -> None:
     host = LocalConnection(task.host)
-    host.expect(re.compile("mkdir -p /var/log/kbootstrap .*", re.DOTALL))
-    contexts = cast(dict[str, HostContext], {task.host: None})
+    contexts = cast(dict[str, HostContext], {task.host: SimpleNamespace(cluster=CLUSTER)})
     plan_ctx = PlanContext(
         contexts,
         Plan(Playbook(name="some", phases=(PHASE,)), (task,)),
         ClusterArtifacts(cast(ReleaseSet, None), {}, {}, {}),
     )
-    execute_plan(CLUSTER, {task.host: host}, plan_ctx, Run(OWNER, ignore, skipped_guards=without))
-    return host
+    started = Run(CLUSTER, {task.host: host}, Request(Kind.UPGRADE), OWNER, ignore, skipped_guards=without)
+    playbook_stage(started, CLUSTER, plan_ctx).apply(plan_ctx.plan)
 
 
 def test_a_serving_host_gets_guards_and_gates(log: Log) -> None:
@@ -93,44 +92,3 @@ def test_a_host_that_is_not_serving_only_gets_checks(log: Log) -> None:
 def test_no_drain_keeps_the_other_guards_and_the_gates(log: Log) -> None:
     run(Task("nodes", "w1", (RESTART,), serving=True), without=DRAIN_GUARDS)
     assert log == [f"no-new-failures w1 of {OWNER.run}", "etcd-healthy w1", "node-ready w1"]
-
-
-def test_the_host_journal_records_the_run(log: Log) -> None:
-    started, ended = run(Task("nodes", "w1", (RESTART,), serving=True)).commands
-    for line in (started, ended):
-        assert "upgrade 1.36.4 -> 1.37.1" in line
-        assert OWNER.run in line
-    assert '"outcome": "started"' in started
-    assert '"outcome": "ok"' in ended
-
-
-def test_a_failed_gate_is_recorded_in_the_journal(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(apply, "CHECKS", {name: log.check(name, passes=name != "node-ready") for name in CHECKS})
-    journal = []
-    with pytest.raises(CheckFailed, match="node-ready did not pass"), monkeypatch.context() as patch:
-        patch.setattr(apply, "append_to_journals", lambda _connections, entry, **_options: journal.append(entry))
-        run(Task("nodes", "w1", (RESTART,), serving=True))
-    assert [entry.outcome for entry in journal] == ["started", "failed"]
-    assert "node-ready" in journal[-1].error
-
-
-def test_a_run_without_changes_records_the_recovery(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
-    noted = []
-    monkeypatch.setattr(apply, "record_recovery", lambda host, entry: noted.append((host.name, entry.outcome)))
-    assert run(Task("nodes", "w1", ())).commands == []
-    assert noted == [("w1", "ok")]
-
-
-@pytest.mark.parametrize(
-    ("end", "noted"),
-    [(KeyboardInterrupt, ("interrupted", "")), (KeyError, ("failed", "kbootstrap ended with KeyError"))],
-)
-def test_the_journal_distinguishes_a_crash_from_ctrl_c(monkeypatch, end, noted) -> None:
-    entries = []
-    monkeypatch.setattr(apply, "append_to_journals", lambda _, entry, **_options: entries.append(entry))
-    with (
-        pytest.raises(end),
-        apply.journaled_run({}, SimpleNamespace(changes=1), Run(LockOwner("", "", "up", ""), ignore)),
-    ):
-        raise end("a secret")
-    assert (entries[-1].outcome, entries[-1].error) == noted

@@ -1,71 +1,28 @@
 """Runs skip the hosts in maintenance, according to a record that the hosts keep."""
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
 
 from kbootstrap.checks.catalogue import CheckContext, etcd_in_sync
 from kbootstrap.engine.plan import Plan, Task
-from kbootstrap.errors import PreflightFailed, Unreachable
-from kbootstrap.events import Event, Note, ignore
+from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, MaintenanceRecord
-from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge import away
-from kbootstrap.workflows.converge.away import connect_in_service, require_in_service, require_quorum_without_away
-from kbootstrap.workflows.converge.converge import connect_targets
+from kbootstrap.workflows.converge.away import require_in_service, require_quorum_without_away
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.hosts import maintenance
 from kbootstrap.workflows.hosts.gather import GatheredFacts
-from tests.fakes import FakeConnection
 from tests.unit.workflows.rollouts import ctx
 
 CLUSTER = ctx(3, 2)
 RECORD = MaintenanceRecord(3, tuple(Maintenance(name, "me", "today") for name in ("cp1", "w2", "removed")))
 
 
-@pytest.fixture
-def hosts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """cp1 and w2 are in maintenance, and w2 is powered off."""
-
-    @contextmanager
-    def connect(_cluster: Cluster, wanted: Sequence[Host]) -> Iterator[tuple[object, object]]:
-        yield {host.name: FakeConnection(host.name) for host in wanted if host.name != "w2"}, {"w2": Unreachable("off")}
-
-    monkeypatch.setattr(away, "connect_reachable", connect)
-    monkeypatch.setattr(away, "read_record", lambda _cluster, _connections: RECORD)
-
-
-@pytest.mark.usefixtures("hosts")
-def test_hosts_in_maintenance_are_skipped_with_a_warning() -> None:
-    events: list[Event] = []
-    with connect_in_service(CLUSTER, (), events.append) as targets:
-        assert (targets.limit, [*targets.connections]) == (("!cp1", "!w2"), ["cp2", "cp3", "w1"])
-        assert targets.cluster.first_control_plane.name == "cp2"
-    assert [(note.host, note.level) for note in events if isinstance(note, Note)] == [
-        ("cp1", "warning"),
-        ("w2", "warning"),
-    ]
-
-
-@pytest.mark.usefixtures("hosts")
 def test_a_run_that_cannot_skip_them_is_refused() -> None:
-    with pytest.raises(PreflightFailed) as caught, connect_in_service(CLUSTER, ("cp1",), ignore):
-        pass
-    assert [problem.hint for problem in caught.value.problems] == ["`kbootstrap node resume cp1` returns it to service"]
-    with pytest.raises(PreflightFailed, match="in maintenance"), connect_targets(CLUSTER):
-        pass
     with pytest.raises(PreflightFailed, match="in maintenance"):
         require_in_service({"cp2": Facts({MAINTENANCE: RECORD})}, {"w1", "w2"})
-
-
-@pytest.mark.usefixtures("hosts")
-def test_an_included_host_must_be_reachable() -> None:
-    with pytest.raises(Unreachable), connect_in_service(CLUSTER, ("w2",), ignore, including=("w2",)):
-        pass
 
 
 def test_only_hosts_without_an_etcd_member_reboot_while_one_of_three_is_away() -> None:

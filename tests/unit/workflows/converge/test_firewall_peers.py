@@ -8,8 +8,9 @@ from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.events import Event, Note
 from kbootstrap.model.reference.openings import host_openings
 from kbootstrap.workflows.converge import firewall_peers
-from kbootstrap.workflows.converge.away import Targets
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.run import Run
 from tests.fakes import FakeConnection
 from tests.unit.model.test_openings import managed
 from tests.unit.steps.test_firewall import facts
@@ -37,7 +38,8 @@ def test_only_the_selected_host_is_admitted_where_kbootstrap_has_rules(monkeypat
 
 def test_excluded_hosts_are_left_alone_and_unreachable_ones_are_reported() -> None:
     events: list[Event] = []
-    hosts = Targets(CLUSTER, ("w1", "!cp2"), {name: FakeConnection(name) for name in ("cp1", "cp2", "w1")}, {})
-    with firewall_peers.connect_firewall_peers(hosts, UP, events.append) as peers:
-        assert list(peers) == ["cp1"]
+    limit = ("w1", "!cp2")
+    assert firewall_peers.firewall_peers(CLUSTER, UP, limit) == ["cp1", "cp3"]
+    run = Run(CLUSTER, {}, Request(Kind.UP), None, events.append, limit=limit, peers={"cp1": FakeConnection()})
+    firewall_peers.warn_of_absent_peers(run, UP)
     assert [event.host for event in events if isinstance(event, Note)] == ["cp3"]

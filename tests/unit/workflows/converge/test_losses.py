@@ -2,9 +2,8 @@
 
 import io
 import json
-import re
-from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import cast
 
 import pytest
@@ -13,14 +12,16 @@ from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.cli.commands.screen import loss_prompt, plan_value, show_outcome, show_plan
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.timing import Timings
-from kbootstrap.components.context import HostContext
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan, Task, without_losses
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Event, Note
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge.apply import Run, execute_plan
+from kbootstrap.workflows.converge.apply import playbook_stage
+from kbootstrap.workflows.converge.losses import confirm_losses
+from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.artifacts import ClusterArtifacts
 from kbootstrap.workflows.planning.planner import PlanContext
 from tests.golden.contexts import TOPOLOGIES
@@ -40,13 +41,13 @@ def plan_in(directory: Path, *, required: bool = False) -> Plan:
 def executed(plan: Plan, *, confirmed: bool = False) -> tuple[Plan, list[str]]:
     """Return the executed plan and the notes of the run."""
     host = LocalConnection("cp1")
-    host.expect(re.compile("mkdir -p /var/log/kbootstrap .*", re.DOTALL))
     plan_ctx = PlanContext(
-        cast(dict[str, HostContext], {"cp1": None}), plan, ClusterArtifacts(cast(ReleaseSet, None), {}, {}, {})
+        {"cp1": SimpleNamespace(cluster=TOPOLOGIES["vip"])}, plan, ClusterArtifacts(cast(ReleaseSet, None), {}, {}, {})
     )
     events: list[Event] = []
-    run = Run(new_owner("up"), events.append)
-    done = execute_plan(TOPOLOGIES["vip"], {"cp1": host}, plan_ctx, replace(run, confirm=bool) if confirmed else run)
+    run = Run(TOPOLOGIES["vip"], {"cp1": host}, Request(Kind.UP), new_owner("up"), events.append)
+    done = confirm_losses(plan, lambda _losses: confirmed)
+    playbook_stage(run, run.cluster, plan_ctx).apply(done)
     return done, [event.text for event in events if isinstance(event, Note)]
 
 

@@ -1,0 +1,129 @@
+"""What the runner does for any operation, and `resume`."""
+
+import json
+from dataclasses import replace
+from functools import cache
+
+import pytest
+
+from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.errors import PreflightFailed
+from kbootstrap.facts.installed.runs import HOST_JOURNAL
+from kbootstrap.steps.step import Change
+from kbootstrap.workflows.converge.apply import script_stage
+from kbootstrap.workflows.converge.operation import Converge
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.record import RECORD
+from tests.simulated.clusters import running
+
+HOSTS = ("cp1", "w1", "w2")
+REBOOT = "reboot --limit w1 --limit w2 --delete-emptydir-data"
+
+
+@pytest.fixture
+def small():
+    return running(HOSTS)
+
+
+@cache
+def _interrupted():
+    sim = running(HOSTS)
+    assert "`kbootstrap resume` continues" in sim.run(f"{REBOOT} --verbose", ctrl_c="workers@w1").text
+    return sim
+
+
+@pytest.fixture
+def interrupted():
+    return _interrupted().copy()
+
+
+def record(sim):
+    return json.loads(sim["cp1"].sh(f"cat {RECORD.path}"))
+
+
+def last_run(sim):
+    entry = json.loads(sim["w1"].sh(f"tail -n 1 {HOST_JOURNAL}"))
+    return entry["outcome"], entry["error"]
+
+
+def test_resume_repeats_the_whole_command_once(interrupted):
+    assert f"`{REBOOT}`" in interrupted.run("status").text
+    assert interrupted.run("resume --dry-run").code == 2
+    assert interrupted.run("resume --abandon --dry-run").code == 2
+    assert interrupted.run("resume --rollback").code == 5
+    assert interrupted.changes_since(_interrupted()) == []
+    interrupted.ok("resume")
+    assert "No operation is unfinished" in interrupted.ok("resume").text
+    assert [interrupted[host].boots for host in HOSTS] == [1, 2, 2]
+
+
+def test_an_abandoned_operation_blocks_nothing(interrupted):
+    assert interrupted.run("rotate ca --dry-run --json").json["error"]["code"] == "operation-unfinished"
+    interrupted.ok("resume --abandon")
+    assert interrupted.run("rotate ca --dry-run").code == 2
+
+
+def test_without_the_hosts_of_the_record_resume_does_not_say_that_all_is_finished(interrupted):
+    interrupted.lose("cp1")
+    assert interrupted.run("resume").code == 4
+
+
+@pytest.mark.parametrize("arguments", [["reset"], ["reboot", "-y"], ["reboot", "--inventory=other.yml"]])
+def test_a_record_that_was_edited_by_hand_is_not_run(interrupted, arguments):
+    edited = record(interrupted)
+    edited["operations"][0]["arguments"] = arguments
+    interrupted["cp1"].sh(f"printf '%s' '{json.dumps(edited)}' >{RECORD.path}")
+    assert interrupted.run("resume --yes --json").json["error"]["code"] == "record-invalid"
+
+
+def test_a_damaged_record_admits_repairs_until_it_is_abandoned(small):
+    small["cp1"].sh(f": >{RECORD.path}")
+    small.ok("up")
+    small.ok(" ".join(small.run("reboot --json").json["error"]["commands"][0]))
+    assert record(small)["operations"] == []
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "journal"),
+    [
+        (PreflightFailed("too late; nothing was changed"), 7, ("failed", "too late")),
+        (KeyError("a secret"), 70, ("failed", "kbootstrap ended with KeyError")),
+        (KeyboardInterrupt(), 130, ("interrupted", "")),
+    ],
+)
+def test_a_failure_is_recorded_until_a_run_ends_it(small, monkeypatch, error, code, journal):
+    def fail():
+        raise error
+
+    monkeypatch.setattr(Converge, "propose", lambda _, run: Proposal([action(run, "work", "fail", fail)]))
+    outcome = small.run("up")
+    assert (outcome.code, last_run(small)) == (code, journal)
+    assert "nothing was changed" not in outcome.text
+    assert [one["error"] for one in record(small)["operations"]] == [journal[1]]
+    monkeypatch.setattr(Converge, "propose", lambda *_: Proposal(()))
+    small.ok("resume")
+    assert (record(small)["operations"], last_run(small)) == ([], ("ok", ""))
+
+
+def test_data_is_lost_only_if_that_is_confirmed(small, monkeypatch):
+    change = Change("delete it", "touch /lost", "claim", losses=("the claim",), required=True)
+
+    def propose(operation, run):
+        return Proposal([script_stage(run, Plan(operation.goal.playbook, (Task("nodes", "w1", (change,)),)))])
+
+    monkeypatch.setattr(Converge, "propose", propose)
+    assert [small.run(f"up --yes {flag}").code for flag in ("--dry-run", "")] == [5, 5]
+    change = replace(change, required=False)
+    assert [small.run(f"up --json {flag}").json["withheld"] for flag in ("--dry-run", "")] == [["the claim"]] * 2
+    assert not small["w1"].disk.find("/lost")
+    small.ok("up --allow-data-loss")
+    assert small["w1"].disk.find("/lost")
+
+
+def test_a_drained_host_is_skipped_unless_the_run_is_about_it(small):
+    small.ok("node drain w2")
+    small.lose("w2")
+    assert "is in maintenance and is skipped" in small.ok("plan").text
+    [problem] = small.run("up --limit w2 --json").json["error"]["problems"]
+    assert problem["commands"] == [["node", "resume", "w2"]]
+    assert small.run("node resume w2").code == 4
