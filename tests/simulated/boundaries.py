@@ -23,8 +23,8 @@ from kbootstrap.errors import Unreachable
 from kbootstrap.events import PhaseFinished
 from kbootstrap.facts import fact
 from kbootstrap.probes import process
+from kbootstrap.transport import ssh
 from kbootstrap.workflows.hosts import access
-from kbootstrap.workflows.inventory import login
 from kbootstrap.workflows.rehearsal import apiserver, on_host, placement
 from tests.simulated.connection import FactBatch, SimulatedConnection
 from tests.simulated.world import network
@@ -88,17 +88,11 @@ def simulated_boundaries(world, scheduler, after_phase):
     def connect_all(hosts, **_):
         running = {host.address: host for host in world.hosts.values() if host.is_on}
         return {
-            host.name: SimulatedConnection(host.name, running[str(host.address)])
-            if str(host.address) in running
+            host.name: SimulatedConnection(host.name, running[address])
+            if (address := host.ssh_address or str(host.address)) in running
             else Unreachable(f"cannot connect to {host.address}: no route to host", host=host.name)
             for host in hosts
         }
-
-    def log_in(host, **_):
-        outcome = connect_all([SimpleNamespace(name=host.name, address=host.ssh_address)])[host.name]
-        if isinstance(outcome, Unreachable):
-            raise outcome
-        return outcome
 
     def local_scratch(directory):
         here = world.hosts.get(CONTROL_MACHINE) or world.add_host(CONTROL_MACHINE, "198.18.0.1")
@@ -116,7 +110,7 @@ def simulated_boundaries(world, scheduler, after_phase):
         patches.setenv("XDG_CACHE_HOME", str(workspace() / "cache"))
         for replacement in (
             (access, "connect_all", connect_all),
-            (login, "connect", log_in),
+            (ssh, "connect_all", connect_all),
             (fact, "batch_script", FactBatch),
             *((socket.socket, name, _refuse) for name in ("connect", "connect_ex", "sendto", "bind")),
             (socket, "getaddrinfo", _refuse),

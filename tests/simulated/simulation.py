@@ -163,7 +163,7 @@ class Simulation:
         for session in world.sessions[::-1]:
             world.end_session(session)
         world.hosts.pop(CONTROL_MACHINE, None)
-        world.settle()
+        world.settle(force=True)
         return Simulation(world, files)
 
     def _invoke(self, outcome, typed, boundaries):

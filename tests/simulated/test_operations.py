@@ -3,6 +3,7 @@
 import pytest
 
 from tests.simulated.clusters import HOSTS, KEY_FILE, NEW, OLD, address, inventory, secrets
+from tests.simulated.kubeadm import kubeadm
 from tests.simulated.world.apiserver import is_ready
 
 CONTROL_PLANES = ["cp1", "cp2", "cp3"]
@@ -134,3 +135,23 @@ def test_restore_of_objects(sim):
     sim.ok(f"{RESTORE} --namespace shop")
     assert is_ready(sim.api.get("deployments", "shop", "web"))
     assert_settled(sim)
+
+
+def test_adopt():
+    sim = kubeadm()
+    ca = sim["cp1"].sh("cat /etc/kubernetes/pki/ca.crt")
+    sim.ok("adopt -y")
+    assert "managed_by" not in sim.inventory
+    assert sim["cp1"].running("etcd").unit == "etcd.service"
+    assert sim["cp1"].running("kube-apiserver").flags["event-ttl"] == "2h"
+    assert sim["cp1"].sh("cat /etc/kubernetes/pki/ca.crt") == ca
+    assert_settled(sim, ("cp1", "w1"))
+
+
+def test_adopt_and_undo():
+    sim = kubeadm()
+    sim.ok("adopt -y --limit cp1")
+    sim.ok("adopt -y --undo")
+    assert sim["cp1"].running("etcd").unit == "etcd.yaml"
+    assert secrets(sim) == {"saved", "recent"}
+    sim.ok("status")

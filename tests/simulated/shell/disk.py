@@ -40,7 +40,8 @@ class Disk(dict):
         return path
 
     def find(self, path, follow=True):
-        return self.get(self.resolve(path, follow))
+        entry = self.get(path)
+        return entry if entry and entry.kind != "l" else self.get(self.resolve(path, follow))
 
     def kind(self, path, follow=True):
         entry = self.find(path, follow)
@@ -71,10 +72,10 @@ class Disk(dict):
     def below(self, path):
         """The relative paths of everything in a directory, at any depth."""
         path = self.resolve(path)
-        if self.kind(path) != "d":
+        if path not in self or self[path].kind != "d":
             return []
-        prefix = path.rstrip("/") + "/"
-        return sorted(other[len(prefix) :] for other in self if other.startswith(prefix) and other != "/")
+        prefix, end = (path.rstrip("/") + last for last in "/0")  # "0" follows "/"
+        return sorted([other[len(prefix) :] for other in self if prefix < other < end])
 
     def names(self, path):
         return [name for name in self.below(path) if "/" not in name]

@@ -5,6 +5,7 @@ import re
 
 import pyrage
 
+from kbootstrap.layouts.kubeadm import FUNCTIONS
 from tests.simulated.shell.disk import Entry, to_bytes, to_text
 from tests.simulated.shell.files import archive
 from tests.simulated.shell.filters import digest
@@ -52,6 +53,8 @@ def _back_up(shell, settings):
     database, made = etcd.Server(host, process).database, timestamp(host.now)
     name = f"{settings['CLUSTER']}-{re.sub('[-:]', '', made)}-{settings['HOST']}"
     keys = {path + rest: one for path in settings["KEYS"].split() for rest, one in disk.tree(f"/{path}").items()}
+    if "cluster_key" in shell.read(shell.variables["0"]):  # another tool's cluster
+        keys[settings["ENCRYPTION"][1:]] = Entry("f", host.sh(f"{FUNCTIONS}cluster_key {settings['ENCRYPTION']}"))
     files = {"etcd.db": str(database), "keys.tar": archive(keys.items())}
     files["inventory.yml"] = shell.read(settings["INVENTORY"])
     manifest = {"kind": "kbootstrap-backup/v1", "id": name, "cluster": settings["CLUSTER"], "host": settings["HOST"]}

@@ -10,7 +10,7 @@ import yaml
 from tests.simulated.shell.filters import digest
 from tests.simulated.shell.interpreter import Blocked, Shell
 from tests.simulated.world import network, systemd
-from tests.simulated.world.apiserver import Apiserver, compact, is_ready, timestamp
+from tests.simulated.world.apiserver import compact, is_ready, timestamp
 from tests.simulated.world.host import BOOT_ID
 from tests.simulated.world.trust import kubeconfig
 
@@ -24,12 +24,13 @@ def settle(world):
         _run_static_pods(host)
     apis = {}
     for host, process in world.processes("kube-apiserver"):
-        with suppress(OSError):
-            api = Apiserver(host, process)
-            apis |= {api.etcd.database.cluster: api} if process.unit else {}
+        if process.unit and (api := network.ready_apiserver(host, process)):
+            apis[api.etcd.database.cluster] = api
     for api in apis.values():
         _create_defaults(api)
         kubelets = {_report_node(api, *client): client[0] for client in _clients(api, "kubelet")}
+        for host in kubelets.values():
+            _run_pod(host, "DaemonSet", "kube-proxy" if api.find("daemonsets", "kube-system", "kube-proxy") else "")
         manager, scheduler = (_elect(api, name) for name in ("kube-controller-manager", "kube-scheduler"))
         if manager:
             _manage_nodes(api, manager, kubelets)
@@ -47,13 +48,20 @@ def _command(manifest):
 
 
 def _run_static_pods(host):
-    wanted, running = host.disk.names(MANIFESTS), {one.unit for one in host.processes.values()}
-    for name in running - {*wanted}:
-        if name.endswith(".yaml"):
-            host.end(name)
-    for name in sorted({*wanted} - running):
+    running = (one.unit for one in host.processes.values() if one.unit.endswith(".yaml"))
+    for name in sorted({*host.disk.names(MANIFESTS), *running}):
+        manifest = host.disk.text(f"{MANIFESTS}/{name}")
+        _run_pod(host, name, manifest and _command(manifest))
+
+
+def _run_pod(host, name, command):
+    """Start a pod's process, or end it if the command is empty."""
+    is_running = any(process.unit == name for process in host.processes.values())
+    if is_running and not command:
+        host.end(name)
+    elif command and not is_running:
         with suppress(Blocked):
-            Shell(host).script(f"UNIT={name} {IMAGES}/{_command(host.disk.text(f'{MANIFESTS}/{name}'))}")
+            Shell(host).script(f"UNIT={name} {IMAGES}/{command}")
 
 
 def _clients(api, name, flag="kubeconfig"):

@@ -77,6 +77,7 @@ _MODELS = {
     "CertificateFiles": _certificates,
     "ClusterDns": _dns,
     "Datagrams": lambda _, fact: " ".join(map(str, ("heard", *fact.peers))),
+    "DnsQueries": lambda _, fact: f"host {fact.service} 0\n",
     "Flannel": _flannel,
     "Neighbour": lambda *_: "",
     "PeerPorts": lambda host, fact: joined(

@@ -124,7 +124,7 @@ class Host:
         """Run a script as an administrator would, and return its output. Fails if the script does."""
         shell = Shell(self)
         status = shell.script(script)
-        self.world.settle()
+        self.world.settle(force=True)
         assert status == 0, f"{self.name}: {script}: {shell.streams[2].text}"
         return shell.streams[1].text.strip()
 

@@ -59,9 +59,18 @@ def _apiserver_at(source, address, port=API_PORT):
         return next(filter(None, (_apiserver_at(host, upstream) for upstream in _upstreams(host))), None)
     for process in host.processes.values():
         if process.name == "kube-apiserver" and process.flags["secure-port"] == str(port):
-            with suppress(OSError):
-                return Apiserver(host, process)
+            return ready_apiserver(host, process)
     return None
+
+
+def ready_apiserver(host, process):
+    """The apiserver of a process; None if it is not ready."""
+    known = host.world.apiservers
+    if (host.name, process.pid) not in known:
+        known[host.name, process.pid] = None
+        with suppress(OSError):
+            known[host.name, process.pid] = Apiserver(host, process)
+    return known[host.name, process.pid]
 
 
 def connect(source, config):
@@ -71,7 +80,7 @@ def connect(source, config):
         raise OSError(f"dial tcp {url.netloc}: connect: connection refused")
     serving, clients = (api.host.disk.text(api.process.flags[flag]) for flag in ("tls-cert-file", "client-ca-file"))
     if config.ca is not None and not is_trusted(serving, config.ca):
-        raise OSError("x509: certificate signed by unknown authority")
+        raise OSError("tls: failed to verify certificate")
     if config.certificate is not None and not is_trusted(config.certificate, clients):
         raise OSError("You must be logged in to the server (Unauthorized)")
     return api

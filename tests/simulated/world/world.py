@@ -30,13 +30,15 @@ class World:
         self.hosts, self.sessions = {}, []
         self.now, self.serial, self.sleeps = float(int(time.time())), 1000, 0
         self.is_settled, self._is_settling = True, False
+        self.apiservers = {}
+        """Which are ready, as far as it was tested since etcd last settled."""
         self.run_other_task = None
         """While a command runs: lets one of its concurrent tasks run, and returns whether there was one."""
 
     def copy(self):
         other = copy.copy(self)
         other.hosts = {name: host.copy(other) for name, host in self.hosts.items()}
-        other.sessions, other.run_other_task = [*self.sessions], None
+        other.sessions, other.apiservers, other.run_other_task = [*self.sessions], {}, None
         return other
 
     def add_host(self, name, address):
@@ -60,14 +62,14 @@ class World:
 
     def sleep(self, seconds):
         """Let time pass. Nothing changes by itself, so repeated sleeps grow: a vain wait ends after a few polls."""
-        self.settle()
+        self.settle(force=True)
         if not (self.run_other_task and self.run_other_task()):
             self.sleeps += 1
             self.now += max(seconds, min(MAX_SLEEP, 5.0 ** min(self.sleeps - 3, 3)))
 
-    def settle(self):
-        """Let the daemons react to what has changed, until nothing changes any more."""
-        if self.is_settled or self._is_settling:
+    def settle(self, *, force=False):
+        """Let the daemons react to what has changed, until nothing changes any more. `force` is for changed files."""
+        if (self.is_settled and not force) or self._is_settling:
             return
         self._is_settling = True
         try:
@@ -78,6 +80,7 @@ class World:
             for _ in range(MAX_ROUNDS):
                 self.is_settled = True
                 etcd.settle(self)
+                self.apiservers = {}
                 controllers.settle(self)
                 if self.is_settled:
                     return

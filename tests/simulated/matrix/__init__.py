@@ -1,0 +1,1 @@
+"""Operations that meet each other, a lost host or the wrong inventory."""
