@@ -25,6 +25,9 @@ OPERATIONS = {
 }
 """Each with the phases in which it may be interrupted."""
 
+WITH_A_LOSS = (UPGRADE, RESTORE, "rotate encryption", "reboot --limit cp2 --limit w1", "node remove w1 --no-verify")
+"""The operations that make others wait, and so could block the repair of a lost host."""
+
 NEXT = (
     "up",
     "resume",
@@ -59,10 +62,14 @@ class Meeting:
 def draw_meeting(seed: str, number: int) -> Meeting:
     """Return a walk's meeting, counted from 1. Every operation and next command has its turn before one repeats."""
 
-    def deal(cards: list[str]) -> str:
-        rounds, position = divmod(number - 1, len(cards))
+    def deal(cards: list[str], dealt: int) -> str:
+        rounds, position = divmod(dealt, len(cards))
         return random.Random(f"{seed}/{rounds}/{len(cards)}").sample(cards, len(cards))[position]
 
-    choose, operation = random.Random(f"{seed}/{number}"), deal([*OPERATIONS])
+    choose, losses = random.Random(f"{seed}/{number}"), (number - 1) // LOSS_EVERY
+    if number % LOSS_EVERY:
+        operation, lost = deal([*OPERATIONS], number - 1 - losses), None
+    else:
+        operation, lost = deal([*WITH_A_LOSS], losses), deal([*HOSTS], losses)
     phase, signal = choose.choice(OPERATIONS[operation].split()), choose.choice((Signals.SIGINT, Signals.SIGKILL))
-    return Meeting(operation, phase, signal, None if number % LOSS_EVERY else choose.choice(HOSTS), deal([*NEXT]))
+    return Meeting(operation, phase, signal, lost, deal([*NEXT], number - 1))
