@@ -17,6 +17,7 @@ from kbootstrap.workflows.adoption.health import require_reachable, wait_until_h
 from kbootstrap.workflows.adoption.survey import IS_DONE
 from kbootstrap.workflows.converge.apply import script_stage
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.inventory_history import recover_command
 from kbootstrap.workflows.operation.proposal import Proposal, Stage
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
@@ -59,10 +60,9 @@ def require_before_last_step(run: Run) -> None:
     seen = on_all(run.connections, lambda _name, host: read_facts(host, (steps.IS_FINAL,)))
     if any(facts[steps.IS_FINAL] for facts in seen.values()):
         host = max(run.cluster.control_planes, key=lambda host: host.name in seen)
-        source = f"{host.ssh.user}@{host.ssh_address or host.address}"
         raise PreflightFailed(
             "this inventory is from before the adoption, which cannot be undone: its last step has begun",
-            hint=Advice("use the one that `adopt` wrote; {} gets it back", ("inventory", "recover", source, "--force")),
+            hint=Advice("use the one that `adopt` wrote; {} gets it back", recover_command(host)),
             code="adoption-final",
         )
 
