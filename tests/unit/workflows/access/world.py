@@ -7,18 +7,19 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.events import Note, ignore
-from kbootstrap.pki import paths
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.transport.connection import Result
 from kbootstrap.workflows import runner
 from kbootstrap.workflows.access import operations, store
 from kbootstrap.workflows.access.issued import IssuedKubeconfig
+from kbootstrap.workflows.certificates import kubeconfig
 from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
 from kbootstrap.workflows.certificates.revocation import Revocation, Revoke
 from kbootstrap.workflows.runner import Operator, run_operation
@@ -52,8 +53,7 @@ class World:
         (directory / "ca.key").write_bytes(CA.key)
         monkeypatch.setenv("XDG_STATE_HOME", str(directory / "local"))
         monkeypatch.setattr(store, "CA_CERTIFICATE", self.ca)
-        monkeypatch.setattr(paths, "CA_CERTIFICATE", self.ca)
-        monkeypatch.setattr(paths, "CA_KEY", directory / "ca.key")
+        monkeypatch.setattr(kubeconfig, "paths", SimpleNamespace(CA_CERTIFICATE=self.ca, CA_KEY=directory / "ca.key"))
         monkeypatch.setattr(operations, "connect_reachable", self._connect)
         monkeypatch.setattr(runner, "connect_unidentified", self._connect)
 
