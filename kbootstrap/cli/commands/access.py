@@ -24,7 +24,7 @@ STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable
 
 def register(app: typer.Typer) -> None:
     group = typer.Typer(name="access", help="List and revoke kubeconfigs.", no_args_is_help=True)
-    add_command(group, list_, "list", exits=(4, 7))
+    add_command(group, list_, "list", exits=(4, 5, 7))
     add_command(group, revoke, exits=(4, 5, 7))
     app.add_typer(group)
 

@@ -23,7 +23,7 @@ STYLES = {"ok": "green", "failed": "red", "interrupted": "yellow", "cut short": 
 
 def register(app: typer.Typer) -> None:
     add_command(app, history)
-    add_command(app, unlock)
+    add_command(app, unlock, exits=(5,))
 
 
 def history(

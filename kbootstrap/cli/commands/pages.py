@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    add_command(app, open_, "open", exits=(4, 7))
+    add_command(app, open_, "open", exits=(4, 5, 7))
 
 
 def open_(

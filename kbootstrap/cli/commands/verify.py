@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    add_command(app, verify, exits=(4, 7))
+    add_command(app, verify, exits=(4, 5, 7))
 
 
 def verify(
