@@ -99,6 +99,7 @@ class Adopt:
         _check_up(run, found.adopted, None, ignore)
         _replace_inventory(self.path, found.adopted.inventory)
         run.cluster, run.request = found.adopted, replace(run.request, rollback=())
+        run.memory["last-step"] = "begun"  # stores the record at once, without its rollback
 
 
 def _propose_rest(run: Run) -> Proposal:

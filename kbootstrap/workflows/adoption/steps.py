@@ -172,7 +172,7 @@ def _delete_daemon_set(_ctx: HostContext) -> list[Step]:
     )
     left = kubectl("--namespace=kube-system get daemonsets,pods -l k8s-app=kube-proxy --output=name")
     return [
-        File(FINAL, b""),
+        _quiet("mark the beginning of the last step", f"touch {FINAL}", f"[ -e {FINAL} ] || [ ! -d {ADOPTION} ]"),
         Command("delete the DaemonSet kube-proxy", script, unless=f'left=$({left}) && [ -z "$left" ]'),
     ]
 
