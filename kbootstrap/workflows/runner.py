@@ -37,7 +37,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.converge.apply import require_initial_checks
 from kbootstrap.workflows.converge.away import require_quorum_without_away
 from kbootstrap.workflows.converge.losses import Confirm, confirm_losses, decline
-from kbootstrap.workflows.converge.targets import select_targets, skip_drained
+from kbootstrap.workflows.converge.targets import repair_before_resuming, select_targets, skip_drained
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import (
     Drains,
@@ -163,6 +163,7 @@ def _admit(run: Run, operator: Operator) -> None:
     try:
         run.taken_over = admit(run.unfinished, run.request, operator.resumed)
     except PreflightFailed as refusal:
+        refusal.hint = repair_before_resuming(run) + (refusal.hint or "")
         if run.mode != Mode.PLAN:
             raise
         run.emit(Note(f"would block the run: {refusal}; {refusal.hint}", level="warning"))

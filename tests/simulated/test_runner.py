@@ -63,6 +63,11 @@ def test_an_abandoned_operation_blocks_nothing(interrupted):
     assert interrupted.run("rotate ca --dry-run").code == 2
 
 
+def test_a_refusal_names_the_repair_that_resume_needs(interrupted):
+    interrupted.lose("w2")
+    assert interrupted.run("rotate ca --json").json["error"]["commands"][0] == ["node", "replace", "w2"]
+
+
 def test_without_the_hosts_of_the_record_resume_does_not_say_that_all_is_finished(interrupted):
     interrupted.lose("cp1")
     assert interrupted.run("resume").code == 4

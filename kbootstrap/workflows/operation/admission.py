@@ -9,16 +9,16 @@ from kbootstrap.workflows.operation.request import Kind, Request
 
 RESTORES = frozenset({Kind.RESTORE, Kind.RESTORE_UNDO, Kind.RECOVER})
 REPAIRS = frozenset({Kind.UP, Kind.NODE_REPLACE, Kind.NODE_REMOVE, *RESTORES})
+ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
 
-_ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
 _NEED_ETCD = frozenset(Kind) - {*RESTORES, Kind.RESET, Kind.RESET_HOSTS, Kind.ACCESS, Kind.BACKUP, Kind.ABANDON}
 _ADOPTIONS = frozenset({Kind.ADOPT, Kind.ADOPT_UNDO})
 
 _BLOCKS: Mapping[Kind, AbstractSet[Kind]] = {
-    Kind.UPGRADE: _ROLLOUTS - {Kind.UPGRADE},
+    Kind.UPGRADE: ROLLOUTS - {Kind.UPGRADE},
     **dict.fromkeys((Kind.PATCH, Kind.REBOOT), frozenset({Kind.UPGRADE, Kind.ROTATE})),
-    **dict.fromkeys((Kind.NODE_REMOVE, Kind.NODE_REPLACE), _ROLLOUTS | {Kind.NODE_DRAIN}),
-    **dict.fromkeys((*_ADOPTIONS, Kind.UNKNOWN), _ROLLOUTS),
+    **dict.fromkeys((Kind.NODE_REMOVE, Kind.NODE_REPLACE), ROLLOUTS | {Kind.NODE_DRAIN}),
+    **dict.fromkeys((*_ADOPTIONS, Kind.UNKNOWN), ROLLOUTS),
     **dict.fromkeys((*RESTORES, Kind.RESET), _NEED_ETCD),
 }
 """What must wait for each kind of unfinished operation. Drills wait for all that are not paused."""

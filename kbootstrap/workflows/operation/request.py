@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import StrEnum
+from itertools import takewhile
 
 from kbootstrap.errors import Advice, Command
 from kbootstrap.model.cluster import Cluster
@@ -73,6 +74,15 @@ class Request:
     """The cluster's former name, if the inventory renames it on purpose."""
     reverts: bool = False
     """Whether the inventory is older than the cluster on purpose."""
+
+
+def request_of(command: Command) -> Request | None:
+    """Return the request of a command, with the hosts of a `node` command; None if it starts no operation."""
+    kinds = (kind for kind in Kind if command[:1] == (kind.command,) and {*kind.split()} <= {*command})
+    if (kind := max(kinds, key=len, default=None)) is None:
+        return None
+    hosts = takewhile(lambda word: not word.startswith("-"), command[2:]) if kind.command == "node" else ()
+    return Request(kind, hosts=tuple(hosts), arguments=command)
 
 
 @dataclass(frozen=True, slots=True)

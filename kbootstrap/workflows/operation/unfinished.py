@@ -17,7 +17,7 @@ from kbootstrap.workflows.history import merge_runs
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS, RECORD_FACTS, last_restore
 from kbootstrap.workflows.operation.admission import RESTORES
 from kbootstrap.workflows.operation.record import RECORD, Unfinished, current_record, holds_record
-from kbootstrap.workflows.operation.request import Kind
+from kbootstrap.workflows.operation.request import Kind, request_of
 
 _JOURNAL = LastLines(HOST_JOURNAL, 50)
 _ROTATION = PathState(paths.ROTATION)
@@ -75,19 +75,17 @@ def _from_journal(holders: Sequence[Facts]) -> Iterator[Unfinished]:
     runs = [run for run in merge_runs(entries) if not run.drill]
     if not runs or (last := runs[-1]).outcome == "ok":
         return
-    words = tuple(last.command.split())
-    kinds = [kind for kind in Kind if words[:1] == (kind.command,) and {*kind.split()} <= {*words}]
-    kind = max(kinds, key=len, default=None)
-    if kind is None or kind in _NOT_FROM_JOURNAL or not kind.is_recorded:
+    request = request_of(tuple(last.command.split()))
+    if request is None or request.kind in _NOT_FROM_JOURNAL or not request.kind.is_recorded:
         return
     upgrade = re.fullmatch(r"upgrade (\S+) -> (\S+)", last.command)
     yield Unfinished(
-        kind=kind,
-        arguments=("upgrade", "--to", upgrade[2]) if upgrade else words,
+        kind=request.kind,
+        arguments=("upgrade", "--to", upgrade[2]) if upgrade else request.arguments,
         run=last.run,
         who=last.who,
         since=last.at,
-        hosts=tuple(word for word in words[2:] if kind.command == "node" and not word.startswith("-")),
+        hosts=request.hosts,
         target=upgrade[2] if upgrade else "",
         rollback=("upgrade", "--to", upgrade[1]) if upgrade else (),
         error=last.error,
