@@ -81,8 +81,8 @@ def _summary(recovery: "Recover", *, dry_run: bool) -> list[str]:
     lines.append(f"The old data stays on the hosts, in {record.aside}.")
     if recovery.without:
         lines.append(
-            f"[bold red]Abandoned: {', '.join(recovery.without)}.[/] They do not respond, but neither would hosts behind a"
-            " network partition. Continue only if they are powered off: their pods are started elsewhere."
+            f"[bold red]Abandoned: {', '.join(recovery.without)}.[/] They do not respond, but neither would hosts"
+            " behind a network partition. Continue only if they are powered off: their pods are started elsewhere."
         )
     return lines
 

@@ -9,7 +9,6 @@ from kbootstrap.components.binaries import OPT
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.engine.plan import Task
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
-from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.versions import VersionsInUse
@@ -121,35 +120,6 @@ def previous_version(versions: skew.Installed, entries: Iterable[JournalEntry]) 
         f"the hosts' journals record no upgrade to {current} from an earlier version",
         hint="specify the version: `upgrade --to`",
     )
-
-
-def require_installed_version(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
-    """Raise PreflightFailed if the hosts' Kubernetes version differs from the inventory's: `up` does not upgrade."""
-    versions = installed_versions(seen)
-    others = sorted({version for parts in versions.values() for version in parts.values()} - {cluster.kubernetes})
-    if not others:
-        return
-    where = ", ".join(
-        f"{host} {part} {version}"
-        for host, parts in versions.items()
-        for part, version in parts.items()
-        if version != cluster.kubernetes
-    )
-    raise PreflightFailed(
-        f"the inventory says Kubernetes {cluster.kubernetes}, but hosts use {', '.join(map(str, others))} ({where});"
-        " nothing was changed",
-        hint=f"`kbootstrap upgrade --to {cluster.kubernetes}` changes the version; to keep the installed one,"
-        " correct `kubernetes` in the inventory",
-    )
-
-
-def require_restorable_version(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
-    """Raise PreflightFailed unless the hosts have the inventory's Kubernetes version, or were being upgraded to it."""
-    versions = {version for parts in installed_versions(seen).values() for version in parts.values()}
-    if len(versions) > 1 and max(versions) == cluster.kubernetes:  # `upgrade` cannot finish without a quorum
-        emit(Note(f"the unfinished upgrade to {cluster.kubernetes} is completed without drains", level="warning"))
-    else:
-        require_installed_version(cluster, seen)
 
 
 def require_etcd_upgrade_path(wanted: Version, seen: Mapping[str, Facts], away: Sequence[str] = ()) -> None:

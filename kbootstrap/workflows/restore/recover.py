@@ -26,7 +26,6 @@ from kbootstrap.private import private_dir
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.archives.sources import HostDirectory
 from kbootstrap.workflows.backups.targets import target_sources
-from kbootstrap.workflows.converge.immutable import require_immutable_unchanged
 from kbootstrap.workflows.hosts.etcd import HAS_DATA
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
@@ -99,10 +98,15 @@ class Recover:
         is_own = earlier and earlier.record.survivor and self.survivor in (None, earlier.record.survivor)
         if earlier and is_own and is_led and earlier.is_replaced and earlier.is_taken_over(run):
             self.record = earlier.record
+            # The command that resumes an earlier release's recovery does not name the abandoned hosts.
+            former = [
+                name for name in run.unreachable if run.cluster.host(name).is_etcd and name not in self.record.members
+            ]
+            abandon_hosts(run, former)
+            self.without += tuple(former)
             return propose_completion(run, earlier, self.without)
         self._require_outage(run, inventory, reachable, status)
         looks = gather(run)
-        require_immutable_unchanged(run.cluster, facts_of(looks))
         pki, snapshot = hosts_keys(run.cluster, looks), run.resources.enter_context(private_dir()) / survivors.SNAPSHOT
         chosen = self._fetch_newest(run, facts_of(looks), snapshot)
         record = RestoreRecord(

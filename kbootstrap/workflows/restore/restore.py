@@ -118,17 +118,15 @@ class Restore:
         if self.selection is None:
             raise InvalidInput(
                 "the unfinished restore needs the backups' private key, which is not stored on the cluster",
-                hint=Advice(
-                    "set KBOOTSTRAP_AGE_IDENTITY to its file for {}; {} needs no key", "resume", self.request.rollback
-                ),
+                hint=Advice("add `-- --identity FILE` to `resume`; {} needs no key", self.request.rollback),
             )
         return self._propose_restore(run, self.selection, _open(run, self.selection, target))
 
     def _propose_restore(self, run: Run, selection: BackupSelection, backup: OpenBackup) -> Proposal:
         take_backup_identity(run, backup.archive.manifest.cluster_uid, backup.archive.keys)
-        looks = gather(run)
+        looks = gather(run, goes_back=True)
         cluster, emit, seen, manifest = run.cluster, run.emit, facts_of(looks), backup.archive.manifest
-        require_versions(manifest, cluster, release_of(cluster))
+        _require_readable(run, manifest)
         with reported_phase(emit, "snapshot"):
             check_snapshot(cluster, backup.archive, emit, dry_run=run.dry_run)
         record = RestoreRecord(
@@ -160,6 +158,14 @@ class Restore:
             stages.append(_reservations_stage(run, archive))
         stages = [*_with_volumes(run, stages, volumes, selection), unfence, *start_stages(run, looks, self.without)]
         return Proposal(stages, Prompt.CLUSTER_NAME, health=cluster)
+
+
+def _require_readable(run: Run, manifest: Manifest) -> None:
+    """Raise WrongVersion unless the hosts' versions can read the backup."""
+    # In an unfinished upgrade, a backup names the versions of its host. Its data is what the older hosts read too.
+    upgrade = next((one for one in run.unfinished if one.kind == Kind.UPGRADE and one.since), None)
+    if not (upgrade and manifest.made >= datetime.fromisoformat(upgrade.since)):
+        require_versions(manifest, run.cluster, release_of(run.cluster))
 
 
 def _describe(selection: BackupSelection) -> str:

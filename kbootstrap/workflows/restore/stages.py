@@ -24,8 +24,9 @@ from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.converge.converge import gather_and_preflight
+from kbootstrap.workflows.converge.immutable import require_immutable_unchanged
+from kbootstrap.workflows.converge.mixed_versions import keep_versions
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.versions import require_restorable_version
 from kbootstrap.workflows.hosts.access import require_all
 from kbootstrap.workflows.hosts.maintenance import end_maintenance
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -95,8 +96,11 @@ def advice_on_loss(run: Run, command: Sequence[str]) -> Advice:
     return Advice("put new machines in the inventory, and run {} with the backups' key", "restore")
 
 
-def gather(run: Run, *, preflight: bool = True) -> dict[str, InitialFacts]:
-    """Read the hosts' facts and check their versions. Raises PreflightFailed."""
+def gather(run: Run, *, preflight: bool = True, goes_back: bool = False) -> dict[str, InitialFacts]:
+    """Read the hosts' facts and let the run keep their versions. Raises PreflightFailed.
+
+    A run that `goes_back` to older data may bring the network settings of that time, so they only cause a warning.
+    """
     looks = gather_and_preflight(
         run.cluster,
         run.connections,
@@ -104,7 +108,14 @@ def gather(run: Run, *, preflight: bool = True) -> dict[str, InitialFacts]:
         run.emit,
         lambda host: (*(ETCD_FACTS if host.is_etcd else ()), HAS_APISERVER),
     )
-    require_restorable_version(run.cluster, facts_of(looks), run.emit)
+    run.cluster = keep_versions(run.cluster, run.connections, facts_of(looks), run.emit, repairs=True)
+    try:
+        require_immutable_unchanged(run.cluster, facts_of(looks))
+    except PreflightFailed as error:
+        if not goes_back:
+            raise
+        for problem in error.problems:
+            run.emit(Note(f"{problem.message}; the inventory must match the restored data", level="warning"))
     return looks
 
 
@@ -162,7 +173,7 @@ def propose_completion(run: Run, earlier: Earlier, without: Collection[str]) -> 
         require_reachable(run, run.request.arguments)
     empty = {host.name for host in cluster.etcd_members} - earlier.with_data
     skip_hosts(run, {*lost, *empty, *drained_hosts(run)})
-    looks = gather(run, preflight=False)
+    looks = gather(run, preflight=False, goes_back=ATTEMPT in run.memory)
     if not any((member := look.facts.get(STATUS, None)) and member.leader for look in looks.values()):
         recover = command_without(("recover",), [*without, *lost])
         raise PreflightFailed(

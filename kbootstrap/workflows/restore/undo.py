@@ -65,7 +65,7 @@ class Undo:
             raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
         require_reachable(run, run.request.arguments)
         _require_quorum(run, earlier, self.without)
-        self.earlier, looks = earlier, gather(run, preflight=False)
+        self.earlier, looks = earlier, gather(run, preflight=False, goes_back=True)
         record = earlier.record.model_copy(update={"undoing": True})
         stages = data_stages(run, "restore-undo", looks, hosts_keys(run.cluster, looks), record)
         stages += start_stages(run, looks, (), UNDONE)

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, RCLONE, SCRIPT
+from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, RCLONE, SCRIPT, SUBDIRECTORY
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, parse_volume
@@ -157,7 +157,10 @@ class _BackupFinder:
             raise next(iter(self.unreadable.values()))
         if found:
             return replace(restore, remark=f"the oldest is later: {_utc(min(one.snapshot.time for one in found))}")
-        return replace(restore, remark=f"there is none at {', '.join(self.targets)}")
+        remark = f"there is none at {', '.join(self.targets)}"
+        for name in self.cluster.former_names:
+            remark += f"; for one from before the rename, copy {name}/{SUBDIRECTORY} there into {self.cluster.name}/"
+        return replace(restore, remark=remark)
 
 
 def restore_volumes(

@@ -6,7 +6,6 @@ import pytest
 
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.errors import InvalidInput, PreflightFailed
-from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.versions import BinaryVersions
 from kbootstrap.model.policy.skew import Installed
@@ -18,8 +17,6 @@ from kbootstrap.workflows.converge.versions import (
     installed_versions,
     previous_version,
     require_etcd_upgrade_path,
-    require_installed_version,
-    require_restorable_version,
     upgrade_path,
 )
 from tests.unit.workflows.rollouts import ctx, everywhere
@@ -139,20 +136,6 @@ def test_the_linked_version_counts_as_installed() -> None:
         "w1": {"kubelet": version("1.37.1")},
         "w2": {},
     }
-
-
-def test_up_refuses_a_version_change() -> None:
-    cluster = ctx(1, 2)
-    good = {"cp1": facts({"kube-apiserver": "1.36.4", "kubelet": "1.36.4"}), "w1": facts({"kubelet": "1.36.4"})}
-    require_installed_version(cluster, {**good, "w2": facts({})})  # w2 is new
-    require_installed_version(cluster, {})
-    require_restorable_version(cluster, {**good, "w2": facts({"kubelet": "1.35.6"})}, ignore)  # w2 missed an upgrade
-    with pytest.raises(PreflightFailed):
-        require_restorable_version(cluster, {**good, "w2": facts({"kubelet": "1.37.1"})}, ignore)
-    with pytest.raises(PreflightFailed) as caught:
-        require_installed_version(cluster, {**good, "w2": facts({"kubelet": "1.35.6"})})
-    assert "the inventory says Kubernetes 1.36.4, but hosts use 1.35.6 (w2 kubelet 1.35.6)" in caught.value.message
-    assert "`kbootstrap upgrade --to 1.36.4`" in (caught.value.hint or "")
 
 
 @pytest.mark.parametrize(

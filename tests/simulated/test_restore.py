@@ -1,0 +1,257 @@
+"""Restores and recoveries that are interrupted, lose a host, or meet another operation."""
+
+import shlex
+from functools import cache
+
+import pytest
+
+from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS
+from kbootstrap.workflows.operation.record import RECORD
+from tests.simulated.clusters import HOSTS, KEY_FILE, NEW, add_secret, running, secrets
+from tests.simulated.connection import SimulatedConnection
+from tests.simulated.test_operations import CONTROL_PLANES, RESTORE, assert_settled
+
+UNDO = "restore --undo -y"
+LOSS = "All writes since the restore will be lost"
+
+
+def advice(sim, command, code):
+    """The first command that a refusal advises."""
+    before, outcome = sim.copy(), sim.run(f"{command} --json")
+    assert (outcome.code, sim.changes_since(before)) == (code, []), outcome
+    return shlex.join(outcome.json["error"]["commands"][0]) + " -y"
+
+
+def as_released(sim):
+    """Leave only what releases without the record of operations wrote."""
+    for host in CONTROL_PLANES:
+        if sim[host].is_on:
+            sim[host].sh(f"rm {RECORD.path}")
+
+
+def lose_quorum(sim):
+    for host in ("cp1", "cp2"):
+        sim[host].sh("systemctl stop etcd; rm -r /var/lib/etcd/member")
+
+
+def backup_host(sim):
+    return next(host for host in CONTROL_PLANES if any(n.startswith(host) and n.endswith(".age") for n in sim.state()))
+
+
+@cache
+def _killed(phase):
+    sim = running()
+    sim.run(RESTORE, kill=phase)
+    return sim
+
+
+def killed(phase):
+    """A cluster whose restore was killed after this phase."""
+    return _killed(phase).copy()
+
+
+@pytest.fixture
+def stale():
+    """A cluster that serves, with the Secret `later`, although its restore is unfinished."""
+    sim = killed("dns")
+    add_secret(sim, "later")
+    return sim
+
+
+def test_an_unfinished_restore_never_stands_in_for_a_new_one(stale):
+    stale.ok("backup run")
+    stale["cp1"].sh("kubectl --namespace=shop delete secret/saved")
+    add_secret(stale, "last")
+    assert "restored in" in stale.ok(RESTORE).text
+    assert_settled(stale, kept=["saved", "later"])
+    stale.ok(UNDO)
+    assert secrets(stale) == {"later", "last"}
+
+
+def test_the_same_backup_is_restored_again_once_the_cluster_has_served(stale):
+    as_released(stale)
+    assert "will be lost" in stale.ok(RESTORE).text
+    assert secrets(stale) == {"saved"}
+
+
+def test_a_stale_restore_is_closed_without_loss_or_key(stale):
+    as_released(stale)
+    del stale.files[KEY_FILE]
+    assert LOSS in stale.run("restore --undo", typed="no").text
+    assert advice(stale, "up", 5) == advice(stale, "recover -y", 5) == "resume -y"
+    assert "restored in" not in stale.ok("resume -y").text
+    assert_settled(stale, kept=["saved", "later"])
+
+
+def test_recover_after_a_stale_restore_uses_the_current_data(stale):
+    lose_quorum(stale)
+    stale.ok(advice(stale, "resume -y", 5))
+    assert_settled(stale, kept=["saved", "later"])
+
+
+def test_a_stale_restore_is_closed_without_a_lost_host(stale):
+    stale.lose("cp1")
+    stale.ok("resume -y")
+    stale.swap("cp1")
+    stale.ok("node replace cp1 -y")
+    assert_settled(stale, kept=["saved", "later"])
+
+
+def test_resume_only_closes_a_restore_that_has_ended():
+    sim = killed("dns")
+    for host in CONTROL_PLANES:
+        sim[host].sh(f"mv {IN_PROGRESS} {DONE}")
+    assert sim.ok("resume -y").phases == []
+    assert_settled(sim, kept=["saved"])
+
+
+def test_resume_keeps_its_backup():
+    sim = killed("send")
+    sim.ok("backup run")
+    sim.ok("resume -y")
+    assert secrets(sim) == {"saved"}
+
+
+def test_the_undo_skips_an_attempt_that_never_served():
+    sim = killed("in-step")
+    assert "no write is lost" in sim.run("restore --undo --dry-run").text
+    sim.ok(RESTORE)
+    assert secrets(sim) == {"saved"}
+    assert "rollout restart" in sim.ok(UNDO).text
+    assert_settled(sim)
+
+
+def test_another_backup_replaces_a_halted_restore(sim):
+    first = sim.run(f"{RESTORE} --dry-run --json").json["summary"][0].split()[0]
+    sim.ok("backup run")
+    sim.run(RESTORE, kill="in-step")
+    assert "replaces the unfinished restore" in sim.ok(f"{RESTORE} {first}").text
+    assert_settled(sim, kept=["saved"])
+
+
+def test_a_rollback_does_not_undo_the_restore_before_it(sim):
+    sim.ok(RESTORE)
+    add_secret(sim, "later")
+    sim.run(RESTORE, kill="send")
+    sim.run("resume --rollback -y", kill="discard")
+    sim.ok("resume -y")
+    assert_settled(sim, kept=["saved", "later"])
+
+
+def test_a_released_restore_asks_for_the_key():
+    sim = killed("aside")
+    as_released(sim)
+    assert "--identity FILE" in sim.run("resume -y").text
+    assert advice(sim, "resume -y", 3) == UNDO
+    sim.ok(f"resume -y -- --identity {KEY_FILE}")
+    assert_settled(sim, kept=["saved"])
+
+
+@pytest.mark.parametrize("phase", ["aside", "unfence"])
+def test_a_released_recovery_is_resumed(sim, phase):
+    sim.lose("cp1", "cp2")
+    sim.run("recover -y --without cp1 --without cp2", kill=phase)
+    as_released(sim)
+    sim.ok(advice(sim, "resume -y", 4) if phase == "aside" else "resume -y")
+    assert (sim.members(), [*sim.nodes()], secrets(sim)) == (["cp3"], ["cp3", "w1", "w2"], {"saved", "recent"})
+
+
+def test_a_host_is_lost_in_a_restore():
+    sim = killed("aside")
+    lost = next(host for host in CONTROL_PLANES if host != backup_host(sim))
+    sim.lose(lost)
+    sim.ok(advice(sim, "resume -y", 4))
+    sim.swap(lost)
+    sim.ok("up")
+    assert_settled(sim, kept=["saved"])
+
+
+def test_the_only_copy_of_the_backup_is_lost_in_a_restore():
+    sim = killed("in-step")
+    sim.lose(lost := backup_host(sim))
+    sim.ok(advice(sim, advice(sim, "resume -y", 4), 9))
+    sim.swap(lost)
+    sim.ok(f"node replace {lost} -y")
+    assert_settled(sim)
+
+
+def test_the_quorum_is_lost_in_an_undo(sim):
+    sim.ok(RESTORE)
+    sim.run(UNDO, kill="back")
+    sim.lose("cp1", "cp2")
+    sim.ok(advice(sim, advice(sim, "resume -y", 4), 5))
+    assert secrets(sim) == {"saved", "recent"}
+
+
+def test_the_survivor_is_lost_in_a_recovery(sim):
+    lose_quorum(sim)
+    sim.run("recover -y --from cp3", kill="in-step")
+    sim.lose("cp3")
+    sim.ok(advice(sim, "resume -y", 4))
+    assert (sim.members(), secrets(sim)) == (["cp1", "cp2"], {"saved", "recent"})
+
+
+@pytest.mark.parametrize(
+    ("state", "repair"),
+    [("upgrade", "recover -y"), ("rotation", RESTORE), ("drained", RESTORE), ("missing-file", RESTORE)],
+)
+def test_repairs_work_in_any_state(sim, state, repair):
+    inventory = sim.inventory
+    if state == "upgrade":
+        sim.run(f"upgrade --to {NEW} --no-probes", kill="apiservers@cp2")
+    elif state == "missing-file":
+        sim.inventory += "manifests: {shop: {path: missing.yml}}\n"
+    else:
+        sim.ok("rotate all --pause -y" if state == "rotation" else "node drain cp2")  # a rotation takes a backup
+    versions = sim.versions("kube-apiserver")
+    lose_quorum(sim)
+    prompt = sim.run(repair.replace(" -y", ""), typed="no").text
+    assert ("The maintenance of cp2 ends" in prompt) == (state == "drained")
+    sim.ok(repair)
+    assert versions.items() <= sim.versions("kube-apiserver").items()
+    sim.inventory = inventory
+    sim.ok("resume -y")
+    assert_settled(sim, kept=["saved"] if repair == RESTORE and state != "rotation" else ["saved", "recent"])
+
+
+def test_a_backup_from_the_middle_of_an_upgrade_is_restored(sim):
+    sim.run(f"upgrade --to {NEW} --no-probes", kill="apiservers@cp2")
+    versions = sim.versions("kube-apiserver")
+    sim.ok("backup run")
+    sim.ok(RESTORE)
+    assert (secrets(sim), sim.versions("kube-apiserver")) == ({"saved", "recent"}, versions)
+
+
+@pytest.mark.parametrize("other_cluster", [False, True])
+def test_new_hosts_take_the_identity_of_the_backup(sim, tmp_path, other_cluster):
+    identity, host = "cat /var/lib/kbootstrap/identity.json", sim[backup_host(sim)]
+    before = sim["w1"].sh(identity)
+    for path, entry in host.disk.items():
+        if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
+            (tmp_path / path.rpartition("/")[2]).write_bytes(
+                SimulatedConnection(host.name, host).run(f"cat {path}").stdout
+            )
+    sim.swap(*HOSTS)
+    if other_cluster:
+        sim.ok("up")
+        assert sim.run(f"{RESTORE} --from {tmp_path} --json").json["error"]["code"] == "backup-of-other-cluster"
+        return
+    sim.run(f"{RESTORE} --from {tmp_path}", kill="unfence")
+    sim.ok("resume -y")
+    assert (sim["w1"].sh(identity), secrets(sim)) == (before, {"saved"})
+
+
+def test_a_resumed_restore_of_objects_keeps_its_backup(sim):
+    sim["cp1"].sh("kubectl --namespace=shop delete secret/saved secret/recent")
+    sim.run(f"{RESTORE} --namespace shop", kill="objects")
+    sim["cp1"].sh("kubectl --namespace=shop delete secret/saved")
+    sim.ok("backup run")
+    sim.ok("resume -y")
+    assert secrets(sim) == {"saved"}
+
+
+def test_etcd_maintenance_waits_for_a_drained_member(sim):
+    sim.ok("node drain cp2")
+    assert "node resume cp2" in sim.run("etcd compact").text
+    sim.ok("node resume cp2")
+    sim.ok("etcd defrag --compact")
