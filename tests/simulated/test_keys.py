@@ -131,12 +131,13 @@ def test_another_cluster_is_left_alone(sim, command):
 
 def test_access_changes_beside_a_running_operation_and_a_dead_host():
     sim = running()
+    sim.ok("kubeconfig --user ada")
     locked = []
     sim.run("rotate ca -y", kill=0, after_phase=lambda _point: locked or locked.append(sim.copy()))
     [sim] = locked
     sim.lose("cp1")
-    assert sim.run("up --limit w1").code == 6
-    sim.ok("kubeconfig --user ada")
+    assert sim.copy().run("up --limit w1").code == 6  # on copies: the end of any command ends all sessions
+    sim.copy().ok("kubeconfig --user bob")
     assert sim.ok("access revoke ada --json").json["unrecorded"] == ["cp1"]
 
 
