@@ -102,6 +102,15 @@ def wait_for_open_gates(ctx: GuardContext) -> None:
         _forget(ctx, name)
 
 
+def broken_nodes(ctx: GuardContext, baseline: Baseline) -> set[str]:
+    """Return the nodes that have newly failing pods, and no ready replica of them."""
+    pods = _pods(ctx, baseline.queries) or ()
+    failing = newly_unhealthy(baseline.unhealthy, pods)
+    owners = {(pod.namespace, pod.owner) for pod in failing}
+    serving = {pod.node for pod in pods if pod.ready and (pod.namespace, pod.owner) in owners}
+    return {pod.node for pod in failing} - serving
+
+
 def _forget(ctx: GuardContext, name: str) -> None:
     with _MEMORY:
         ctx.memory.pop(BASELINE + name, None)

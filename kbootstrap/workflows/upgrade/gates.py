@@ -9,7 +9,14 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.guards.drain_checks import plan_batches
-from kbootstrap.workflows.guards.pods import BASELINE, NO_NEW_FAILURES, ROLLOUT, open_gates, wait_for_open_gates
+from kbootstrap.workflows.guards.pods import (
+    BASELINE,
+    NO_NEW_FAILURES,
+    ROLLOUT,
+    broken_nodes,
+    open_gates,
+    wait_for_open_gates,
+)
 from kbootstrap.workflows.operation.proposal import Stage
 from kbootstrap.workflows.operation.record import Unfinished
 from kbootstrap.workflows.operation.request import Kind
@@ -31,6 +38,11 @@ def rollout_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext, earlier: Se
         host = cluster.first_control_plane
         return GuardContext(cluster, host, run.connections, run.owner.run, run.emit, memory=run.memory)
 
+    for name, baseline in open_gates(context()).items():
+        # Evicted pods may fail on another node. Work on only that one is a repair; the earlier record keeps the gate.
+        is_kept = not any(BASELINE + name in one.memory for one in run.taken_over)
+        if is_kept and name not in run.targets and run.targets.keys() <= broken_nodes(context(), baseline):
+            del run.memory[BASELINE + name]
     if baselines and run.mode != Mode.PLAN and not _may_repair(plan_ctx.plan, open_gates(context())):
         try:
             wait_for_open_gates(context())
