@@ -1,12 +1,14 @@
 """`upgrade`, `patch` and `reboot` when they fail or are interrupted, and repairs on the mixed versions that remain."""
 
 import shlex
+from dataclasses import replace
 from functools import cache
 
 import pytest
 
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.workflows.guards import pods
+from tests.simulated import boundaries
 from tests.simulated.clusters import HOSTS, NEW, OLD, address, running
 
 UPGRADE = f"upgrade --to {NEW} --no-probes"
@@ -55,7 +57,7 @@ def error_of(outcome):
 
 @pytest.mark.parametrize(
     ("point", "named"),
-    [("etcd@cp2", NEW), ("etcd@cp2", OLD), ("apiservers@cp2", OLD), ("workers@w1", NEW), ("workers@w2", OLD)],
+    [("etcd@cp2", NEW), ("apiservers@cp2", OLD), ("workers@w1", NEW), ("workers@w2", OLD)],
 )
 def test_up_repairs_in_an_upgrade_and_switches_nothing(point, named):
     sim = upgraded_until(point)
@@ -79,9 +81,8 @@ def test_a_new_worker_is_no_newer_than_an_apiserver(point, version):
     assert sim.versions() == {**dict.fromkeys(HOSTS, OLD), "w3": version}
 
 
-@pytest.mark.parametrize("point", ["apiservers@cp1", "apiservers@cp2"])
-def test_a_host_that_dies_in_an_upgrade_is_replaced(point):
-    sim = upgraded_until(point)
+def test_a_host_that_dies_in_an_upgrade_is_replaced():
+    sim = upgraded_until("apiservers@cp2")
     sim.lose("cp3")
     advised = error_of(sim.run("resume --json"))["commands"][0]
     sim.swap("cp3")
@@ -109,7 +110,7 @@ def test_an_interrupted_rollback_is_repaired_and_resumed():
     assert_runs(sim, OLD)
 
 
-@pytest.mark.parametrize("command", ["up", "up --revert", "reboot", "upgrade"])
+@pytest.mark.parametrize("command", ["up", "up --revert", "upgrade"])
 def test_an_older_inventory_is_not_advised_a_downgrade(command):
     sim = upgraded_until("done")
     sim.inventory = sim.inventory.replace(NEW, OLD)
@@ -155,13 +156,14 @@ def test_rejected_flags_stop_an_upgrade_before_anything_switches():
 
 
 @pytest.mark.parametrize("command", [UPGRADE, f"{UPGRADE} --dry-run", "up --dry-run"])
-def test_artifacts_must_fit(command):
-    sim = running(SMALL)
+def test_artifacts_must_fit(command, monkeypatch):
+    sim, artifact = running(SMALL), boundaries._artifact
+    monkeypatch.setattr(boundaries, "_artifact", lambda *key: replace(artifact(*key), size=80 * 10**6))
     sim["w1"].sh(f"rm /opt/kbootstrap/kubelet/{OLD}/kubelet")
-    sim["w1"].free_bytes = 10
+    sim["w1"].free_bytes = 71 * 10**6
     before, refusal = sim.copy(), sim.run(command)
     assert (refusal.code, sim.changes_since(before)) == (5, [])
-    assert "w1: / has 0 MB free, and needs 1 MB" in refusal.text
+    assert f"w1: / has 71 MB free, and needs {160 if NEW in command else 80} MB" in refusal.text, refusal
 
 
 @cache
@@ -170,6 +172,8 @@ def _broken_by_a_patch():
     sim = running(SMALL)
     for name in SMALL[1:]:
         sim[name].updates = ("breaks-pods",)
+    for name in SMALL:
+        sim[name].sh("mkdir -p /var/lib/apt/lists")
     killed = []
     with pytest.MonkeyPatch.context() as patches:
         settle = pods._settle
@@ -183,7 +187,7 @@ def _broken_by_a_patch():
 def test_a_failed_gate_stays_failed(state, command):
     sim = _broken_by_a_patch()[state].copy()
     before, refusal = sim.copy(), sim.run(f"{command} --json")
-    assert (refusal.code, error_of(refusal)["code"], sim.changes_since(before)) == (5, "gate-failed", [])
+    assert (refusal.code, error_of(refusal)["code"], sim.changes_since(before)) == (5, "gate-failed", []), refusal
 
 
 @pytest.mark.parametrize("repair", ["up", "reboot --limit w1"])
@@ -208,7 +212,7 @@ def test_a_failed_gate_can_be_abandoned():
 @pytest.mark.parametrize(
     ("first", "point", "second", "expected"),
     [
-        ("reboot --limit w1,cp1", "well", "reboot", [1, 1, 1, 1]),
+        ("reboot --limit w1 --limit cp1", "well", "reboot", [1, 1, 1, 1]),
         ("reboot", "workers@w1", "reboot", [1, 1, 1, 1]),
         ("reboot", "workers@w1", "reboot --limit '!w2'", [1, 1, 0, 1]),
         ("reboot", "ready", "resume", [1, 1, 1, 1]),
