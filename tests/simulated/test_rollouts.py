@@ -158,12 +158,12 @@ def test_rejected_flags_stop_an_upgrade_before_anything_switches():
 @pytest.mark.parametrize("command", [UPGRADE, f"{UPGRADE} --dry-run", "up --dry-run"])
 def test_artifacts_must_fit(command, monkeypatch):
     sim, artifact = running(SMALL), boundaries._artifact
-    monkeypatch.setattr(boundaries, "_artifact", lambda *key: replace(artifact(*key), size=80 * 10**6))
+    monkeypatch.setattr(boundaries, "_artifact", lambda *key: replace(artifact(*key), size=8000 * 10**6))
     sim["w1"].sh(f"rm /opt/kbootstrap/kubelet/{OLD}/kubelet")
-    sim["w1"].free_bytes = 71 * 10**6
+    sim["w1"].free_bytes = 7100 * 10**6
     before, refusal = sim.copy(), sim.run(command)
     assert (refusal.code, sim.changes_since(before)) == (5, [])
-    assert f"w1: / has 71 MB free, and needs {160 if NEW in command else 80} MB" in refusal.text, refusal
+    assert f"w1: / has 7100 MB free, and needs {16000 if NEW in command else 8000} MB" in refusal.text, refusal
 
 
 @cache
