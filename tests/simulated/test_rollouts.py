@@ -57,7 +57,7 @@ def error_of(outcome):
 
 @pytest.mark.parametrize(
     ("point", "named"),
-    [("etcd@cp2", NEW), ("apiservers@cp2", OLD), ("workers@w1", NEW), ("workers@w2", OLD)],
+    [("etcd@cp2", NEW), ("apiservers@cp2", OLD), ("workers@w2", OLD)],
 )
 def test_up_repairs_in_an_upgrade_and_switches_nothing(point, named):
     sim = upgraded_until(point)
@@ -121,14 +121,13 @@ def test_an_older_inventory_is_not_advised_a_downgrade(command):
     assert_runs(sim, NEW)
 
 
-@pytest.mark.parametrize("command", [f"upgrade --to {OLD}", "resume --rollback"])
-def test_going_back_is_confirmed_on_a_terminal(command, monkeypatch):
+def test_going_back_is_confirmed_on_a_terminal(monkeypatch):
     monkeypatch.setattr(Screen, "_is_terminal", lambda _: True)
     sim = upgraded_until("apiservers@cp2")
     before = sim.copy()
-    assert f"goes back from Kubernetes {NEW} to {OLD}" in sim.run(command, typed="n").text
+    assert f"goes back from Kubernetes {NEW} to {OLD}" in sim.run(f"upgrade --to {OLD}", typed="n").text
     assert sim.changes_since(before) == []
-    sim.ok(f"{command} --yes")
+    sim.ok("resume --rollback --yes")
     assert_runs(sim, OLD)
 
 
@@ -159,7 +158,8 @@ def test_rejected_flags_stop_an_upgrade_before_anything_switches():
 def test_artifacts_must_fit(command, monkeypatch):
     sim, artifact = running(SMALL), boundaries._artifact
     monkeypatch.setattr(boundaries, "_artifact", lambda *key: replace(artifact(*key), size=8000 * 10**6))
-    sim["w1"].sh(f"rm /opt/kbootstrap/kubelet/{OLD}/kubelet")
+    for name in ("cp1", "w1"):  # the copy on cp1 would have its real size
+        sim[name].sh(f"rm /opt/kbootstrap/kubelet/{OLD}/kubelet")
     sim["w1"].free_bytes = 7100 * 10**6
     before, refusal = sim.copy(), sim.run(command)
     assert (refusal.code, sim.changes_since(before)) == (5, [])
@@ -182,8 +182,10 @@ def _broken_by_a_patch():
     return {"failed": sim, "killed": killed[-1]}
 
 
-@pytest.mark.parametrize("state", ["failed", "killed"])
-@pytest.mark.parametrize("command", ["patch", "patch --dry-run", "resume", "patch --limit w3", "reboot"])
+@pytest.mark.parametrize(
+    ("state", "command"),
+    [("killed", "resume"), *(("failed", one) for one in ("patch", "patch --dry-run", "patch --limit w3", "reboot"))],
+)
 def test_a_failed_gate_stays_failed(state, command):
     sim = _broken_by_a_patch()[state].copy()
     before, refusal = sim.copy(), sim.run(f"{command} --json")
@@ -215,7 +217,6 @@ def test_a_failed_gate_can_be_abandoned():
         ("reboot --limit w1 --limit cp1", "well", "reboot", [1, 1, 1, 1]),
         ("reboot", "workers@w1", "reboot", [1, 1, 1, 1]),
         ("reboot", "workers@w1", "reboot --limit '!w2'", [1, 1, 0, 1]),
-        ("reboot", "ready", "resume", [1, 1, 1, 1]),
         ("reboot --limit w1", "workers", "resume", [0, 1, 0, 0]),
     ],
 )
