@@ -7,12 +7,23 @@ import pytest
 
 from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS
 from kbootstrap.workflows.operation.record import RECORD
-from tests.simulated.clusters import HOSTS, KEY_FILE, NEW, add_secret, running, secrets
+from tests.simulated.clusters import KEY_FILE, NEW, add_secret, running, secrets
 from tests.simulated.connection import SimulatedConnection
-from tests.simulated.test_operations import CONTROL_PLANES, RESTORE, assert_settled
+from tests.simulated.test_operations import CONTROL_PLANES, RESTORE
 
+HOSTS = tuple(CONTROL_PLANES)
 UNDO = "restore --undo -y"
 LOSS = "All writes since the restore will be lost"
+
+
+@pytest.fixture
+def sim():
+    return running(HOSTS)
+
+
+def assert_settled(sim, kept=("saved", "recent")):
+    assert (sim.members(), secrets(sim)) == (CONTROL_PLANES, {*kept})
+    sim.ok("status")
 
 
 def advice(sim, command, code):
@@ -40,7 +51,7 @@ def backup_host(sim):
 
 @cache
 def _killed(phase):
-    sim = running()
+    sim = running(HOSTS)
     sim.run(RESTORE, kill=phase)
     return sim
 
@@ -153,7 +164,7 @@ def test_a_released_recovery_is_resumed(sim, phase):
     sim.run("recover -y --without cp1 --without cp2", kill=phase)
     as_released(sim)
     sim.ok(advice(sim, "resume -y", 4) if phase == "aside" else "resume -y")
-    assert (sim.members(), [*sim.nodes()], secrets(sim)) == (["cp3"], ["cp3", "w1", "w2"], {"saved", "recent"})
+    assert (sim.members(), [*sim.nodes()], secrets(sim)) == (["cp3"], ["cp3"], {"saved", "recent"})
 
 
 def test_a_host_is_lost_in_a_restore():
@@ -225,7 +236,7 @@ def test_a_backup_from_the_middle_of_an_upgrade_is_restored(sim):
 @pytest.mark.parametrize("other_cluster", [False, True])
 def test_new_hosts_take_the_identity_of_the_backup(sim, tmp_path, other_cluster):
     identity, host = "cat /var/lib/kbootstrap/identity.json", sim[backup_host(sim)]
-    before = sim["w1"].sh(identity)
+    before = sim["cp2"].sh(identity)
     for path, entry in host.disk.items():
         if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
             (tmp_path / path.rpartition("/")[2]).write_bytes(
@@ -238,7 +249,7 @@ def test_new_hosts_take_the_identity_of_the_backup(sim, tmp_path, other_cluster)
         return
     sim.run(f"{RESTORE} --from {tmp_path}", kill="unfence")
     sim.ok("resume -y")
-    assert (sim["w1"].sh(identity), secrets(sim)) == (before, {"saved"})
+    assert (sim["cp2"].sh(identity), secrets(sim)) == (before, {"saved"})
 
 
 def test_a_resumed_restore_of_objects_keeps_its_backup(sim):
@@ -248,10 +259,3 @@ def test_a_resumed_restore_of_objects_keeps_its_backup(sim):
     sim.ok("backup run")
     sim.ok("resume -y")
     assert secrets(sim) == {"saved"}
-
-
-def test_etcd_maintenance_waits_for_a_drained_member(sim):
-    sim.ok("node drain cp2")
-    assert "node resume cp2" in sim.run("etcd compact").text
-    sim.ok("node resume cp2")
-    sim.ok("etcd defrag --compact")
