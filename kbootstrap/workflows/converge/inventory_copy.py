@@ -22,6 +22,7 @@ from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
 from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.admission import RESTORES
 from kbootstrap.workflows.operation.generations import (
     HISTORY,
     Generation,
@@ -79,7 +80,9 @@ def _next_generation(run: Run, cluster: Cluster) -> str:
         text = f"the hosts' copy of the inventory {'is' if older else 'may be'} newer, and is kept as {REPLACED}"
         run.emit(Note(text, level="warning"))
     change = Generation(who=run.owner.who, at=current_time(), command=request.title or request.kind)
-    applied = Summary(hosts={**summary.hosts, **lacking}, settings=summary.settings)
+    earlier = history.current.unrestored if history else ()
+    unrestored = tuple(name for name in lacking if request.kind in RESTORES or name in earlier)
+    applied = Summary(hosts={**summary.hosts, **lacking}, settings=summary.settings, unrestored=unrestored)
     content = extended(history, applied, change, leaving).model_dump_json() + "\n"
     stored = Facts({HISTORY: PathStat("file", content=content.encode())})
     holders = {name: facts.merged(stored) for name, facts in run.records.items() if HISTORY in facts}

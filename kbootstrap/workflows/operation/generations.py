@@ -53,6 +53,8 @@ class Summary(_Stored):
 
     hosts: Mapping[str, Member]
     settings: Mapping[str, str] = {}
+    unrestored: tuple[str, ...] = ()
+    """The hosts that a restore's inventory lacked. They belong to the cluster even if its API has forgotten them."""
 
 
 class Generation(_Stored):

@@ -11,6 +11,7 @@ from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster, Host, PasswordKind, Role, Sudo
 from kbootstrap.workflows.hosts.gather import gather_facts_over
+from kbootstrap.workflows.operation.admission import RESTORES
 from kbootstrap.workflows.operation.generations import (
     HISTORY_FACTS,
     History,
@@ -60,7 +61,7 @@ def require_current_inventory(run: Run) -> None:
     cluster, history = run.cluster, current_history(run.records)
     if history is None or run.request.kind in (Kind.ABANDON, Kind.ACCESS):
         return
-    if history.current.hosts.keys() - {host.name for host in cluster.hosts}:
+    if run.request.kind not in RESTORES and history.current.hosts.keys() - {host.name for host in cluster.hosts}:
         planes = {name: one for name, one in run.connections.items() if cluster.host(name).is_control_plane}
         nodes = gather_facts_over(cluster, planes, lambda _host: (ApiState(),)).seen
         run.records = {name: facts.merged(nodes.get(name, Facts())) for name, facts in run.records.items()}
@@ -113,7 +114,7 @@ def compare(summary: Summary, history: History, seen: Mapping[str, Facts], ignor
     now, past = history.current, history.generations
     names = [name for name in differing(summary.hosts, now.hosts) if name not in ignored]
     view = next(filter(None, (facts.get(ApiState(), None) for facts in seen.values())), None)
-    nodes = {node.name for node in view.nodes} if view else {*names}
+    nodes = {*now.unrestored, *(node.name for node in view.nodes)} if view else {*names}
     absent = {name: now.hosts[name] for name in names if name not in summary.hosts}
     lacking = {name: one for name, one in absent.items() if name in nodes or not _is_node(one)}
     removed = [name for name in names if name not in now.hosts and _was_removed(history, name, summary.hosts[name])]
@@ -130,10 +131,12 @@ def _is_node(member: Member) -> bool:
 
 
 def _was_removed(history: History, name: str, listed: Member) -> bool:
-    """Whether `node remove` took out this very host. With another address, it is a new one."""
+    """Whether `node remove` took out this very host. With a new address or new roles, it is listed on purpose."""
     change = history.last_change_of(name)
     former = change.hosts[name] if change and name in change.removed else None
-    return former is not None and former.address in ("", listed.address)
+    return former is not None and (
+        not (former.address and former.roles) or listed in (one.hosts.get(name) for one in history.generations)
+    )
 
 
 def _lacking(
@@ -151,7 +154,9 @@ def _lacking(
         harms = kind in _NEED_ALL_HOSTS or (kind in _CONFIGURING and (has_firewall or (is_newer and is_needed)))
         entries = named(f"`{_entry(name, hosts[name])}`" for name in names)
         gone = Advice("if lost permanently: {}; ", ("node", "remove", *names, "--gone"))
-        hint = recover + f"add {entries} to `hosts`; " + gone + _REVERT
+        hint = (
+            recover + f"add {entries} to `hosts`; " + ("" if names[0] in history.current.unrestored else gone) + _REVERT
+        )
         yield Problem.of(
             "inventory", "inventory-lacks-host", f"lacks {named(names)}, {origin}", hint, warning=not harms
         )
