@@ -2,6 +2,7 @@
 
 import ast
 import re
+import shlex
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -42,9 +43,11 @@ def text_of(node: ast.AST) -> str:
             return str(value)
         case ast.JoinedStr(parts):
             return "".join(map(text_of, parts))
-        case ast.Tuple(words) | ast.List(words):
-            return " ".join(map(text_of, words))
     return VARIABLE
+
+
+def command_line(node: ast.AST) -> str:
+    return shlex.join(map(text_of, node.elts) if isinstance(node, ast.Tuple | ast.List) else text_of(node).split())
 
 
 def advice_errors(tree: ast.AST) -> Iterator[str]:
@@ -55,8 +58,13 @@ def advice_errors(tree: ast.AST) -> Iterator[str]:
                 is_literal = isinstance(text, ast.Constant) and ast.Starred not in map(type, commands)
                 if is_literal and text_of(text).count("{}") != len(commands):
                     yield f"{text_of(text)}: has {len(commands)} commands"
-                for line in (line for line in map(text_of, commands) if not line.startswith(VARIABLE)):
-                    variants = (line, line.removesuffix(VARIABLE), line.replace(VARIABLE, "all"))
+                for line in (line for line in map(command_line, commands) if not line.startswith(VARIABLE)):
+                    variants = (
+                        line,
+                        line.removesuffix(VARIABLE),
+                        line.rstrip(f" {VARIABLE}"),
+                        line.replace(VARIABLE, "all"),
+                    )
                     if all(errors := [usage_error(f"kbootstrap {one} --") for one in variants]):
                         yield f"{line}: {errors[0]}"
 

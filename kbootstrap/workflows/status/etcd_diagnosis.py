@@ -59,7 +59,20 @@ def replacement_advice(status: Status, host: str) -> str:
     return "etcd has no quorum without this member: " + _recover(status)
 
 
+def _without_etcd(status: Status) -> str:
+    """Return the advice if etcd is installed on none of its reachable hosts, so that there is nothing to recover."""
+    missing = [one for one in status.stopped if one.state == "not installed"]
+    bare = {one.host for one in missing if one.unit == etcd.UNIT}
+    if not bare or bare != status.members.keys() - status.unreachable.keys():
+        return ""
+    machines = "with a freshly installed machine for each lost host, " if status.unreachable else ""
+    is_new = {one.host for one in missing} == {*status.hosts_read}
+    return machines + (Advice("{} installs a new cluster; or ", "up") if is_new else "") + RESTORE
+
+
 def _recover(status: Status) -> str:
+    if advice := _without_etcd(status):
+        return advice
     return recover_command(status.unreachable) + " rebuilds etcd from the newest data that is left"
 
 
@@ -72,7 +85,7 @@ def lost_hosts_advice(status: Status) -> str:
     reachable = [one for host, one in status.members.items() if host not in (*status.unreachable, *status.non_members)]
     needed = quorum(len(status.members.keys() - status.non_members))
     others_are_down = sum(one is not None for one in reachable) < needed <= len(reachable)
-    return _start_members(status) + _recover(status) if others_are_down else status.if_lost
+    return _start_members(status) + _recover(status) if others_are_down else _without_etcd(status) or status.if_lost
 
 
 def _start_members(status: Status) -> str:

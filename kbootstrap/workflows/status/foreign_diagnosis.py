@@ -114,7 +114,10 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
         )
     if not (settings.backup.schedule or settings.backup.continuous):
         yield Problem.of(
-            "backups", "backup-unscheduled", "they are not scheduled", Advice("{}", "backup schedule '0 */6 * * *'")
+            "backups",
+            "backup-unscheduled",
+            "they are not scheduled",
+            Advice("{}", ("backup", "schedule", "0 */6 * * *")),
         )
     if not settings.backup.targets:
         yield Problem.of(

@@ -3,14 +3,13 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from kbootstrap.errors import Advice, Command, PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.workflows.converge.member_hints import recover_command
-from kbootstrap.workflows.operation.admission import RESTORES, admit, way_on
-from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.admission import RESTORES, ROLLOUTS, admit, way_on
+from kbootstrap.workflows.operation.request import Kind, request_of
 from kbootstrap.workflows.status.status import Status
 
 _NODE_REPAIRS = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
-_ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
 _LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
 
 
@@ -29,12 +28,6 @@ def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem
     ]
 
 
-def kind_of(command: Command) -> Kind | None:
-    """Return the kind of operation that a command starts; None if it starts none."""
-    kinds = (kind for kind in Kind if command[0] == kind.command and {*kind.split()} <= {*command})
-    return max(kinds, key=len, default=None)
-
-
 def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]:
     """Yield the repairs without which the newest operation cannot be resumed, most urgent first."""
     newest = status.unfinished[-1]
@@ -43,9 +36,10 @@ def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]
             yield f"first see to {one.where}: " + (one.hint or "")
     yield from _for_lost_hosts(status, [one for one in problems if one.code == "host-unreachable"])
     for one in problems:
-        kind = kind_of(one.commands[0]) if one.commands and _is_admitted(status, one) else None
+        request = request_of(one.commands[0]) if one.commands and _is_admitted(status, one) else None
+        kind = request and request.kind
         has_lost_data = one.code in _LOST_DATA and kind in _NODE_REPAIRS | RESTORES
-        is_stopped = one.code == "unit-stopped" and newest.kind in _ROLLOUTS
+        is_stopped = one.code == "unit-stopped" and newest.kind in ROLLOUTS
         if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
             yield Advice(f"first repair {one.where}: {{}}", one.commands[0])
 
@@ -68,10 +62,8 @@ def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[
 
 def _is_admitted(status: Status, problem: Problem) -> bool:
     try:
-        for command in problem.commands:
-            if kind := kind_of(command):
-                named = tuple(word for word in command[2:] if kind.command == "node" and not word.startswith("-"))
-                admit(status.unfinished, Request(kind, hosts=named))
+        for request in filter(None, map(request_of, problem.commands)):
+            admit(status.unfinished, request)
     except PreflightFailed:
         return False
     return True

@@ -11,6 +11,7 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.verify.support import intrusions
+from kbootstrap.workflows.status import new_service
 from tests.e2e.conftest import wait_until
 from tests.golden import contexts
 from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster
@@ -184,3 +185,11 @@ def test_first_use_holds_after_all_tenants_have_left_and_returned(api: Loopback)
     api.up([InventoryObjects({"kinds": kinds, "tenants": objects()})])
     api.kubectl("create --filename=-", ingress("wiki/new", "new.example.com"))
     wait_until(lambda: IN_USE in attempt(api, ingress("shop/a", "new.example.com")), seconds=30, what="it is refused")
+
+
+def test_the_objects_of_the_dns_check_are_admitted(api: Loopback) -> None:
+    """The check passes if they are rejected, so nothing else would notice."""
+    for name in ("try-1", "try-2"):
+        objects = new_service._objects("dns-check", name, "198.18.0.11")
+        assert not api.run_script(f"{kubectl('apply --server-side -f -')} <<'END'\n{objects}\nEND").errors
+    assert "dns-check" in api.kubectl(f"delete namespaces --selector={new_service.LABEL} --wait=false")

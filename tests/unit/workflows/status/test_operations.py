@@ -13,20 +13,21 @@ from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember
 from kbootstrap.facts.installed.versions import BinaryVersions
 from kbootstrap.facts.system.paths import PathStat
-from kbootstrap.facts.system.units import UnitState
+from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.versions import VERSIONS
 from kbootstrap.workflows.hosts.gather import ReadFailure
 from kbootstrap.workflows.operation.admission import admit
 from kbootstrap.workflows.operation.record import RECORD, OperationRecord, Unfinished
-from kbootstrap.workflows.operation.request import Kind, Request
-from kbootstrap.workflows.status.operation_diagnosis import kind_of
+from kbootstrap.workflows.operation.request import Kind, request_of
 from kbootstrap.workflows.status.status import build_full_status
 from tests.unit.workflows.status.test_runtime import crashing, fact, seen
 from tests.unit.workflows.status.test_status import CLUSTER, NOW, RUNNING, member, problems
 
 INACTIVE = replace(RUNNING, active="inactive", sub="dead")
 NO_ETCD = {UnitState(etcd.UNIT): INACTIVE, fact("cp2", EtcdStatus): None}
+BARE = {name: NO_ETCD | {UnitState(etcd.UNIT): NO_UNIT} for name in ("cp1", "cp2", "cp3")}
+ALL_BARE = BARE | {"w1": {UnitState("kubelet.service"): NO_UNIT}}
 DAMAGED = crashing("cp2", etcd.UNIT, "panic: x")
 MIXED = {
     name: {VERSIONS: {"kube-apiserver": BinaryVersions(Version.parse(version), None)}}
@@ -39,7 +40,7 @@ def recorded(command):
     hosts = words[2:3] if words[0] == "node" else ()
     details = {"who": "ada@ops", "since": "today", "progress": "at cp2", "error": "it failed"}
     record = OperationRecord(
-        serial=1, operations=[Unfinished(kind=kind_of(words), arguments=words, hosts=hosts, **details)]
+        serial=1, operations=[Unfinished(kind=request_of(words).kind, arguments=words, hosts=hosts, **details)]
     )
     return {"cp1": {RECORD: PathStat("file", content=record.model_dump_json().encode())}}
 
@@ -79,6 +80,9 @@ def test_the_whole_command_comes_first():
         ("restore", "", {"cp2": NO_ETCD, "cp3": NO_ETCD}, "resume"),
         ("recover", "cp3", {}, "recover --without cp3"),
         ("recover --without cp3", "cp3", {}, "resume"),
+        ("", "", ALL_BARE, "up"),
+        ("", "cp2 cp3", ALL_BARE, "up"),
+        ("", "", BARE, "restore"),
         ("", "", MIXED, "upgrade --to 1.37.1"),
         ("", "", {"cp2": NO_ETCD, "cp3": NO_ETCD}, "up"),
         ("", "cp3", {"cp2": NO_ETCD}, "up --limit !cp3"),
@@ -99,8 +103,8 @@ def test_every_advised_command_is_admitted(kind):
     drift = {"w1": {DriftedFiles(): {"/etc/crictl.yaml": "missing"}}}
     for found in (status(kind, **MIXED, **drift), status(kind, "w1", cp2=DAMAGED), status(kind, "cp3", cp2=NO_ETCD)):
         for command in (command for problem in problems(found) for command in problem.commands):
-            if advised := kind_of(command):
-                admit(found.unfinished, Request(advised, hosts=tuple({*command} & {*found.hosts})))
+            if advised := request_of(command):
+                admit(found.unfinished, advised)
 
 
 def test_a_host_of_another_cluster_is_not_replaced_and_an_older_inventory_comes_first():
