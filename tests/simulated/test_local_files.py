@@ -1,5 +1,6 @@
 """Broken local files stop no repair, and what was made from them stays in the cluster."""
 
+from kbootstrap.components.control_plane.kube_apiserver import AUDIT_POLICY
 from tests.simulated.clusters import KEY_FILE, running
 
 POLICY = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}\n"
@@ -30,5 +31,11 @@ def test_repairs_go_on_and_up_still_fails():
     ):
         sim.ok(command)
     sim.ok("status")
+
+    lost = sim.copy()  # no copy of the audit policy is left
+    lost["cp1"].sh(f"rm {AUDIT_POLICY}")
+    before = lost.copy()
+    assert (lost.run(f"restore -y --identity {KEY_FILE}").code, lost.changes_since(before)) == (3, [])
+
     sim.files |= FILES
     sim.ok("plan")  # nothing was pruned

@@ -171,24 +171,25 @@ def _config_files(ctx: HostContext) -> list[File]:
 
 def _issuer_certificates(ctx: HostContext) -> dict[str, bytes]:
     return {
-        name: certificates_only(ctx.content(_issuer_ca(name), "authentication", one.ca_file))
+        name: certificates_only(ctx.content(issuer_ca(name), "authentication", one.ca_file))
         for name, one in ctx.cluster.settings.authentication.issuers.items()
         if one.ca_file
     }
 
 
 def _issuer_cas(ctx: HostContext) -> FlagFiles:
-    return FlagFiles(ISSUER_CAS, tuple(File(_issuer_ca(name), pem) for name, pem in _issuer_certificates(ctx).items()))
+    return FlagFiles(ISSUER_CAS, tuple(File(issuer_ca(name), pem) for name, pem in _issuer_certificates(ctx).items()))
 
 
-def _issuer_ca(name: str) -> PurePosixPath:
+def issuer_ca(name: str) -> PurePosixPath:
+    """Return the path of an OIDC issuer's CA on the hosts."""
     return ISSUER_CAS / f"{name}.crt"
 
 
 def issuer_checks(cluster: Cluster) -> dict[str, IssuerFailure]:
     """The facts that tell whether an apiserver can use each OIDC issuer, by the issuer's name."""
     return {
-        name: IssuerFailure(issuer.url, _issuer_ca(name) if issuer.ca_file else None, UNIT, AUTHENTICATION)
+        name: IssuerFailure(issuer.url, issuer_ca(name) if issuer.ca_file else None, UNIT, AUTHENTICATION)
         for name, issuer in cluster.settings.authentication.issuers.items()
     }
 

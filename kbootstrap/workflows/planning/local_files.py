@@ -1,14 +1,16 @@
 """Planning without the local files that cannot be used: what depends on them stays as it is on the cluster."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
+from kbootstrap.components.control_plane.kube_apiserver import AUDIT_POLICY, issuer_ca
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import UnusableFiles
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.flag_files import SECTIONS, files_directory
 from kbootstrap.transport.connection import Connection
 
 APPLICATIONS = frozenset({"inventory-objects", "charts", "custom-objects", "pod-network", "registry-images"})
@@ -31,6 +33,32 @@ def require_kubelet_files(cluster: Cluster, wiped: Collection[str]) -> None:
     needed = {path for kubelet in own if kubelet not in staying for path in kubelet.all_files.values()}
     if problems := [problem for path, problem in cluster.unusable if path in needed]:
         raise UnusableFiles(problems)
+
+
+def require_daemon_files(cluster: Cluster, connections: Mapping[str, Connection]) -> None:
+    """Raise UnusableFiles if a daemon on these hosts needs a broken file of which there is no copy."""
+    copies = InstalledCopies(cluster, connections)
+    problems = {
+        problem: None
+        for broken, problem in cluster.unusable
+        for host in map(cluster.host, connections)
+        for source, path, section in _daemon_files(cluster, host)
+        if source and source == broken and copies.read(host, path, section) is None
+    }
+    if problems:
+        raise UnusableFiles([*problems])
+
+
+def _daemon_files(cluster: Cluster, host: Host) -> Iterator[tuple[Path | None, PurePosixPath, str]]:
+    """Yield each local file of a host's daemons, its path on the host, and its section of the settings."""
+    settings = cluster.settings_for(host)
+    for section in SECTIONS if host.is_control_plane else ("kubelet",) if host.is_node else ():
+        for name, source in getattr(settings, section).all_files.items():
+            yield source, files_directory(section) / name, section
+    if host.is_control_plane:
+        yield settings.kube_apiserver.audit_policy, AUDIT_POLICY, "kube_apiserver"
+        for name, issuer in settings.authentication.issuers.items():
+            yield issuer.ca_file, issuer_ca(name), "authentication"
 
 
 def host_phases(playbook: Playbook, cluster: Cluster) -> Playbook:

@@ -271,16 +271,6 @@ def _build_plan(
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
 
 
-def without_applications(playbook: Playbook) -> Playbook:
-    """Return the playbook with empty phases in place of those that need the inventory's charts and manifests."""
-    needing = {INVENTORY_OBJECTS, CHARTS, POD_NETWORK, REGISTRY_IMAGES}
-    phases = tuple(
-        phase if needing.isdisjoint(phase.components) else phase.model_copy(update={"components": (), "checks": ()})
-        for phase in playbook.phases
-    )
-    return playbook.model_copy(update={"name": f"{playbook.name}-hosts", "phases": phases})
-
-
 def _require_pod_network(cluster: Cluster, playbook: Playbook, components: set[str]) -> None:
     """Raise InvalidInput if a copy of `up.yml` from an earlier release would not install the pod network."""
     name = cluster.settings.network.cni_entry

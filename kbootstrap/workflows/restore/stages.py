@@ -36,6 +36,7 @@ from kbootstrap.workflows.nodes.remaining import cluster_without
 from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
 from kbootstrap.workflows.operation.request import Needs
 from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.planning.local_files import require_daemon_files
 from kbootstrap.workflows.planning.planner import InitialFacts, build_plan
 from kbootstrap.workflows.restore.earlier import ATTEMPT, Earlier, Progress
 from kbootstrap.workflows.restore.start import HAS_APISERVER, start_stages
@@ -108,6 +109,7 @@ def gather(run: Run, *, preflight: bool = True, goes_back: bool = False) -> dict
         run.emit,
         lambda host: (*(ETCD_FACTS if host.is_etcd else ()), HAS_APISERVER),
     )
+    require_daemon_files(run.cluster, run.connections)
     run.cluster = keep_versions(run.cluster, run.connections, facts_of(looks), run.emit, repairs=True)
     try:
         require_immutable_unchanged(run.cluster, facts_of(looks))

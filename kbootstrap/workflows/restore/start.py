@@ -30,7 +30,8 @@ from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.nodes.deletion import delete_nodes
 from kbootstrap.workflows.operation.proposal import Stage, action
 from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gather_initial_facts, without_applications
+from kbootstrap.workflows.planning.local_files import host_phases
+from kbootstrap.workflows.planning.planner import InitialFacts, build_plan, gather_initial_facts
 from kbootstrap.workflows.restore.steps import FINISHED
 
 START_SECONDS = kube_apiserver.START_SECONDS + 30.0
@@ -76,7 +77,8 @@ def apply_playbook(run: Run, name: str) -> Plan:
     try:
         plan_ctx = build_plan(cluster, connections, looks, playbook, Path(), run.emit)
     except (ArtifactError, CommandFailed, InvalidInput) as error:
-        plan_ctx = build_plan(cluster, connections, looks, without_applications(playbook), Path(), run.emit)
+        reduced = host_phases(playbook, cluster).model_copy(update={"name": f"{name}-hosts"})
+        plan_ctx = build_plan(cluster, connections, looks, reduced, Path(), run.emit)
         problems = error.problems if isinstance(error, InvalidInput) else ()
         cause = "; ".join(problem.message for problem in problems) or error.message
         text = f"add-ons, charts and manifests stay as etcd has them until the next `kbootstrap up`: {cause}"
