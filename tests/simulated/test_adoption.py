@@ -1,6 +1,7 @@
 """`adopt` checks first, and has a way on from every interruption."""
 
 import pytest
+import yaml
 
 from tests.simulated.kubeadm import kubeadm
 from tests.simulated.test_keys import SMALL, advice, unfinished
@@ -70,3 +71,21 @@ def test_another_machine_gets_the_new_inventory_in_the_last_step(killed):
     assert advice(sim, "resume --rollback", 5) == "resume"
     sim.ok("resume -y")
     assert_settled(sim, SMALL)
+
+
+def test_a_host_that_is_lost_after_the_last_step_is_replaced(killed):
+    sim = killed["ready@cp1"].copy()
+    sim.lose("w1")
+    assert advice(sim, "resume -y", 4) == "node replace w1"
+
+
+@pytest.mark.parametrize("point", ["node@w1", "daemon-set@cp1"])
+def test_a_host_that_is_lost_earlier_is_deleted_by_hand(killed, point):
+    sim = killed[point].copy()
+    sim.lose("w1")
+    command, settings = advice(sim, "resume -y", 4), yaml.safe_load(sim.inventory)
+    sim["cp1"].sh("kubectl --kubeconfig=/etc/kubernetes/admin.conf delete node w1")
+    del settings["hosts"]["w1"]
+    sim.inventory = yaml.safe_dump(settings)
+    sim.ok(f"{command} -y")
+    assert_settled(sim, ["cp1"])

@@ -70,9 +70,9 @@ class Adopt:
 
     def propose(self, run: Run) -> Proposal:
         cluster, connections = run.cluster, run.connections
-        require_reachable(run, run.unreachable.keys() - cluster.away)
         if not cluster.settings.managed_by:
             return _propose_rest(run)
+        require_reachable(run, run.unreachable)
         require_before_last_step(run)
         found = survey(cluster, self.path, connections, self.discarded, run.emit)
         done, begun = found.hosts_with(IS_DONE), found.hosts_with(IN_ADOPTION)
@@ -107,6 +107,7 @@ def _propose_rest(run: Run) -> Proposal:
     wanted = (IS_FOREIGN, IS_DONE, steps.IS_FINAL, _LACKS_UP)
     seen = on_all(run.connections, lambda _name, host: read_facts(host, wanted))
     foreign = [name for name, facts in seen.items() if facts[IS_FOREIGN]]
+    require_reachable(run, run.unreachable.keys() - run.cluster.away, is_adopted=not foreign)
     if waiting := [name for name in foreign if not seen[name][IS_DONE]]:
         raise PreflightFailed(
             f"the inventory has no `cluster.managed_by`, but kubeadm still has {named(waiting)}",

@@ -8,6 +8,7 @@ from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import require_all
+from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.status.diagnosis import degraded
@@ -19,13 +20,14 @@ SETTLE_SECONDS = 10
 """A pause after a control-plane host's turn: a load balancer must notice its apiserver before the next one stops."""
 
 
-def require_reachable(run: Run, names: Collection[str]) -> None:
+def require_reachable(run: Run, names: Collection[str], *, is_adopted: bool = False) -> None:
     """Raise unless these hosts are connected. `node remove` and `node replace` work only after the adoption."""
     try:
         require_all({name: error for name, error in run.unreachable.items() if name in names})
     except KbootstrapError as error:
-        text = "; if lost permanently: delete its node and its etcd member, remove it from the inventory, and run {}"
-        error.hint = (error.hint or "fix access") + Advice(text, run.request.arguments)
+        by_hand = "delete its node and its etcd member, remove it from the inventory, and run {}"
+        advice = lost_host_advice(run.cluster, sorted(names)) if is_adopted else Advice(by_hand, run.request.arguments)
+        error.hint = f"{error.hint or 'fix access'}; if lost permanently: " + advice
         raise
 
 
