@@ -9,10 +9,11 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import Object, apply_objects, with_retries
+from kbootstrap.components.cluster.manifests import apply_objects, with_retries
 from kbootstrap.components.cluster.tenant_admission import binding
 from kbootstrap.facts.kubernetes.api import request_script
 from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.model.objects.manifests import Object
 from kbootstrap.steps.step import quote
 
 PREFIX = "kbootstrap-removed-"

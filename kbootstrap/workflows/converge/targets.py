@@ -71,7 +71,11 @@ def repair_before_resuming(run: Run) -> str:
     newest, lost = run.unfinished[-1], [name for name in run.unreachable if name not in run.maintenance]
     if newest.kind not in ROLLOUTS or {*lost}.isdisjoint(newest.hosts or lost):
         return ""
-    return f"first bring back {named(lost)}; if lost permanently: " + lost_host_advice(run.cluster, lost) + "; then "
+    return (
+        f"first bring back {named(lost)}; if lost permanently: "
+        + lost_host_advice(run.cluster, lost, run.connections)
+        + "; then "
+    )
 
 
 @contextmanager
@@ -81,5 +85,7 @@ def _advising_on_loss(run: Run, needs: Needs, lost: Mapping[str, KbootstrapError
     except KbootstrapError as error:
         is_installed = any(facts[RECORDED_VERSION] for facts in run.records.values())
         if needs.if_lost and is_installed and not run.cluster.settings.managed_by:
-            error.hint = f"{error.hint or 'fix access'}; if lost permanently: " + needs.if_lost(run.cluster, [*lost])
+            error.hint = f"{error.hint or 'fix access'}; if lost permanently: " + needs.if_lost(
+                run.cluster, [*lost], run.connections
+            )
         raise

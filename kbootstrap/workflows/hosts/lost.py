@@ -1,10 +1,12 @@
-"""The advice for hosts that are lost permanently. Pure logic without side effects."""
+"""The advice for hosts that are lost permanently."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from kbootstrap.errors import Advice
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.hosts.etcd import member_list, read_members
 
 
 def is_removable(cluster: Cluster, names: Collection[str]) -> bool:
@@ -16,13 +18,19 @@ def is_removable(cluster: Cluster, names: Collection[str]) -> bool:
     return bool(members % 2 and control_planes and (balancers or not cluster.load_balancers))
 
 
-def lost_host_advice(cluster: Cluster, names: Sequence[str]) -> Advice:
-    """Return the commands that this cluster admits after the loss of these hosts."""
+def lost_host_advice(
+    cluster: Cluster, names: Sequence[str], connections: Mapping[str, Connection] | None = None
+) -> Advice:
+    """Return the commands that this cluster admits after the loss of these hosts.
+
+    With `connections`, it notices that etcd has a quorum without most of its hosts, as after a recovery.
+    """
     members = sum(host.name not in names for host in cluster.etcd_members)
     machines = f"provide a freshly installed machine for {', '.join(names)}, then run {{}}"
     if not members or all(host.name in names for host in cluster.control_planes):
         return Advice(machines, "restore")
-    if members < quorum(len(cluster.etcd_members)):
+    is_minority = members < quorum(len(cluster.etcd_members))
+    if is_minority and not (connections and member_list(cluster, read_members(cluster, connections))):
         without = (word for name in names for word in ("--without", name))
         return Advice("{} restores etcd's quorum", ("recover", *without))
     advice = Advice(machines, ("node", "replace", *names))

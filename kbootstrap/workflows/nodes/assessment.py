@@ -167,7 +167,7 @@ def assess_request(run: Run, order: NodeRequest, *, recovering: bool = False) ->
     impaired = cluster.away | {problem.where for problem in unhealthy}
     if all(host.name in {*impaired, *order.names} for host in cluster.control_planes):
         impaired = cluster.away
-    serving = _serving(connections, order, alive, impaired)
+    serving = _serving(connections, order, (), impaired)  # a target may be half reset
     problems = [
         *_target_problems(run, order, alive, broken),
         *_redundancy_problems(cluster, order, alive),
@@ -239,7 +239,7 @@ def _target_problems(
     lost = [name for name in order.names if name in run.unreachable and not order.gone]
     for name in lost:
         failure = run.unreachable[name]
-        hint = (f"{failure.hint}; " if failure.hint else "") + _unreachable_advice(run.cluster, order, lost)
+        hint = (f"{failure.hint}; " if failure.hint else "") + _unreachable_advice(run, order, lost)
         yield Problem.of(name, "host-unreachable", failure.message, hint)
     for name in () if order.removes or order.force else alive:
         forced = Advice("{} removes and resets it first", replace(order, force=True).command)
@@ -249,7 +249,8 @@ def _target_problems(
         yield Problem.of(name, "node-has-data", "it is still part of the cluster and has its data", cause + forced)
 
 
-def _unreachable_advice(cluster: Cluster, order: NodeRequest, lost: Sequence[str]) -> Advice:
+def _unreachable_advice(run: Run, order: NodeRequest, lost: Sequence[str]) -> Advice:
+    cluster = run.cluster
     if order.removes and is_removable(cluster, order.names):
         return Advice("if it never comes back: {}", replace(order, gone=True).command)
     if not order.removes and is_removable(cluster, lost):
@@ -257,7 +258,9 @@ def _unreachable_advice(cluster: Cluster, order: NodeRequest, lost: Sequence[str
             "a new machine must be reachable there; if there is none: {}", ("node", "remove", *lost, "--gone")
         )
     limit = (word for name in lost for word in ("--limit", f"!{name}"))
-    return lost_host_advice(cluster, lost) + Advice("; until then, {} maintains the other hosts", ("up", *limit))
+    return lost_host_advice(cluster, lost, run.connections) + Advice(
+        "; until then, {} maintains the other hosts", ("up", *limit)
+    )
 
 
 def _redundancy_problems(cluster: Cluster, order: NodeRequest, alive: Collection[str]) -> Iterator[Problem]:

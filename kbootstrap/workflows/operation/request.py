@@ -1,6 +1,6 @@
 """What an operation is asked to do, and what it needs before it can plan."""
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from enum import StrEnum
@@ -8,6 +8,7 @@ from itertools import takewhile
 
 from kbootstrap.errors import Advice, Command
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.lost import lost_host_advice
 
 
@@ -97,7 +98,7 @@ class Needs:
     """The hosts that are not skipped if they are in maintenance."""
     peers: Collection[str] = ()
     """More hosts to connect and lock, if reachable, for `Run.peers`."""
-    if_lost: Callable[[Cluster, Sequence[str]], Advice] | None = lost_host_advice
+    if_lost: Callable[[Cluster, Sequence[str], Mapping[str, Connection]], Advice] | None = lost_host_advice
     """The advice for required hosts that are lost permanently."""
     lock: bool = True
     """False for what is safe beside any other operation, and must not wait for one."""

@@ -85,9 +85,9 @@ class Reset:
 
         return Proposal([replace(stage, apply=apply)], Prompt.CLUSTER_NAME if stage.plan.changes else Prompt.NONE)
 
-    def _if_lost(self, cluster: Cluster, lost: Sequence[str]) -> Advice:
+    def _if_lost(self, cluster: Cluster, lost: Sequence[str], connections: Mapping[str, Connection]) -> Advice:
         if {*self.names} <= {*lost}:
-            return lost_host_advice(cluster, lost)
+            return lost_host_advice(cluster, lost, connections)
         limit = (word for one in (*self.limit, *(f"!{name}" for name in lost)) for word in ("--limit", one))
         flags = (flag for flag, is_set in (("--keep-data", self.keep_data), ("--packages", self.packages)) if is_set)
         return Advice("{} resets the others", ("reset", *limit, *flags))
