@@ -141,7 +141,11 @@ def test_access_changes_beside_a_running_operation_and_a_dead_host():
     assert sim.ok("access revoke ada --json").json["unrecorded"] == ["cp1"]
 
 
-def test_no_command_needs_a_broken_manifest(sim):
+def test_no_command_needs_a_manifest_or_a_password_file(sim):
+    sim.inventory += "containerd: {registries: {mirror.example.com: {username: ada, password_file: password}}}\n"
+    sim.files["password"] = "not-a-real-one"
+    sim.ok("up")
+    del sim.files["password"]
     sim.inventory += "manifests:\n  shop: {path: missing.yml}\n"
     assert "missing.yml" in sim.run("validate").text
     for command in ("kubeconfig --break-glass", "kubeconfig --user ada", "access revoke ada", "certs check"):
