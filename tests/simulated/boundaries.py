@@ -20,7 +20,7 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.cli.commands import verify
 from kbootstrap.engine.delivery import ArtifactDelivery
 from kbootstrap.errors import Unreachable
-from kbootstrap.events import PhaseFinished
+from kbootstrap.events import ChangeMade, PhaseFinished
 from kbootstrap.facts import fact
 from kbootstrap.probes import process
 from kbootstrap.transport import ssh
@@ -83,6 +83,7 @@ def _set_now(method):
 def simulated_boundaries(world, scheduler, after_phase):
     """Route all that kbootstrap does outside its process to the world, and report each phase that ends on a host."""
     create_event, real_now, ports = PhaseFinished.__init__, datetime.__dict__["now"], count(20000)
+    create_change, reported = ChangeMade.__init__, set()
     offset = time.monotonic() - world.now
 
     def connect_all(hosts, **_):
@@ -106,6 +107,12 @@ def simulated_boundaries(world, scheduler, after_phase):
         world.sleeps = 0
         after_phase(f"{event.phase}@{event.host}")
 
+    def make_change(event, *arguments, **keywords):
+        create_change(event, *arguments, **keywords)
+        if world.now not in reported:  # the changes of one script are reported together
+            reported.add(world.now)
+            after_phase(f"changes of {event.phase}@{event.host}")
+
     with pytest.MonkeyPatch.context() as patches:
         patches.setenv("XDG_CACHE_HOME", str(workspace() / "cache"))
         for replacement in (
@@ -123,6 +130,7 @@ def simulated_boundaries(world, scheduler, after_phase):
             (placement, "LocalScratch", local_scratch),
             (on_host.HostScratch, "ports", lambda _, wanted: [next(ports) for _ in range(wanted)]),
             (PhaseFinished, "__init__", finish_phase),
+            (ChangeMade, "__init__", make_change),
             (time, "time", lambda: world.now),
             (time, "monotonic", lambda: world.now + offset),
             (time, "sleep", world.sleep),

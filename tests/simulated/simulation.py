@@ -127,11 +127,12 @@ class Simulation:
         assert outcome.code == 0, outcome
         return outcome
 
-    def run(self, command, *, ctrl_c=None, kill=None, typed="", after_phase=lambda _point: None):
+    def run(self, command, *, ctrl_c=None, kill=None, typed="", inside=False, after_phase=lambda _point: None):
         """Run `kbootstrap COMMAND` in the working directory.
 
         `ctrl_c` and `kill` interrupt it after a phase: "PHASE" on its first host, "PHASE@HOST", or an index of
-        `Outcome.phases`. `typed` is the input for prompts. `after_phase` is called with each PHASE@HOST.
+        `Outcome.phases`. `typed` is the input for prompts. `after_phase` is called with each PHASE@HOST. With `inside`,
+        "changes of PHASE@HOST" counts too: they are made, and the checks and guards have not ended.
         """
         outcome, scheduler, remains = Outcome(command), Scheduler(), []
         due = [point for point in (ctrl_c, kill) if point is not None]
@@ -139,6 +140,8 @@ class Simulation:
         def on_phase(point):
             if remains:
                 raise _Killed
+            if point.startswith("changes") and not inside:
+                return None
             outcome.phases.append(point)
             after_phase(point)
             if due and due[0] in (point, point.partition("@")[0], len(outcome.phases) - 1):

@@ -21,6 +21,8 @@ def _grown():
     sim.inventory = inventory()
     sim.ok("up")
     sim["cp2"].updates = sim["w1"].updates = ("libc6",)
+    for host, path in product(("cp2", "cp3"), [path for path in sim["cp1"].disk if "Z-cp1." in path]):
+        sim[host].disk.put(path, sim["cp1"].disk.text(path))  # so that the backup survives the loss of a host
     for host in HOSTS:
         sim[host].disk.put(VOLUME, "")
     return sim
@@ -49,7 +51,7 @@ OPERATIONS = {
     "upgrade": (f"upgrade --to {NEW}", _grown),
     "rollback": ("upgrade --rollback", _after(f"upgrade --to {NEW}")),
     "reboot": ("reboot", _grown),
-    "patch": ("patch --limit cp2,w1", _grown),
+    "patch": ("patch --limit cp2 --limit w1", _grown),
     "drain": ("node drain cp1", _grown),
     "undrain": ("node resume cp1", _after("node drain cp1")),
     "remove": ("node remove w1", _grown),
@@ -105,7 +107,7 @@ def stops(operation):
         if (state := killed.state()) != states[0]:
             found[number], states[0] = Stop(phase, killed), state
 
-    sim.ok(unattended(OPERATIONS[operation][0]), after_phase=note)
+    sim.ok(unattended(OPERATIONS[operation][0]), after_phase=note, inside=True)
     return found
 
 
@@ -114,7 +116,7 @@ def interrupted(operation, interruption, stop):
     if interruption == "kill":
         return stops(operation)[stop].killed
     sim = before(operation)
-    outcome = sim.run(unattended(OPERATIONS[operation][0]), ctrl_c=stop)
+    outcome = sim.run(unattended(OPERATIONS[operation][0]), ctrl_c=stop, inside=True)
     assert outcome.code == 130, outcome
     return sim
 

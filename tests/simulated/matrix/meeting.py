@@ -5,6 +5,7 @@ from contextlib import suppress
 
 import yaml
 
+from kbootstrap.facts.system.paths import STATE_DIR
 from tests.simulated.clusters import HOSTS, NEW, add_secret, inventory, secrets
 from tests.simulated.matrix.cells import FOREIGN, OPERATIONS, VOLUME, YESTERDAY, before, interrupted, stops
 from tests.simulated.matrix.operator import advice, has_option, parses, provide_machines, unattended
@@ -12,7 +13,7 @@ from tests.simulated.world.apiserver import is_ready
 
 MAX_ADVICE = 3
 REFUSALS = (3, 5, 6)
-USAGE, CHANGES_PENDING, UNREACHABLE, CRASH = 64, 2, 4, 70
+USAGE, UNREACHABLE, CRASH = 64, 4, 70
 _READ_ONLY = ("status", "history", "plan", "preflight", "backup list")
 
 
@@ -50,6 +51,8 @@ class Meeting:
         if cell.command == "restore" and not outcome.code:
             self.require(secrets(sim) == {"saved"}, "a restore that succeeds has restored")
         self._follow_advice(outcome)
+        if self._is_reset():
+            return None
         self._require_health()
         return self._require_no_loss(start)
 
@@ -74,6 +77,8 @@ class Meeting:
 
     def _follow_advice(self, outcome):
         for followed in range(MAX_ADVICE + 1):
+            if self._is_reset():
+                return
             if not _remedies(outcome):
                 outcome = outcome if outcome.command.startswith("status") else self.run(self.sim, "status")
                 if not outcome.code:
@@ -82,11 +87,17 @@ class Meeting:
             self.require(followed < MAX_ADVICE, f"at most {MAX_ADVICE} advised commands make the cluster healthy")
             first, *others = _remedies(outcome)
             for other in others:
-                if has_option(other, "--dry-run"):
+                is_sequel = other.startswith("resume") and not first.startswith("resume")
+                if has_option(other, "--dry-run") and not is_sequel:
                     self._run_advised(self.sim.copy(), other, "--dry-run")
             outcome = self._run_advised(self.sim, first)
             if first.startswith(self.cell.command):  # what the operator wanted, with more options
                 self.requested.append(self.cell.command)
+
+    def _is_reset(self):
+        """Whether a requested reset is complete, after which there is no cluster to be healthy."""
+        hosts = (self.sim[name] for name in yaml.safe_load(self.sim.inventory)["hosts"])
+        return "reset" in self.requested and not any(host.is_on and host.disk.find(str(STATE_DIR)) for host in hosts)
 
     def _run_advised(self, sim, line, *more):
         provide_machines(sim, line)
@@ -138,5 +149,7 @@ def _remedies(outcome):
 
 def _findings(outcome):
     with suppress(ValueError, LookupError):
-        return str(outcome.json.get("error") or outcome.json["problems"])
+        value = outcome.json.get("error") or outcome.json
+        found = (one for one in (value, *value.get("failures", ()), *value.get("problems", ())) if "code" in one)
+        return "\n".join(f"  {one['code']}: {one.get('message') or one['what']} {one['commands']}" for one in found)
     return repr(outcome)

@@ -30,6 +30,7 @@ _FILES = {
     "/etc/resolv.conf": "nameserver 198.18.0.1\n",
     "/etc/os-release": "ID=debian\nVERSION_ID=13\nVERSION_CODENAME=trixie\n",
     "/etc/apt/sources.list": "deb file:/packages trixie main\n",
+    "/var/lib/apt/lists/lock": "",
     "/sys/fs/cgroup/cgroup.controllers": "cpuset cpu io memory hugetlb pids\n",
     "/usr/lib/systemd/system/systemd-journald.service": "",
     "/usr/lib/systemd/system/systemd-timesyncd.service": "",
