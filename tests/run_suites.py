@@ -22,7 +22,7 @@ from tests.suites import JOURNEYS, SUITES, TESTS, Suite
 Command = list[str | Path]
 
 BIN = Path(sys.executable).parent
-VARIABLES = ("SEED", "STEPS", "FROM", "SLOWDOWN")
+VARIABLES = ("SEED", "STEPS", "MEETINGS", "SLOWDOWN")
 """The variables that are recorded with a pass."""
 
 

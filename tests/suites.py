@@ -216,7 +216,7 @@ SUITES = {
     ),
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
     "meetings": Suite(
-        "A seeded walk over interrupted operations and lost hosts; SEED=7 FROM=11 STEPS=20 for a part of another",
+        "A seeded walk over interrupted operations and lost hosts; SEED=7 MEETINGS=11-25 for a part of another",
         60,
         "meetings",
         versions=(NEWER,),

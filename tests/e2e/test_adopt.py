@@ -160,6 +160,11 @@ def test_a_single_control_plane_host_is_adopted(beds: BedFactory) -> None:
     prepare(bed)
     assert any("without cp1, the API is down" in one for one in foreign.weak_points(bed))
     deploy(bed)
+    ids = bed.on_all("cat /etc/machine-id")
+    bed.ssh("w2", f"echo {ids['w1']} >/etc/machine-id")
+    cloned = bed.run("adopt", "--plan")
+    bed.ssh("w2", f"echo {ids['w2']} >/etc/machine-id")
+    cloned.expect(REFUSED, "machine-id")
     with unnoticed(bed, "one control-plane host there, back and there"):
         bed.run("adopt", "--limit", "cp1").expect()
         bed.run("adopt", "--undo").expect()

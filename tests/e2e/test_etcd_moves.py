@@ -98,7 +98,8 @@ def test_etcd_moves_to_its_own_hosts_and_back(bed: Bed) -> None:
     assert active == {**dict.fromkeys(STACKED, "inactive"), **dict.fromkeys(DEDICATED, "active")}
 
     bed.write({})
-    bed.run("up").expect(5, "would start a new, empty etcd", "kbootstrap node remove")
+    bed.run("up").expect(5, "older than the cluster")
+    bed.run("up", "--revert").expect(5, "would start a new, empty etcd", "kbootstrap node remove")
 
     six.write({})
     remove = ["node", "remove", *DEDICATED, "--yes", "--no-verify"]

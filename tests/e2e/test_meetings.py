@@ -1,7 +1,7 @@
 """A seeded walk over interrupted operations: the next command works, or changes nothing and names one that does.
 
 The advised `commands` are run as they are, with `--yes`. Before `node replace`, a lost host gets a new machine.
-`make test-meetings SEED=7 FROM=11 STEPS=20` takes meetings 11 to 20 of another walk. After a failed meeting, the walk
+`make test-meetings SEED=7 MEETINGS=5,11-25` takes those meetings of another walk. After a failed meeting, the walk
 goes on with a new cluster. Each meeting's commands and output are in build/meetings.
 """
 
@@ -29,7 +29,8 @@ from tests.e2e.test_upgrade import cordoned, versions
 from tests.e2e.versions import DEFAULT, NEWER
 
 SEED = os.environ.get("SEED") or "1"
-NUMBERS = range(int(os.environ.get("FROM") or 1), int(os.environ.get("STEPS") or 25) + 1)
+_SPANS = [span.split("-") for span in (os.environ.get("MEETINGS") or "1-25").split(",")]
+NUMBERS = [number for span in _SPANS for number in range(int(span[0]), int(span[-1]) + 1)]
 LOGS = Path(__file__).parents[2] / "build/meetings"
 
 SPEC = standard(name=f"{PREFIX}meet", subnet=IPv4Network("198.18.62.0/24"), workers=1)
