@@ -87,7 +87,7 @@ def inventory_problems(cluster: Cluster, seen: Mapping[str, Facts], request: Req
     if not found:
         return []
     recover = _recover_advice(cluster, seen, found)
-    problems = [*_lacking(cluster, history, found.lacking, request.kind, recover)]
+    problems = [*_lacking(cluster, history, found.lacking, request, recover)]
     is_safe = request.kind not in _INSTALLING
     for origin, names in grouped(found.removed, lambda name: _origin(history, name)).items():
         hint = recover + Advice(f"delete {named(names)} from the inventory; to add a host again: {{}}", "up --revert")
@@ -140,9 +140,10 @@ def _was_removed(history: History, name: str, listed: Member) -> bool:
 
 
 def _lacking(
-    cluster: Cluster, history: History, hosts: Mapping[str, Member], kind: Kind, recover: str
+    cluster: Cluster, history: History, hosts: Mapping[str, Member], request: Request, recover: str
 ) -> Iterator[Problem]:
     """Yield the lacking hosts. One that every known inventory had was deleted on purpose, as for a dead host."""
+    kind, is_whole_up = request.kind, request.kind == Kind.UP and not request.hosts
     has_firewall = any(settings.host.firewall == "manage" for settings in cluster.all_settings)
     origins: dict[str, str] = {}
     for change in history.generations:
@@ -150,7 +151,7 @@ def _lacking(
     listed = "".join(f" in the inventory applied {one.origin}" for one in history.generations[:1])
     for origin, names in grouped(hosts, lambda name: origins.get(name, f"listed{listed}")).items():
         is_newer = names[0] in origins or not history.serial
-        is_needed = kind == Kind.UP or any(hosts[name].roles != (Role.WORKER,) and name in origins for name in names)
+        is_needed = is_whole_up or any(hosts[name].roles != (Role.WORKER,) and name in origins for name in names)
         harms = kind in _NEED_ALL_HOSTS or (kind in _CONFIGURING and (has_firewall or (is_newer and is_needed)))
         entries = named(f"`{_entry(name, hosts[name])}`" for name in names)
         gone = Advice("if lost permanently: {}; ", ("node", "remove", *names, "--gone"))
