@@ -75,5 +75,7 @@ def _blocks(one: Unfinished, kind: Kind) -> bool:
 def _takes_over(request: Request, one: Unfinished) -> bool:
     if request.kind == one.kind == Kind.RESTORE_OBJECTS:  # restores of different objects are independent
         return request.arguments == one.arguments
+    if request.kind == one.kind == Kind.REGISTRY:  # so are `clean` and `restore`
+        return request.arguments[:2] == one.arguments[:2]
     covers = not request.hosts or (bool(one.hosts) and {*one.hosts} <= {*request.hosts})
     return covers and (one.kind == request.kind or one.kind in _TAKES_OVER.get(request.kind, ()))
