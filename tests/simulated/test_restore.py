@@ -190,7 +190,7 @@ def test_the_quorum_is_lost_in_an_undo(sim):
     sim.ok(RESTORE)
     sim.run(UNDO, kill="back")
     sim.lose("cp1", "cp2")
-    sim.ok(advice(sim, advice(sim, "resume -y", 4), 5))
+    sim.ok(advice(sim, "resume -y", 5))
     assert secrets(sim) == {"saved", "recent"}
 
 

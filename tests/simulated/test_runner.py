@@ -132,3 +132,15 @@ def test_a_drained_host_is_skipped_unless_the_run_is_about_it(small):
     [problem] = small.run("up --limit w2 --json").json["error"]["problems"]
     assert problem["commands"] == [["node", "resume", "w2"]]
     assert small.run("node resume w2").code == 4
+
+
+def test_a_recovery_offers_a_rollback_only_if_a_quorum_has_its_former_data(sim):
+    stopped = sim.copy()
+    sim.lose("cp2", "cp3")
+    sim.run("recover -y --without cp2 --without cp3", kill="unfence")
+    for command in ("up", "restore --undo"):
+        assert sim.run(f"{command} -y --json").json["error"]["commands"] == [["resume"]]
+    for host in ("cp2", "cp3"):
+        stopped[host].sh("systemctl stop etcd")
+    stopped.run("recover -y", kill="unfence")
+    assert "rolled back" in stopped.ok("resume --rollback -y").text

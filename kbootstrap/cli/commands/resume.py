@@ -18,6 +18,7 @@ from kbootstrap.errors import Advice, Command, InvalidInput, PreflightFailed, ad
 if TYPE_CHECKING:
     from kbootstrap.workflows.operation.record import Unfinished
 
+_UNDO = ("restore", "--undo")
 _ABANDON = Advice("{} gives the operation up", "resume --abandon")
 
 
@@ -99,7 +100,8 @@ def _run(
     known = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
     portable = {name for name in known - LOCAL_OPTIONS if name.startswith("--")}
     # A host must not make this machine run just any command, approve one, or write a file.
-    if arguments[0] != operation.kind.command or any(word.startswith("-") and word not in portable for word in rest):
+    is_own = arguments[0] == operation.kind.command or (operation.kind == "recover" and arguments[:2] == _UNDO)
+    if not is_own or any(word.startswith("-") and word not in portable for word in rest):
         message = f"`{shlex.join(arguments)}` is not a command that kbootstrap records; nothing was changed"
         raise PreflightFailed(message, hint=_ABANDON, code="record-invalid")
     Output(stderr=True, aside=True).print(f"Command: kbootstrap {shlex.join(arguments)}", markup=False)

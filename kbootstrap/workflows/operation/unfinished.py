@@ -65,7 +65,7 @@ def committed_operations(seen: Mapping[str, Facts]) -> Iterator[Unfinished]:
             arguments=("recover",) if last.survivor else ("restore", *last.arguments.split()),
             run=last.run,
             since=last.began,
-            rollback=("restore", "--undo"),
+            rollback=() if last.survivor else ("restore", "--undo"),
         )
 
 

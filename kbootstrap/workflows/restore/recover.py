@@ -80,7 +80,7 @@ class Recover:
 
     @property
     def request(self) -> Request:
-        return Request(Kind.RECOVER, rollback=UNDO)
+        return Request(Kind.RECOVER)
 
     def needs(self, cluster: Cluster) -> Needs:
         members = [host.name for host in cluster_without(cluster, self.without).etcd_members]
@@ -104,6 +104,7 @@ class Recover:
             ]
             abandon_hosts(run, former)
             self.without += tuple(former)
+            self._offer_undo(run, inventory, len(earlier.with_previous_data))
             return propose_completion(run, earlier, self.without)
         self._require_outage(run, inventory, reachable, status)
         looks = gather(run)
@@ -117,6 +118,7 @@ class Recover:
             members=tuple(host.name for host in run.cluster.etcd_members),
         )
         self.record = succeeding(earlier, record)
+        self._offer_undo(run, inventory, len(self.survivors))
         _warn_of_alternatives(run, self, chosen, quorum(len(inventory.etcd_members)))
 
         @contextmanager
@@ -128,6 +130,10 @@ class Recover:
         stages = [send_stage(run, snapshot), *data_stages(run, "restore", looks, pki, self.record)]
         stages += start_stages(run, looks, self.without)
         return Proposal(stages, Prompt.CLUSTER_NAME, around=checked_again, health=run.cluster)
+
+    def _offer_undo(self, run: Run, inventory: Cluster, with_data: int) -> None:
+        if with_data >= quorum(len(inventory.etcd_members)):  # fewer members cannot start with their former data
+            run.request = replace(run.request, rollback=command_without(UNDO, self.without))
 
     def _require_outage(
         self, run: Run, inventory: Cluster, reachable: Mapping[str, Connection], status: Status

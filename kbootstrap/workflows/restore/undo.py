@@ -9,6 +9,7 @@ from kbootstrap.errors import (
     PreflightFailed,
 )
 from kbootstrap.events import Note
+from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.workflows.hosts.access import require_all
@@ -63,8 +64,8 @@ class Undo:
         if earlier is None:
             require_all(run.unreachable)
             raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
+        _require_quorum(run, earlier, (*self.without, *run.unreachable))
         require_reachable(run, run.request.arguments)
-        _require_quorum(run, earlier, self.without)
         self.earlier, looks = earlier, gather(run, preflight=False, goes_back=True)
         record = earlier.record.model_copy(update={"undoing": True})
         stages = data_stages(run, "restore-undo", looks, hosts_keys(run.cluster, looks), record)
@@ -100,6 +101,6 @@ def _require_quorum(run: Run, earlier: Earlier, without: Collection[str]) -> Non
     raise PreflightFailed(
         f"cannot undo the restore: data from before the restore is on {holders} of {members} members,"
         " which is not a quorum of etcd; nothing was changed",
-        hint=hint,
+        hint=(f"bring back {named(run.unreachable)} if you can; otherwise, " if run.unreachable else "") + hint,
         code="undo-no-quorum",
     )
