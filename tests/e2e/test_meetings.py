@@ -149,7 +149,12 @@ def test_the_advice_leads_to_a_healthy_cluster(bed: Bed, number: int) -> None:
     if RESTORE in (meeting.operation, meeting.next):
         operator.run("backup", "run").expect()
     if meeting.operation == "up":
-        bed.change({name: {"environment": {"MEETING": str(number)}} for name in ("kube_scheduler", "kubelet")})
+        bed.change(
+            {
+                "kube_scheduler": {"extra_args": {"log-flush-frequency": f"{number}s"}},
+                "kubelet": {"config": {"maxPods": 50 + number}},
+            }
+        )
 
     operator.interrupt(first, meeting)
     if meeting.lost:
