@@ -6,7 +6,7 @@ from kbootstrap.errors import Advice
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.etcd import member_list, read_members
+from kbootstrap.workflows.hosts.etcd import HAS_DATA, member_list, read_members
 
 
 def is_removable(cluster: Cluster, names: Collection[str]) -> bool:
@@ -23,14 +23,20 @@ def lost_host_advice(
 ) -> Advice:
     """Return the commands that this cluster admits after the loss of these hosts.
 
-    With `connections`, it notices that etcd has a quorum without most of its hosts, as after a recovery.
+    With `connections`, it follows etcd's actual state, which differs after a recovery or in an unfinished operation.
     """
     members = sum(host.name not in names for host in cluster.etcd_members)
     machines = f"provide a freshly installed machine for {', '.join(names)}, then run {{}}"
     if not members or all(host.name in names for host in cluster.control_planes):
         return Advice(machines, "restore")
-    is_minority = members < quorum(len(cluster.etcd_members))
-    if is_minority and not (connections and member_list(cluster, read_members(cluster, connections))):
+    has_quorum = False
+    if connections and members < len(cluster.etcd_members):
+        seen = read_members(cluster, connections)
+        has_quorum = bool(member_list(cluster, seen))
+        members -= sum(not facts[HAS_DATA] for name, facts in seen.items() if cluster.host(name).is_etcd)
+        if not (members or has_quorum):
+            return Advice(machines, "up")
+    if not has_quorum and members < quorum(len(cluster.etcd_members)):
         without = (word for name in names for word in ("--without", name))
         return Advice("{} restores etcd's quorum", ("recover", *without))
     advice = Advice(machines, ("node", "replace", *names))

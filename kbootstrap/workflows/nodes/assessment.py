@@ -163,7 +163,8 @@ def assess_request(run: Run, order: NodeRequest, *, recovering: bool = False) ->
     broken = {host.name for host in cluster.etcd_members} - healthy
     unhealthy = [] if has_alarm or recovering else _health_problems(cluster, status, order, current)
     # Giving up a worker or a lost host costs no redundancy, and `up` then repairs the other hosts.
-    needs_health = not status.api or any(not cluster.host(name).is_only_worker for name in alive)
+    needs_api = bool(order.removes or alive or not current)
+    needs_health = (needs_api and not status.api) or any(not cluster.host(name).is_only_worker for name in alive)
     impaired = cluster.away | {problem.where for problem in unhealthy}
     if all(host.name in {*impaired, *order.names} for host in cluster.control_planes):
         impaired = cluster.away
@@ -186,6 +187,7 @@ def assess_request(run: Run, order: NodeRequest, *, recovering: bool = False) ->
     # A host without kubelet files cannot have registered the existing Node.
     registered = {name for name, facts in seen.items() if any("kubelet" in path for path in facts[_REMAINS])}
     stale = tuple(name for name in seen if cluster.host(name).is_node and name not in registered)
+    stale = stale if needs_api or status.api else ()  # without the API, the new kubelets take over the old Nodes
     lost = _lost_claims(cluster, {**serving, **own}, order, stale)
     return NodeAssessment(order, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost)
 
@@ -351,4 +353,4 @@ def _health_problems(
     if not (problems or current):
         hint = Advice("{} shows how to get a quorum back", "status")
         return [Problem.of("etcd", "etcd-no-quorum", "no member returned the member list", hint)]
-    return problems
+    return sorted(problems, key=lambda problem: problem.where != "etcd")  # the cause before its effects
