@@ -103,6 +103,7 @@ class Meeting:
         provide_machines(sim, line)
         outcome = self.run(sim, line, *more)
         self.require(outcome.code not in REFUSALS, f"advice is admitted: {line}")
+        self.require(more or outcome.code != UNREACHABLE, f"the first advice needs no lost host: {line}")
         return outcome
 
     def _require_health(self):
