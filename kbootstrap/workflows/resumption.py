@@ -18,6 +18,7 @@ class Resumption:
     """Reads the unfinished operations into `found`. With `abandon`, it takes the newest out of the record."""
 
     abandon: bool = False
+    rollback: bool = False
     found: tuple[Unfinished, ...] = ()
 
     @property
@@ -32,9 +33,14 @@ class Resumption:
         if not any(RECORD in facts for facts in run.records.values()):
             require_all(run.unreachable)
         self.found = run.unfinished
-        if not (self.abandon and self.found):
+        if not self.found:
             return Proposal(())
         newest = self.found[-1]
+        if not self.abandon:
+            if not (newest.rollback if self.rollback else newest.arguments):
+                message = f"{newest.description}; it cannot be {'rolled back' if self.rollback else 'continued'}"
+                raise PreflightFailed(message, hint=way_on(self.found), code="operation-one-way")
+            return Proposal(())
         if any(is_same_work(newest, one) for one in committed_operations(run.records)):
             raise PreflightFailed(
                 f"{newest.description}; the cluster cannot stay as it is, so nothing was changed",

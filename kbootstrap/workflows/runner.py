@@ -37,7 +37,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.workflows.converge.apply import require_initial_checks
 from kbootstrap.workflows.converge.away import require_quorum_without_away
 from kbootstrap.workflows.converge.losses import Confirm, confirm_losses, decline
-from kbootstrap.workflows.converge.targets import repair_before_resuming, select_targets, skip_drained
+from kbootstrap.workflows.converge.targets import select_targets, skip_drained
 from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.workflows.guards.drain_checks import (
     Drains,
@@ -49,7 +49,7 @@ from kbootstrap.workflows.guards.drain_checks import (
 from kbootstrap.workflows.hosts.access import connect_unidentified
 from kbootstrap.workflows.hosts.gather import FactsOfHost, gather_facts_over
 from kbootstrap.workflows.hosts.local_state import claim_local_state
-from kbootstrap.workflows.operation.admission import admit
+from kbootstrap.workflows.operation.admission import admit, way_on
 from kbootstrap.workflows.operation.identity import identify_hosts
 from kbootstrap.workflows.operation.inventory_history import history_facts, require_current_inventory
 from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
@@ -58,7 +58,9 @@ from kbootstrap.workflows.operation.recorder import Recorder
 from kbootstrap.workflows.operation.request import Kind, Needs
 from kbootstrap.workflows.operation.run import Mode, Run
 from kbootstrap.workflows.operation.unfinished import operation_facts, unfinished_operations
+from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.status.ready import require_working
+from kbootstrap.workflows.status.status import read_status
 
 LOCK_PAUSE_SECONDS = 15
 _UNCHANGED = "; nothing was changed"
@@ -104,10 +106,11 @@ def run_operation(cluster: Cluster, operation: Operation, operator: Operator) ->
             _lock(run, needs, recorder)
             _read(run, _cluster_facts)
             skip_drained(run, needs)  # again: a drain may have ended while this run waited for the lock
-            _admit(run, operator)
-            require_current_inventory(run)
-            select_targets(run, needs, wanted)
-            proposal = operation.propose(run)
+            with _advising_like_status(cluster, run):
+                _admit(run, operator)
+                require_current_inventory(run)
+                select_targets(run, needs, wanted)
+                proposal = operation.propose(run)
             drains = _check(run, proposal)
             operator.review(run, proposal)
             proposal = _with_confirmed_losses(run, proposal, operator)
@@ -163,12 +166,26 @@ def _admit(run: Run, operator: Operator) -> None:
     try:
         run.taken_over = admit(run.unfinished, run.request, operator.resumed)
     except PreflightFailed as refusal:
-        refusal.hint = repair_before_resuming(run) + (refusal.hint or "")
         if run.mode != Mode.PLAN:
             raise
         run.emit(Note(f"would block the run: {refusal}; {refusal.hint}", level="warning"))
     run.resumed = next((one for one in run.taken_over if operator.resumed and one.run == operator.resumed), None)
     run.memory = {key: value for one in run.taken_over for key, value in one.memory.items()}
+
+
+@contextmanager
+def _advising_like_status(cluster: Cluster, run: Run) -> Iterator[None]:
+    """Give a refusal that points to `resume` the advice of `status`, which knows the repair that must precede it."""
+    try:
+        yield
+    except PreflightFailed as refusal:
+        if run.unfinished and advised_commands(refusal.hint) == way_on(run.unfinished).commands:
+            status = replace(read_status(cluster), lock=None)  # the lock is this run's
+            found = (one.hint for one in diagnose(status, cluster.settings) if one.code == "operation-unfinished")
+            repair = next(found, None)
+            if advised_commands(repair) not in ((), advised_commands(refusal.hint)):
+                refusal.hint = repair
+        raise
 
 
 def _check(run: Run, proposal: Proposal) -> Drains:

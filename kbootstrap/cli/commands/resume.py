@@ -35,6 +35,10 @@ def resume(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     rollback: Annotated[bool, typer.Option("--rollback", help="Revert the operation instead.")] = False,
     abandon: Annotated[bool, typer.Option("--abandon", help="Give it up, and leave the hosts as they are.")] = False,
+    without: Annotated[
+        list[str] | None,
+        typer.Option("--without", metavar="HOST", help="Continue a restore without this lost host (repeatable)."),
+    ] = None,
     dry_run: options.DryRun = False,
     verbose: options.Verbose = False,
     yes: options.Yes = False,
@@ -49,11 +53,12 @@ def resume(
     from kbootstrap.workflows.resumption import Resumption  # noqa: PLC0415
     from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
 
+    more = [*(more or ()), *(word for name in without or () for word in ("--without", name))]
     if abandon and (rollback or more):
         raise typer.BadParameter("--abandon runs no command, so it takes neither --rollback nor options for one")
     options.require_file(inventory)
     cluster = options.load(inventory, files=False, foreign=True)
-    screen, lookup = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Resumption(abandon)
+    screen, lookup = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Resumption(abandon, rollback)
     aside = Output(stderr=True, aside=True)
 
     def show(*_: object) -> None:
@@ -67,11 +72,9 @@ def resume(
     if abandon or not lookup.found:
         return _show_result(lookup.found, screen)
     *older, newest = lookup.found
-    if not (arguments := newest.rollback if rollback else newest.arguments):
-        what = "rolled back" if rollback else "continued"
-        raise PreflightFailed(f"the operation cannot be {what}", hint=way_on(lookup.found), code="operation-one-way")
+    arguments = newest.rollback if rollback else newest.arguments
     flags = {"--dry-run": dry_run, "--verbose": verbose, "--yes": yes, "--json": json_}
-    code = _run(context, newest, arguments, [*(more or ()), "--inventory", str(inventory)], flags)
+    code = _run(context, newest, arguments, [*more, "--inventory", str(inventory)], flags)
     if older and not (code or dry_run):
         aside.print(f"Before it, {older[-1].description}: {way_on(older)}.", markup=False)
     return code

@@ -11,12 +11,10 @@ from kbootstrap.errors import (
 )
 from kbootstrap.events import Note
 from kbootstrap.facts.installed.maintenance import newest_record
-from kbootstrap.grouping import named
 from kbootstrap.workflows.converge.away import maintenance_error
 from kbootstrap.workflows.hosts.access import require_all
-from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.hosts.maintenance import readable_record
-from kbootstrap.workflows.operation.admission import ROLLOUTS, way_on
+from kbootstrap.workflows.operation.admission import way_on
 from kbootstrap.workflows.operation.request import Kind, Needs
 from kbootstrap.workflows.operation.run import Run
 
@@ -62,20 +60,6 @@ def select_targets(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
     run.connections = {
         name: one for name, one in run.connections.items() if name in targets or not cluster.host(name).is_only_worker
     }
-
-
-def repair_before_resuming(run: Run) -> str:
-    """Return the beginning of a hint if the newest unfinished operation needs unreachable hosts; else nothing."""
-    if not run.unfinished or run.cluster.settings.managed_by:
-        return ""
-    newest, lost = run.unfinished[-1], [name for name in run.unreachable if name not in run.maintenance]
-    if newest.kind not in ROLLOUTS or {*lost}.isdisjoint(newest.hosts or lost):
-        return ""
-    return (
-        f"first bring back {named(lost)}; if lost permanently: "
-        + lost_host_advice(run.cluster, lost, run.connections)
-        + "; then "
-    )
 
 
 @contextmanager

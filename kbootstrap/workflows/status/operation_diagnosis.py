@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from kbootstrap.errors import Advice, PreflightFailed, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem, advised_commands
 from kbootstrap.workflows.converge.member_hints import recover_command
 from kbootstrap.workflows.operation.admission import RESTORES, ROLLOUTS, admit, way_on
 from kbootstrap.workflows.operation.request import Kind, request_of
@@ -20,7 +20,12 @@ def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem
     leaving = {host for one in status.unfinished if one.kind in _NODE_REPAIRS for host in one.hosts}
     problems = [one for one in problems if one.where not in leaving or one.where in status.unreachable]
     first = next(_prerequisites(status, problems), None)
-    advice = first + "; then " + way_on(status.unfinished) if first else way_on(status.unfinished)
+    if first is None:
+        advice: str = way_on(status.unfinished)
+    elif any(command[0] in ("resume", "reset") for command in advised_commands(first)):  # that ends the operation
+        advice = first + "; once all are back, `kbootstrap resume`"
+    else:
+        advice = first + "; then " + way_on(status.unfinished)
     stopped = () if status.lock else reversed(status.unfinished)
     return [
         *(Problem.of("runs", "operation-unfinished", one.description, advice) for one in stopped),
@@ -46,12 +51,16 @@ def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]
 
 def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[str]:
     newest, names = status.unfinished[-1], [one.where for one in unreachable]
-    does_without = newest.kind == Kind.RECOVER or "--gone" in newest.arguments
+    does_without = newest.kind in RESTORES or "--gone" in newest.arguments
     if not names or (does_without and {*names} <= {*newest.arguments}):
         return
     text = f"first bring back {', '.join(names)}; if lost permanently: "
     if newest.kind == Kind.RECOVER:
         yield text + recover_command(names)
+    elif newest.kind in RESTORES and status.members.keys() - {*names}:
+        yield text + Advice("{}", ("resume", *(word for name in names for word in ("--without", name))))
+    elif newest.kind == Kind.RESET:
+        yield text + Advice("{}", (*newest.arguments, *(word for name in names for word in ("--limit", f"!{name}"))))
     elif newest.kind == Kind.NODE_REMOVE and {*names} <= {*newest.hosts}:
         yield text + Advice("{}", ("node", "remove", *newest.hosts, "--gone"))
     elif unreachable[0].commands and _is_admitted(status, unreachable[0]):
