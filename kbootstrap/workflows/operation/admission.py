@@ -8,7 +8,8 @@ from kbootstrap.workflows.operation.record import Unfinished
 from kbootstrap.workflows.operation.request import Kind, Request
 
 RESTORES = frozenset({Kind.RESTORE, Kind.RESTORE_UNDO, Kind.RECOVER})
-REPAIRS = frozenset({Kind.UP, Kind.NODE_REPLACE, Kind.NODE_REMOVE, *RESTORES})
+DEPARTURES = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
+REPAIRS = frozenset({Kind.UP, *DEPARTURES, *RESTORES})
 ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
 
 _NEED_ETCD = frozenset(Kind) - {*RESTORES, Kind.RESET, Kind.RESET_HOSTS, Kind.ACCESS, Kind.BACKUP, Kind.ABANDON}
@@ -17,7 +18,7 @@ _ADOPTIONS = frozenset({Kind.ADOPT, Kind.ADOPT_UNDO})
 _BLOCKS: Mapping[Kind, AbstractSet[Kind]] = {
     Kind.UPGRADE: ROLLOUTS - {Kind.UPGRADE},
     **dict.fromkeys((Kind.PATCH, Kind.REBOOT), frozenset({Kind.UPGRADE, Kind.ROTATE})),
-    **dict.fromkeys((Kind.NODE_REMOVE, Kind.NODE_REPLACE), ROLLOUTS | {Kind.NODE_DRAIN}),
+    **dict.fromkeys(DEPARTURES, ROLLOUTS | {Kind.NODE_DRAIN}),
     **dict.fromkeys((*_ADOPTIONS, Kind.UNKNOWN), ROLLOUTS),
     **dict.fromkeys((*RESTORES, Kind.RESET), _NEED_ETCD),
 }
@@ -27,7 +28,7 @@ _TAKES_OVER: Mapping[Kind, AbstractSet[Kind]] = {
     Kind.UP: {Kind.NODE_DRAIN, Kind.RESET_HOSTS, Kind.BACKUP_SETUP, Kind.RENEW_SCHEDULED, Kind.PLAYBOOK},
     Kind.NODE_DRAIN: {Kind.NODE_RESUME},
     Kind.NODE_RESUME: {Kind.NODE_DRAIN},
-    **dict.fromkeys((Kind.NODE_REMOVE, Kind.NODE_REPLACE, Kind.RESET, Kind.RESET_HOSTS), frozenset(Kind)),
+    **dict.fromkeys((*DEPARTURES, Kind.RESET, Kind.RESET_HOSTS), frozenset(Kind)),
     **dict.fromkeys(RESTORES, RESTORES | {Kind.UP, Kind.RESET, Kind.RESET_HOSTS, Kind.RESTORE_OBJECTS, Kind.ETCD}),
     **dict.fromkeys(_ADOPTIONS, _ADOPTIONS),
 }

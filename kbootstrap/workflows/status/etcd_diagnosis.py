@@ -91,6 +91,7 @@ def lost_hosts_advice(status: Status) -> str:
 def _start_members(status: Status) -> str:
     """Return the start of the advice for a lost quorum: members that were only stopped need no recovery."""
     stopped = [one.host for one in status.stopped if one.unit == etcd.UNIT and one.state.startswith("inactive")]
+    stopped = [host for host in stopped if host not in status.leaving]  # their members were removed first
     drained = [host for host in stopped if host in status.maintenance]
     limit = (word for host in status.unreachable for word in ("--limit", f"!{host}"))
     command = ("node", "resume", drained[0]) if drained else ("up", *limit)

@@ -5,11 +5,10 @@ from dataclasses import replace
 
 from kbootstrap.errors import Advice, PreflightFailed, Problem, advised_commands
 from kbootstrap.workflows.converge.member_hints import recover_command
-from kbootstrap.workflows.operation.admission import RESTORES, ROLLOUTS, admit, way_on
+from kbootstrap.workflows.operation.admission import DEPARTURES, RESTORES, ROLLOUTS, admit, way_on
 from kbootstrap.workflows.operation.request import Kind, request_of
 from kbootstrap.workflows.status.status import Status
 
-_NODE_REPAIRS = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
 _LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
 
 
@@ -17,8 +16,7 @@ def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem
     """Return the unfinished operations, newest first, and then the problems, with advice that is admitted now."""
     if not status.unfinished:
         return [*problems]
-    leaving = {host for one in status.unfinished if one.kind in _NODE_REPAIRS for host in one.hosts}
-    problems = [one for one in problems if one.where not in leaving or one.where in status.unreachable]
+    problems = [one for one in problems if one.where not in status.leaving or one.where in status.unreachable]
     first = next(_prerequisites(status, problems), None)
     if first is None:
         advice: str = way_on(status.unfinished)
@@ -43,7 +41,7 @@ def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]
     for one in problems:
         request = request_of(one.commands[0]) if one.commands and _is_admitted(status, one) else None
         kind = request and request.kind
-        has_lost_data = one.code in _LOST_DATA and kind in _NODE_REPAIRS | RESTORES
+        has_lost_data = one.code in _LOST_DATA and kind in DEPARTURES | RESTORES
         is_stopped = one.code == "unit-stopped" and newest.kind in ROLLOUTS
         if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
             yield Advice(f"first repair {one.where}: {{}}", one.commands[0])

@@ -50,6 +50,7 @@ from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts, gather_
 from kbootstrap.workflows.hosts.identity import ClusterIdentity
 from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL
+from kbootstrap.workflows.operation.admission import DEPARTURES
 from kbootstrap.workflows.operation.inventory_history import history_facts, inventory_problems
 from kbootstrap.workflows.operation.record import Unfinished
 from kbootstrap.workflows.operation.unfinished import operation_facts, unfinished_operations
@@ -202,6 +203,11 @@ class Status:
     @cached_property
     def _stopped_states(self) -> Mapping[tuple[str, str], str]:
         return {(service.host, service.unit): service.state for service in self.stopped}
+
+    @property
+    def leaving(self) -> set[str]:
+        """The hosts whose removal or replacement is unfinished."""
+        return {host for one in self.unfinished if one.kind in DEPARTURES for host in one.hosts}
 
     def has_damaged_files(self, host: str) -> bool:
         """Whether managed files of a host are known to have been changed or lost."""
