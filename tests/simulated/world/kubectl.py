@@ -96,6 +96,7 @@ def _select(api, namespace, words, found):
         return kind if kind in RESOURCES else plural(kind)
 
     named = [word.split("/") for word in words] if "/" in words[0] else [(words[0], name) for name in words[1:]]
+    named = [(kind, name) for kinds, name in named for kind in kinds.split(",")]
     if named:
         get = api.find if "ignore-not-found" in found else api.get
         return [item for kind, name in named if (item := get(resource(kind), namespace, name))]
