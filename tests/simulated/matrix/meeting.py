@@ -6,7 +6,7 @@ from contextlib import suppress
 import yaml
 
 from kbootstrap.facts.system.paths import STATE_DIR
-from tests.simulated.clusters import HOSTS, NEW, add_secret, inventory, secrets
+from tests.simulated.clusters import HOSTS, NEW, OLD, add_secret, inventory, secrets
 from tests.simulated.matrix.cells import FOREIGN, OPERATIONS, VOLUME, YESTERDAY, before, interrupted, stops
 from tests.simulated.matrix.operator import advice, has_option, parses, provide_machines, unattended
 from tests.simulated.world.apiserver import is_ready
@@ -63,6 +63,10 @@ class Meeting:
         if more or outcome.code in REFUSALS or (line != "status" and "nothing was changed" in outcome.text):
             changes = sim.changes_since(earlier)
             self.require(not changes, f"a refusal or a dry run changes nothing: {changes[:5]}")
+        if "reset" not in (*self.requested, self.cell.command):
+            self.require(sim.api or not earlier.api, "no command takes the API down")
+        is_skewed = NEW in sim.versions("kubelet").values() and OLD in sim.versions("kube-apiserver").values()
+        self.require(not is_skewed, "no kubelet is newer than an apiserver")
         for command in (command for commands in advice(outcome) for command in commands):
             self.require(parses(command), f"advice parses: {command}")
         return outcome
