@@ -16,6 +16,7 @@ from types import MappingProxyType
 
 from benchmarks.simulated.machine import Machine
 from benchmarks.simulated.recorded import listening
+from kbootstrap.checks.vip import STATES, has_address
 from kbootstrap.components.control_plane import etcd, kube_apiserver, kube_controller_manager
 from kbootstrap.components.endpoint import health
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
@@ -29,6 +30,7 @@ from kbootstrap.engine.journal import HOST_JOURNAL
 from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.installed.certificates import CERTIFICATE_DIRS, CertificateFiles
 from kbootstrap.facts.installed.flags import UnitFlags
+from kbootstrap.facts.installed.maintenance import MAINTENANCE
 from kbootstrap.facts.installed.versions import VersionsInUse
 from kbootstrap.facts.network.pod_network import Flannel
 from kbootstrap.facts.network.ports import Listeners
@@ -37,6 +39,7 @@ from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import ABSENT
 from kbootstrap.facts.system.units import UnitState
+from kbootstrap.layouts.setup import IN_ADOPTION, IS_FOREIGN
 from kbootstrap.workflows.converge.etcd_join import IS_JOINING
 from kbootstrap.workflows.converge.versions import ETCD_VERSION, VERSIONS
 from kbootstrap.workflows.hosts.etcd import INSTALLED, MEMBER_LIST, STATUS
@@ -47,7 +50,7 @@ OTHER_PACKAGES = 300
 """The number of packages on a bare Debian host."""
 GIB = 2**30
 
-_NO = frozenset((STATIC_PODS.command, IS_JOINING.command, INSTALLED.command, USES_OTHER_CNI.command))
+_NO = frozenset(one.command for one in (STATIC_PODS, IS_JOINING, INSTALLED, USES_OTHER_CNI, IS_FOREIGN, IN_ADOPTION))
 """The guard commands that fail on a healthy host; all others succeed."""
 
 _QUESTIONS = re.compile(r"\(:\n(.*?)\n\) 2>/dev/null </dev/null( \|)?", re.DOTALL)
@@ -55,6 +58,7 @@ _END = re.compile(r"^printf '\\n%s\\n' (\w+)$", re.MULTILINE)
 _SINGLE = re.compile(r"^\( (.*?)\n\); printf '\\036'$", re.DOTALL | re.MULTILINE)
 _GUARD = re.compile(r"^if \( (.*?)\n\) >/dev/null; then echo yes; else echo no; fi$", re.DOTALL | re.MULTILINE)
 _JOURNAL = re.compile(rf"tail -n (\d+) {HOST_JOURNAL}")
+_PEERS = re.compile(r"set -- .*?((?: [\d.]+:\d+)+)\nperl ")
 _CERTIFICATE = re.compile(r"client-certificate-data: (\S+)")
 
 
@@ -83,6 +87,8 @@ def output(machine: Machine, command: str) -> bytes:
     """The output of a read-only command."""
     if "$server" in command:
         return machine.api.answer(command)
+    if peers := _PEERS.match(command):
+        return "".join(f"{peer} open\n" for peer in peers[1].split()).encode()
     if journal := _JOURNAL.match(command):
         return "".join(machine.journal[-int(journal[1]) :]).encode()
     return _SINGLES[command](machine).encode() if command in _SINGLES else b""
@@ -123,8 +129,10 @@ _RUNS = "LoadState=loaded\nActiveState=active\nSubState=running\nUnitFileState=e
 _IS_NOT_THERE = "LoadState=not-found\nActiveState=inactive\nSubState=dead\nUnitFileState=\nNeedDaemonReload=no"
 
 
-def _guards(_machine: Machine, questions: str) -> bytes:
-    return b"".join(b"no\n" if command in _NO else b"yes\n" for command in _GUARD.findall(questions))
+def _guards(machine: Machine, questions: str) -> bytes:
+    elsewhere = () if machine.host == machine.cluster.control_planes[0] else machine.cluster.vips
+    failing = _NO | {has_address(vip).command for vip in elsewhere}
+    return b"".join(b"no\n" if command in failing else b"yes\n" for command in _GUARD.findall(questions))
 
 
 def _deliveries(machine: Machine, _questions: str) -> bytes:
@@ -243,6 +251,8 @@ def _known_order(machine: Machine) -> str:
 _SINGLES: Mapping[str, Callable[[Machine], str]] = MappingProxyType(
     {
         Identity().command: _identity,
+        STATES.command: lambda _: " VRRP Instance = api\n   State = BACKUP\n",
+        MAINTENANCE.command: lambda _: "{}",
         InstalledPackages().command: _packages,
         VERSIONS.command: _versions(VERSIONS),
         ETCD_VERSION.command: _versions(ETCD_VERSION),
