@@ -155,6 +155,8 @@ def _lacking(
         harms = kind in _NEED_ALL_HOSTS or (kind in _CONFIGURING and (has_firewall or (is_newer and is_needed)))
         entries = named(f"`{_entry(name, hosts[name])}`" for name in names)
         gone = Advice("if lost permanently: {}; ", ("node", "remove", *names, "--gone"))
+        if recover:  # the removal may be refused with this inventory
+            gone = Advice(f"after that, {gone}")
         hint = (
             recover + f"add {entries} to `hosts`; " + ("" if names[0] in history.current.unrestored else gone) + _REVERT
         )
