@@ -33,6 +33,7 @@ ONCE_BROKEN = [
     ("renew", "etcd", "w2", "resume --rollback"),
     ("reset", "programs", "cp3", "reboot"),
     ("restore", "etcd", YESTERDAY, "resume"),
+    ("restore", "controllers", "cp2", "up"),
     ("undo", "fence", "cp1", "status"),
     ("recover", "unfence", USUAL, "restore --undo"),
     ("recover", "aside", USUAL, "resume --rollback"),

@@ -38,7 +38,7 @@ class RestoreRecord(BaseModel):
     survivor: str = ""
     """The host whose etcd data `recover` uses; empty if a backup is restored."""
     members: tuple[str, ...] = ()
-    """The etcd hosts on which `recover` starts the new cluster."""
+    """The etcd hosts on which the new cluster starts. Earlier releases recorded them only for `recover`."""
     attempt: str = ""
     """The ID of a later run that has started it over, and kept `aside`."""
     undoing: bool = False

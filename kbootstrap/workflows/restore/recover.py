@@ -105,7 +105,7 @@ class Recover:
             abandon_hosts(run, former)
             self.without += tuple(former)
             self._offer_undo(run, inventory, len(earlier.with_previous_data))
-            return propose_completion(run, earlier, self.without)
+            return propose_completion(run, inventory, earlier, self.without)
         self._require_outage(run, inventory, reachable, status)
         looks = gather(run)
         pki, snapshot = hosts_keys(run.cluster, looks), run.resources.enter_context(private_dir()) / survivors.SNAPSHOT
@@ -168,7 +168,7 @@ class Recover:
             name: aside if name in earlier.aside else current for name in names if name in earlier.with_previous_data
         }
         copies = {name: current for name in names if name in earlier.moved & earlier.with_data}
-        has_no_new_host = {*names} <= {*earlier.record.members}
+        has_no_new_host = survivor and {*names} <= {*earlier.record.members}
         if has_no_new_host and earlier.progress == Progress.HALTED and not self.survivor:  # keep the earlier choice
             return {survivor: previous[survivor]} if survivor in previous else copies or previous
         return previous or copies

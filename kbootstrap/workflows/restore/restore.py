@@ -98,6 +98,7 @@ class Restore:
         return any_hosts(cluster, self.without)
 
     def propose(self, run: Run) -> Proposal:
+        inventory = run.cluster
         abandon_hosts(run, self.without)
         earlier = self.earlier = read_earlier(run)
         asked = self.selection and _describe(self.selection)
@@ -111,7 +112,7 @@ class Restore:
             if earlier.is_replaced:
                 self.completes, self.record = True, earlier.record
                 run.request = replace(run.request, target=target)
-                return propose_completion(run, earlier, self.without)
+                return propose_completion(run, inventory, earlier, self.without)
         if not target and earlier and earlier.progress == Progress.HALTED and earlier.record.request == asked:
             target = earlier.record.arguments
         require_reachable(run, _with_revision(run.request.arguments, target))
@@ -135,6 +136,7 @@ class Restore:
             began=current_time(),
             revision=backup.revision if backup.changes else None,
             request=_describe(selection),
+            members=tuple(host.name for host in cluster.etcd_members),
             bump=revision_bump(manifest, seen, cluster),
         )
         record = self.record = succeeding(self.earlier, record)

@@ -166,11 +166,14 @@ def data_stages(run: Run, name: str, looks: Mapping[str, InitialFacts], pki: Pki
     return [part(unfences=False), *([resume] if drained else []), part(unfences=True)]
 
 
-def propose_completion(run: Run, earlier: Earlier, without: Collection[str]) -> Proposal:
+def propose_completion(run: Run, inventory: Cluster, earlier: Earlier, without: Collection[str]) -> Proposal:
     """Propose what is left once etcd has the restored data. It needs no backup, loses nothing, and can spare hosts."""
     if earlier.progress == Progress.FINISHED:
         return Proposal(())
-    cluster, lost = run.cluster, [*run.unreachable]
+    members = [name for name in without if name in earlier.record.members]  # etcd counts them until they are replaced
+    without = [name for name in without if name not in members]
+    run.cluster = cluster_without(inventory, without)
+    cluster, lost = run.cluster, [*run.unreachable, *members]
     if all(host.name in lost for host in cluster.control_planes):
         require_reachable(run, run.request.arguments)
     empty = {host.name for host in cluster.etcd_members} - earlier.with_data
