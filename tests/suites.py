@@ -217,7 +217,7 @@ SUITES = {
     "walk": Suite("A seeded walk over inventory changes; SEED=7 STEPS=30 for another", 25, "walk"),
     "meetings": Suite(
         "A seeded walk over interrupted operations and lost hosts; SEED=7 MEETINGS=11-25 for a part of another",
-        60,
+        75,
         "meetings",
         versions=(NEWER,),
         artifacts=("age",),
