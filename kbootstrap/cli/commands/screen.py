@@ -177,13 +177,14 @@ class Screen:
             raise typer.Abort
 
 
-def plan_operation(cluster: "Cluster", operation: "Operation") -> "Outcome":
+def plan_operation(cluster: "Cluster", operation: "Operation", allowed: "AllowedLosses | None" = None) -> "Outcome":
     """Plan an operation, with progress on standard error. Obstacles that may pass are only warnings."""
+    from kbootstrap.workflows.guards.blockers import NO_LOSSES  # noqa: PLC0415
     from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
 
     with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
-        return run_operation(cluster, operation, Operator(emit, Mode.PLAN))
+        return run_operation(cluster, operation, Operator(emit, Mode.PLAN, allowed=allowed or NO_LOSSES))
 
 
 def show_evictions(evictions: "Evictions", console: Output) -> None:

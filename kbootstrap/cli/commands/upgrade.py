@@ -16,11 +16,11 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.screen import (
     Screen,
     describe_size,
+    plan_operation,
     plan_value,
     show_evictions,
 )
 from kbootstrap.cli.commands.verify import run_verification
-from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError
@@ -31,8 +31,7 @@ if TYPE_CHECKING:
     from kbootstrap.model.versions import Version
     from kbootstrap.probes.recording import Observation
     from kbootstrap.probes.reports.report import Report
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
-    from kbootstrap.workflows.operation.proposal import Outcome, Proposal
+    from kbootstrap.workflows.operation.proposal import Proposal
     from kbootstrap.workflows.operation.run import Run
     from kbootstrap.workflows.upgrade.upgrade import Rollout, Upgrade
 
@@ -109,7 +108,7 @@ def upgrade(
         planned = (
             screen.operate(title, cluster, operation, allowed=allowed)
             if dry_run
-            else _plan(cluster, operation, allowed)
+            else plan_operation(cluster, operation, allowed)
         )
         rollout = replace(operation.rollout, plan=planned.plan, evictions=planned.evictions)
         if json_:
@@ -141,14 +140,6 @@ def upgrade(
         _show_left_behind(operation.rollout, console)
     healthy = not verify or _verify(replace(cluster, kubernetes=target), operation.rollout, json_=json_)
     return 0 if unnoticed and healthy else CheckFailed.exit_code
-
-
-def _plan(cluster: "Cluster", operation: "Upgrade", allowed: "AllowedLosses") -> "Outcome":
-    from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
-
-    with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
-        return run_operation(cluster, operation, Operator(emit, Mode.PLAN, allowed=allowed))
 
 
 def _announce_rollback(screen: Screen, operation: "Upgrade", run: "Run", proposal: "Proposal") -> None:
