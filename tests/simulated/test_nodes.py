@@ -231,7 +231,7 @@ def test_etcd_moves_before_its_last_host_is_removed():
     assert "/var/lib/kbootstrap" not in cluster["w1"].disk
 
 
-@pytest.mark.parametrize("phase", ["prepare", "etcd-alarms"])
+@pytest.mark.parametrize("phase", ["prepare", "endpoint"])
 def test_a_host_is_lost_during_the_first_installation(phase):
     cluster = bare()
     cluster.run("up", kill=phase)

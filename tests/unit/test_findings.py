@@ -55,7 +55,7 @@ def advice_errors(tree: ast.AST) -> Iterator[str]:
     for node in ast.walk(tree):
         match node:
             case ast.Call(ast.Name("Advice"), [text, *commands]):
-                is_literal = isinstance(text, ast.Constant) and ast.Starred not in map(type, commands)
+                is_literal = isinstance(text, ast.Constant | ast.JoinedStr) and ast.Starred not in map(type, commands)
                 if is_literal and text_of(text).count("{}") != len(commands):
                     yield f"{text_of(text)}: has {len(commands)} commands"
                 for line in (line for line in map(command_line, commands) if not line.startswith(VARIABLE)):

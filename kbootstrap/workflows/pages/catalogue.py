@@ -38,6 +38,6 @@ def find_page(cluster: Cluster, name: str) -> AddonPage:
     if not found.is_enabled(cluster):
         raise InvalidInput(
             f"the page {name} needs the add-on {found.addon.name}, which is not in the inventory",
-            hint=Advice(f"add `{found.addon.name}: {{}}` under `addons:`, then run {{}}", "up"),
+            hint=f"add `{found.addon.name}: {{}}` under `addons:`" + Advice(", then run {}", "up"),
         )
     return found

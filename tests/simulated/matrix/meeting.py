@@ -42,7 +42,7 @@ class Meeting:
             sim.lose(cell.circumstance)
         start = sim.copy()
         if cell.circumstance == FOREIGN:
-            return self._as_stranger(start)
+            return self._with_foreign_inventory(start)
         if cell.circumstance == YESTERDAY:
             sim.inventory = inventory(HOSTS[:-1])
         outcome = self.run(sim, cell.command)
@@ -71,7 +71,7 @@ class Meeting:
             self.require(parses(command), f"advice parses: {command}")
         return outcome
 
-    def _as_stranger(self, start):
+    def _with_foreign_inventory(self, start):
         """The advice is not followed: it includes renaming the cluster, and the state is that of a usual cell."""
         self.sim.inventory = start.inventory = re.sub(r"name: \w+", "name: staging", start.inventory, count=1)
         self.run(self.sim, self.cell.command)

@@ -70,7 +70,7 @@ def invalid_keys(text: str) -> list[str]:
     found = []
     for mapping in mappings(text):
         ((key, value),) = yaml.safe_load(mapping.replace("…", "value")).items()
-        if key in OTHERS or "value" in value or (key, value) == ("value", {}):  # an interpolated value
+        if key in OTHERS or "value" in value or not value:  # an interpolated value, or the command of an Advice
             continue
         mistakes = [list(unknown_keys(value, place)) for place in places(key, value)]
         if all(mistakes):

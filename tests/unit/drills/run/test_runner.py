@@ -130,7 +130,7 @@ def without_records(cluster, connections, facts_of):
 def enter(made: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     monkeypatch.setattr("kbootstrap.facts.fact.secrets.token_hex", lambda _count: "0123456789abcdef")
-    monkeypatch.setattr(operations, "connect_reachable", made.reached)
+    monkeypatch.setattr(operations, "connect_unidentified", made.reached)
     monkeypatch.setattr(operations, "gather_facts_over", without_records)
     monkeypatch.setattr(runner, "check_health", made.look)
     monkeypatch.setattr(injection, "check_health", made.look)
