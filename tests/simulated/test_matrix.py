@@ -28,6 +28,7 @@ UNRECORDED_PHASES = ("health",)
 ONCE_BROKEN = [
     ("install", "packages", "cp1", "resume --abandon"),
     ("reboot", "workers", "cp2", "adopt"),
+    ("replace", "services", USUAL, "resume --abandon"),
     ("replace", "state", "cp1", "reboot"),
     ("replace", "runtime", "cp2", "reboot"),
     ("renew", "etcd", "w2", "resume --rollback"),

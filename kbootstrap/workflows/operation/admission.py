@@ -61,12 +61,13 @@ def way_on(unfinished: Sequence[Unfinished]) -> Advice:
     newest = unfinished[-1]
     if newest.kind == Kind.UNKNOWN:
         return Advice("{} writes a new record; {} shows the last runs", "resume --abandon", "history")
-    text = "{} continues " + ("it" if len(unfinished) == 1 else f"the newest operation, `{newest.kind}`")
+    which = "it" if len(unfinished) == 1 else f"the newest operation, `{newest.kind}`"
+    resume = Advice("{} continues ", "resume") + which
     if newest.rollback:
-        return Advice(f"{text}; {{}} reverts it", "resume", "resume --rollback")
+        return resume + Advice("; {} reverts it", "resume --rollback")
     if newest.kind in (Kind.ROTATE, *RESTORES):
-        return Advice(text, "resume")
-    return Advice(f"{text}; {{}} leaves the hosts as they are", "resume", "resume --abandon")
+        return resume
+    return resume + Advice("; {} leaves the hosts as they are", "resume --abandon")
 
 
 def _blocks(one: Unfinished, kind: Kind) -> bool:

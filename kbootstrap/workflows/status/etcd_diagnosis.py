@@ -49,7 +49,11 @@ def failed_defrags(status: Status, _: Settings) -> Iterator[Problem]:
 def replacement_advice(status: Status, host: str) -> str:
     """Return the advice for repairing an etcd member that has damaged data or was removed."""
     if host in status.non_members:  # all at once: `node replace` refuses while other hosts are broken
-        removed = (name for name in status.non_members if name == host or status.is_crashing(name, etcd.UNIT))
+        removed = (
+            name
+            for name in status.non_members
+            if name == host or status.is_crashing(name, etcd.UNIT) or status.is_removed_member(name)
+        )
         return Advice("{}", f"node replace {' '.join(removed)} --force")
     others = sum(member is not None for name, member in status.members.items() if name != host)
     if others >= quorum(len(status.members)):

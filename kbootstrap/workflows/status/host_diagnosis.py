@@ -38,6 +38,8 @@ def stopped_units(status: Status, settings: Settings) -> Iterator[Problem]:
         unit = services[0].unit
         own = Advice(f"{{}} installs and starts missing services; on the host: journalctl -u {unit} -n 50", "up")
         advice = foreign_unit_advice(unit) if settings.managed_by else own
+        if status.is_removed_member(host):
+            advice = "its member was removed from etcd: " + replacement_advice(status, host)  # `up` refuses its data
         yield Problem.of(host, "unit-stopped", f"{state}: {names}", advice)
 
 

@@ -45,7 +45,7 @@ from kbootstrap.workflows.backups.hosts import BACKUPS, CHANGES
 from kbootstrap.workflows.backups.overview import Overview, summarize
 from kbootstrap.workflows.certificates.check import renew_before
 from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
-from kbootstrap.workflows.hosts.etcd import current_list
+from kbootstrap.workflows.hosts.etcd import HAS_DATA, current_list
 from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts, gather_facts_over
 from kbootstrap.workflows.hosts.identity import ClusterIdentity
 from kbootstrap.workflows.hosts.lost import lost_host_advice
@@ -162,6 +162,7 @@ class Status:
     """The last run of the schedule that renews certificates; None if there is no schedule."""
     non_members: tuple[str, ...] = ()
     """etcd hosts that the leader does not list as members."""
+    with_etcd_data: tuple[str, ...] = ()
     foreign_nodes: tuple[str, ...] = ()
     """Nodes in the API that are not nodes in the inventory."""
     runtime: Runtime | None = None
@@ -209,6 +210,10 @@ class Status:
         """The hosts whose removal or replacement is unfinished."""
         return {host for one in self.unfinished if one.kind in DEPARTURES for host in one.hosts}
 
+    def is_removed_member(self, host: str) -> bool:
+        """Whether a host's etcd is down, and has the data of a member that was removed."""
+        return host in self.non_members and host in self.with_etcd_data and not self.members[host]
+
     def has_damaged_files(self, host: str) -> bool:
         """Whether managed files of a host are known to have been changed or lost."""
         found = self.host_runtimes.get(host)
@@ -244,7 +249,8 @@ def read_status(cluster: Cluster) -> Status:
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_full_status` needs from a host."""
     more = foreign_facts if cluster.settings.managed_by else runtime_facts
-    return (*status_facts(cluster, host), *more(cluster, host), *operation_facts(host))
+    data = (HAS_DATA,) if host.is_etcd and not cluster.settings.managed_by else ()
+    return (*status_facts(cluster, host), *more(cluster, host), *operation_facts(host), *data)
 
 
 def build_full_status(
@@ -346,6 +352,7 @@ def build_status(
         api=api,
         missing_nodes=tuple(name for name in declared if name not in registered) if api else (),
         non_members=_non_members(cluster, etcd_facts),
+        with_etcd_data=tuple(name for name, facts in etcd_facts.items() if facts.get(HAS_DATA, False)),
         foreign_nodes=tuple(name for name in registered if name not in declared),
         backups=replace(summarize(backups, None, members.values(), now, changes), volumes=volumes)
         if cluster.settings.backup.on

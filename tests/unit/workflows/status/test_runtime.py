@@ -29,6 +29,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.rotation_record import RotationRecord, Stage
 from kbootstrap.steps.fault import with_repairs
 from kbootstrap.steps.unit import Unit
+from kbootstrap.workflows.hosts.etcd import HAS_DATA
 from kbootstrap.workflows.status.diagnosis import degraded, diagnose
 from kbootstrap.workflows.status.status import all_facts, build_full_status
 from tests.unit.workflows.status import test_status as base
@@ -205,7 +206,7 @@ def test_member_after_force_new_cluster_has_quorum_alone():
     found = reported(cp1={fact("cp1", EtcdMembers): alone, fact("cp1", EtcdStatus): leader}, **removed)
     assert {advice for _, _, advice in found} == {"`kbootstrap node replace cp2 cp3 --force`"}
 
-    not_joined = {**removed["cp3"], fact("cp3", RecentRestarts): {}}
+    not_joined = {**removed["cp3"], fact("cp3", RecentRestarts): {}, HAS_DATA: False}
     found = reported(
         cp1={fact("cp1", EtcdMembers): alone, fact("cp1", EtcdStatus): leader}, cp2=removed["cp2"], cp3=not_joined
     )
