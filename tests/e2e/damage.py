@@ -112,12 +112,15 @@ def problems(bed: Bed) -> list[dict[str, str]]:
     return found
 
 
-def follow_advice(bed: Bed) -> list[str]:
-    """Run the first command that `status` advises, repeatedly until the cluster is healthy. Return the commands."""
+def follow_advice(bed: Bed, reported: list[dict[str, str]] | None = None) -> list[str]:
+    """Run the first command that `status` advises, repeatedly until the cluster is healthy. Return the commands.
+
+    `reported` stands in for the first `status`.
+    """
     done: list[str] = []
     log: list[str] = []
     for _ in range(ROUNDS):
-        found = lasting_problems(bed)
+        found = lasting_problems(bed, None if done else reported)
         if not found:
             return done
         log.append(json.dumps(found, indent=1))
@@ -137,9 +140,9 @@ def follow_advice(bed: Bed) -> list[str]:
     return done
 
 
-def lasting_problems(bed: Bed) -> list[dict[str, str]]:
+def lasting_problems(bed: Bed, reported: list[dict[str, str]] | None = None) -> list[dict[str, str]]:
     """Wait out problems without a command, and transient ones such as a timeout on a busy machine."""
-    before, found, deadline = [], problems(bed), time.monotonic() + 90
+    before, found, deadline = [], reported or problems(bed), time.monotonic() + 90
     while found and not (_command(found) and _command(found) == _command(before)) and time.monotonic() < deadline:
         time.sleep(2)
         before, found = found, problems(bed)

@@ -23,12 +23,12 @@ class Case:
     def run(self, bed: Bed) -> None:
         self.damage.do(bed)
         try:
-            require_reported(bed, *self.words)
+            reported = require_reported(bed, *self.words)
         finally:
             if self.by_hand:
                 self.by_hand.do(bed)
         if self.command:
-            require_repaired(bed, self.command)
+            require_repaired(bed, self.command, None if self.by_hand else reported)
         else:
             require_reported(bed)
             damage.require_data(bed)
@@ -41,13 +41,14 @@ def blocked(hosts: str, hook: str, match: str, *words: str, ip: str = "ip") -> C
     return Case(block, words, by_hand=Damage(hosts, f"nft delete table {ip} block"))
 
 
-def require_reported(bed: Bed, *words: str) -> str:
+def require_reported(bed: Bed, *words: str) -> list[dict[str, str]]:
     """Wait until the problems and their advice contain all `words`; without any, until there is no problem."""
     reports = []
 
     def is_reported() -> bool:
-        reports.append("\n".join("{where}: {what}; next: {next}".format(**one) for one in damage.problems(bed)))
-        return all(one in reports[-1] for one in words) if words else not reports[-1]
+        reports.append(damage.problems(bed))
+        text = "\n".join("{where}: {what}; next: {next}".format(**one) for one in reports[-1])
+        return all(one in text for one in words) if words else not text
 
     try:
         wait_until(is_reported, seconds=120, what=f"status reports {words or 'no problem'}")
@@ -56,7 +57,7 @@ def require_reported(bed: Bed, *words: str) -> str:
     return reports[-1]
 
 
-def require_repaired(bed: Bed, command: str) -> None:
+def require_repaired(bed: Bed, command: str, reported: list[dict[str, str]] | None = None) -> None:
     """Assert that the advice is this command, and that it restores a healthy cluster with its data."""
-    assert damage.follow_advice(bed) == [command]
+    assert damage.follow_advice(bed, reported) == [command]
     damage.require_data(bed)

@@ -181,8 +181,7 @@ def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
 def test_a_run_that_was_killed(bed: Bed) -> None:
     bed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
     bed.kill_after(["up"], "ChangeMade")
-    require_reported(bed, "is unfinished")
-    require_repaired(bed, "kbootstrap resume")
+    require_repaired(bed, "kbootstrap resume", require_reported(bed, "is unfinished"))
 
 
 @pytest.mark.variant("other", draw=2)
@@ -205,16 +204,14 @@ def test_certificates_that_expire_soon(bed: Bed) -> None:
     for part, pem in zip(("crt", "key"), old, strict=True):
         bed.ssh("cp1", f"cat >{pki}/apiserver.{part}", stdin=pem.decode())
     bed.ssh("cp1", f"rm {BASELINE}")  # so that the files do not count as drift
-    require_reported(bed, "apiserver.crt expires in")
-    require_repaired(bed, "kbootstrap certs renew")
+    require_repaired(bed, "kbootstrap certs renew", require_reported(bed, "apiserver.crt expires in"))
 
 
 @pytest.mark.variant("other", draw=2)
 def test_a_node_that_was_deleted_and_registered_by_hand(bed: Bed) -> None:
     bed.kubectl("delete node w1")
     bed.ssh("w1", "systemctl restart kubelet")
-    require_reported(bed, "w1: flannel uses the pod CIDR")
-    require_repaired(bed, UP)
+    require_repaired(bed, UP, require_reported(bed, "w1: flannel uses the pod CIDR"))
 
 
 @pytest.mark.variant("other", draw=2)

@@ -143,10 +143,9 @@ def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
     assert set(damage.follow_advice(bed)) == {"kbootstrap etcd defrag"}
 
     bed.ssh("cp1", f"for n in $(seq 100); do {put} || break; done", timeout=300)
-    [quota, *_] = re.findall(r"quota_bytes: (\d+)", require_reported(bed, "alarm:NOSPACE"))
+    [quota, *_] = re.findall(r"quota_bytes: (\d+)", str(require_reported(bed, "alarm:NOSPACE")))
     bed.change({"etcd": {"quota_bytes": int(quota)}})
-    require_reported(bed, "disarms the alarm")
-    require_repaired(bed, UP)
+    require_repaired(bed, UP, require_reported(bed, "disarms the alarm"))
 
 
 def test_the_cluster_is_verified_after_all_that(bed: Bed) -> None:

@@ -89,7 +89,7 @@ def test_a_rotation_is_killed_in_each_stage(bed: Bed) -> None:
             REFUSED, "`rotate all` has not finished", "`kbootstrap resume` continues it"
         )
         kill(2, 4)
-        bed.run("up", timeout=SECONDS).expect(0, "has not finished")
+        bed.run("up", timeout=SECONDS).expect(0, "is unfinished")
         paused = bed.run("rotate", "all", "--pause", "--yes", timeout=SECONDS)
         paused.expect(0, "Paused", "Secret rotating/legacy", "kubeconfigs")
         assert set(stolen.responses().values()) == {200}
