@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import tarfile
 from functools import cache
 
 import pytest
@@ -66,6 +67,14 @@ def test_no_command_works_on_a_cluster_with_another_name(age, command):
     error = refused(simulation, command, "wrong-cluster")
     assert "belongs to the cluster production, not to staging" in str(error)
     assert not error["commands"]
+
+
+def test_a_support_bundle_has_nothing_from_another_cluster(tmp_path):
+    file = tmp_path / "bundle.tar.gz"
+    with_foreign("w1", "staging").run(f"support-bundle --limit w1 --output {file}")
+    with tarfile.open(file) as archive:
+        [name] = (name for name in archive.getnames() if "/hosts/" in name)
+        assert b"belongs to the cluster staging" in archive.extractfile(name).read()
 
 
 @pytest.mark.parametrize("command", ["kubeconfig", "backup export-keys -o keys"])

@@ -7,7 +7,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -15,12 +15,14 @@ import yaml
 
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import InvalidInput, KbootstrapError
+from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.yaml.document import is_secret, parse_document
 from kbootstrap.transport.log import newest_files
 from kbootstrap.transport.masking import MASK, mask
 from kbootstrap.workflows.hosts.access import connect_unidentified, log_directory
-from kbootstrap.workflows.hosts.gather import gather_facts_over
+from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts_over
+from kbootstrap.workflows.hosts.identity import as_failure, identify
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
 from kbootstrap.workflows.support.hosts import FILE_BYTES, collect_host
@@ -50,9 +52,17 @@ def collect_diagnostics(cluster: Cluster, limit: Sequence[str], seconds: int) ->
     selected = {host.name for host in hosts}
     skipped = {host.name: KbootstrapError("excluded by --limit") for host in cluster.hosts if host.name not in selected}
     with connect_unidentified(cluster, hosts) as (connections, failures):
-        facts = gather_facts_over(cluster, connections, lambda host: all_facts(cluster, host), skipped | failures)
-        status = build_full_status(cluster, facts.seen, facts.unread, datetime.now(UTC))
-        found = on_all(connections, lambda name, to: collect_host(to, cluster.host(name), seconds, size))
+        facts = gather_facts_over(
+            cluster, connections, lambda host: (*all_facts(cluster, host), *MEMBERSHIP_FACTS), skipped | failures
+        )
+        # A host whose facts cannot be read stays in: its logs matter most.
+        foreign = identify(cluster, facts.seen).mismatches
+        failures |= {name: as_failure(problem) for name, problem in foreign.items()}
+        seen = {name: one for name, one in facts.seen.items() if name not in foreign}
+        unread = {**facts.unread, **{name: ReadFailure(one.message, one.hint or "") for name, one in foreign.items()}}
+        status = replace(build_full_status(cluster, seen, unread, datetime.now(UTC)), mismatches=foreign)
+        own = {name: one for name, one in connections.items() if name not in foreign}
+        found = on_all(own, lambda name, to: collect_host(to, cluster.host(name), seconds, size))
     errors = {name: mask(failure.message) for name, failure in failures.items()}
     errors |= {name: mask(one.error) for name, one in found.items() if one.error}
     files = {"inventory.yml": masked_inventory(cluster.inventory)}
