@@ -21,7 +21,7 @@ OPERATIONS = {
     "node replace cp1 --force --no-verify": "services state etcd apiservers nodes",
     "certs renew --all --limit cp2": "etcd apiservers nodes",
     "rotate encryption": "keys apiservers re-encrypt",
-    RESTORE: "fence aside etcd unfence apiservers",
+    RESTORE: "fence aside etcd unfence controllers",
 }
 """Each with the phases in which it may be interrupted."""
 

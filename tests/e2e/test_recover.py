@@ -113,7 +113,7 @@ def test_a_killed_restore_is_named_and_never_stands_in_for_a_new_one(bed: Bed) -
         [backup] = json.loads(bed.run("backup", "run", "--json").expect().out.splitlines()[0]).values()
         return ("restore", backup, "--identity", IDENTITY, "--yes", "--no-verify")
 
-    bed.kill_after(restore_of_a_new_backup(), '"phase": "apiservers"')
+    bed.kill_after(restore_of_a_new_backup(), '"phase": "controllers"')
     bed.run("status").expect(UNHEALTHY, "`restore ", "`kbootstrap resume`")
     bed.run("up").expect(REFUSED, "`kbootstrap resume`")
     bed.run("resume", "--yes").expect()
